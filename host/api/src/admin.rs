@@ -1,5 +1,5 @@
 //! The admin listener: it creates tasks, transfers leadership (or the aggregator's role) to the next operator, and manages members,
-//! settings, bundles and AVSs.
+//! settings, plugin bundles and AVSs.
 //!
 //! It listens on loopback only, and every request needs the node's admin token.
 
@@ -31,10 +31,10 @@ use crate::{ApiError, Avss, Logs, body};
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
 const MAX_TASK_BYTES: usize = 520 * 1024;
 
-/// Maximum size of a bundle. The ledger accepts components of up to 64 MiB and manifests of up to 256 KiB.
+/// Maximum size of a plugin bundle. The ledger (the Raft state machine) accepts components of up to 64 MiB and manifests of up to 256 KiB.
 const MAX_BUNDLE_BYTES: usize = 65 << 20;
 
-/// Maximum size of the other requests: a digest, a number and a signature.
+/// Maximum size of the other request bodies, which hold at most a digest, a number and a signature.
 const MAX_SMALL_BODY_BYTES: usize = 4096;
 
 /// Maximum size of a settings proposal.
@@ -54,8 +54,8 @@ impl Token {
         (text.len() >= 32).then(|| Self(Arc::new(Zeroizing::new(text))))
     }
 
-    fn matches(&self, given: &str) -> bool {
-        self.0.as_bytes().ct_eq(given.as_bytes()).into()
+    fn matches(&self, provided: &str) -> bool {
+        self.0.as_bytes().ct_eq(provided.as_bytes()).into()
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Admin {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskRequest {
-    /// The input of the plugin's `task-source`, or the task's request when the plugin has none. `0x` and hexadecimal.
+    /// The input of the plugin's `task-source`, or the task's request if the plugin has no `task-source`. Encoded as 0x-prefixed hex.
     pub payload: Bytes,
 }
 
@@ -89,7 +89,8 @@ struct DeployQuery {
     /// The number of bundle activations so far. The publisher's signature covers this number.
     sequence: u64,
     signature: Bytes,
-    /// The number of tasks on which the bundle first runs alongside the active one. Without it, there is no shadow run.
+    /// The number of tasks on which the bundle first runs alongside the active one. This is called a shadow run, and is skipped if the
+    /// value is omitted.
     shadow_tasks: Option<u32>,
     /// In how many of these tasks the bundle's responses may differ. Default: 0.
     shadow_differences: Option<u32>,
@@ -99,11 +100,11 @@ struct DeployQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
-    /// The former bundle that becomes active again.
+    /// The previously active bundle to roll back to.
     pub digest: B256,
     /// The number of bundle activations so far. The publisher's signature covers this number.
     pub sequence: u64,
-    /// The publisher's signature; `0x` and hexadecimal.
+    /// The publisher's signature, as 0x-prefixed hex.
     pub signature: Bytes,
 }
 
@@ -111,7 +112,7 @@ pub struct RollbackRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApproveRequest {
-    /// The proposed bundle or settings that this node's operator accepts.
+    /// The digest of the proposed bundle or settings that this node's operator approves.
     pub digest: B256,
 }
 
@@ -130,7 +131,8 @@ pub struct Deployed {
     pub digest: B256,
 }
 
-/// The reply to `POST /v1/avs/{avs}/questions/retry`, whose body is a [`QuestionName`], or `null` for all waiting questions.
+/// The reply to `POST /v1/avs/{avs}/questions/retry`, whose body is a [`QuestionName`], or `null` for all waiting questions. A question is
+/// a contract event that becomes a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retried {
     /// How many questions will now be retried without waiting for their backoff.
@@ -180,8 +182,8 @@ pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token
 }
 
 async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> Response {
-    let given = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    match given.and_then(|value| value.strip_prefix("Bearer ")) {
+    let provided = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    match provided.and_then(|value| value.strip_prefix("Bearer ")) {
         Some(token) if admin.token.matches(token) => {
             let method = request.method().clone();
             let path = request.uri().path().to_owned();
@@ -194,10 +196,10 @@ async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> 
     }
 }
 
-/// The path of a route with an AVS's id in it.
+/// Extracts the AVS id from a request's path.
 pub(crate) type AvsPath = Result<Path<String>, PathRejection>;
 
-fn avs_of(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
+fn avs_handle(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
     admin.avss.get(&path?)
 }
 
@@ -207,7 +209,7 @@ async fn create_task(
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Triggered> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
@@ -217,8 +219,8 @@ async fn create_task(
     Ok(Json(avs.request_task(key, payload).await?))
 }
 
-/// Waits until the leader replaces a transaction that creates a task, and returns the replacements. This is a long poll: the ledger drops
-/// the replacements once one is confirmed, so a client that polled periodically could miss them.
+/// Waits until the leader replaces a task creation transaction, and returns the hashes of the replacement transactions. This is a long
+/// poll: the ledger drops the replacements once one is confirmed, so a client that polled periodically could miss them.
 async fn replacements(
     State(admin): State<Admin>,
     path: Result<Path<(String, B256)>, PathRejection>,
@@ -247,7 +249,7 @@ async fn deploy(
     query: Result<Query<DeployQuery>, QueryRejection>,
     body: Body,
 ) -> ApiResult<Deployed> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let Query(DeployQuery { sequence, signature, shadow_tasks, shadow_differences }) = query?;
     let bundle = body::bytes(&admin.env, body, MAX_BUNDLE_BYTES).await?;
     let shadow = shadow_tasks.map(|tasks| Shadow { tasks, differences: shadow_differences.unwrap_or_default() });
@@ -256,55 +258,55 @@ async fn deploy(
 }
 
 async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let request: RollbackRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     let publication = Publication { sequence: request.sequence, shadow: None, signature: request.signature };
     Ok(Json(avs.propose_former(request.digest, publication).await?))
 }
 
 async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.approve_bundle(request.digest).await?))
 }
 
 /// Proposes a settings change. Other operators approve it by posting the reply body to `settings/approve`.
 async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<ApproveRequest> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS_BYTES).await?;
     Ok(Json(ApproveRequest { digest: avs.propose_settings(proposal).await? }))
 }
 
 async fn approve_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.approve_settings(request.digest).await?))
 }
 
 async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
-    Ok(Json(avs_of(&admin, path)?.withdraw_settings().await?))
+    Ok(Json(avs_handle(&admin, path)?.withdraw_settings().await?))
 }
 
 async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.remove_member(request.node).await?))
 }
 
 async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Retried { questions: avs.retry_questions(name).await? }))
 }
 
 async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
-    let avs = avs_of(&admin, path)?;
+    let avs = avs_handle(&admin, path)?;
     let name: QuestionName = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Abandoned { voters_missing: avs.abandon_question(name).await? }))
 }
 
 async fn rotate(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
-    Ok(Json(avs_of(&admin, path)?.rotate().await?))
+    Ok(Json(avs_handle(&admin, path)?.rotate().await?))
 }
 
 #[cfg(test)]

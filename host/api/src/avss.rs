@@ -56,7 +56,7 @@ pub struct AvsEntry {
 pub enum AvsState {
     Starting,
     Running(AvsHandle),
-    /// The AVS serves requests as long as there is a handle.
+    /// The AVS keeps serving requests while the handle is `Some`.
     Stopping(Option<AvsHandle>),
     Paused,
     Failed(ErrorBody),

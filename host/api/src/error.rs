@@ -35,7 +35,7 @@ impl ApiError {
         Self { status, body: ErrorBody { code: code.into(), message: message.into() } }
     }
 
-    /// The code of the body.
+    /// The machine-readable error code.
     #[must_use]
     pub fn code(&self) -> &str {
         &self.body.code
@@ -140,7 +140,7 @@ impl From<QueryRejection> for ApiError {
     }
 }
 
-/// Returns a parser's message if it names a missing, unknown or duplicate field. The parser's other messages do not give the expected
+/// Returns a parser's message if it reports a missing, unknown or duplicate field. The parser's other messages do not give the expected
 /// format.
 pub(crate) fn field_error_message(text: &str) -> Option<&str> {
     ["missing field", "unknown field", "duplicate field"].iter().any(|words| text.starts_with(words)).then_some(text)

@@ -80,7 +80,7 @@ pub(crate) struct HealthChecker {
 /// The reply to `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
-    /// Whether neither the node nor an AVS has a problem.
+    /// True if the node and all its AVSs have no problems.
     pub ready: bool,
     /// Problems that affect the whole node.
     #[serde(default)]
@@ -106,7 +106,7 @@ impl HealthChecker {
             return last.clone();
         }
         let checks = self.avss.entries().into_iter().map(async |entry| {
-            let cached = last.avss.get(&entry.avs).filter(|known| now < known.fresh_until);
+            let cached = last.avss.get(&entry.avs).filter(|health| now < health.fresh_until);
             let health = self.health(&entry, cached).await;
             (entry.avs, health)
         });
@@ -118,8 +118,8 @@ impl HealthChecker {
         last.clone()
     }
 
-    /// Returns the health of one AVS. Only a running AVS probes its members. Each AVS is cached separately, so a starting or unhealthy AVS
-    /// does not make the other AVSs probe more often.
+    /// Returns the health of one AVS. Members are probed only for a running AVS. Each AVS is cached separately, so a starting or unhealthy
+    /// AVS does not make the other AVSs probe more often.
     async fn health(&self, entry: &AvsEntry, cached: Option<&AvsHealth>) -> AvsHealth {
         let phase = entry.phase;
         let clock = &self.env.clock;
@@ -159,8 +159,8 @@ pub(crate) async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, 
         lists.retain(|_, list| !list.is_empty());
     }
     let ready = node.is_empty() && problems.is_empty();
-    let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (code, Json(Ready { ready, node, problems, warnings }))
+    let status_code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status_code, Json(Ready { ready, node, problems, warnings }))
 }
 
 /// The reply to `GET /eigen/node`.
@@ -175,8 +175,8 @@ pub(crate) async fn node() -> Json<NodeInfo> {
     Json(NodeInfo { node_name: "eigenshift", spec_version: SPEC_VERSION, node_version: env!("CARGO_PKG_VERSION") })
 }
 
-/// 200: healthy, 206: partly healthy, 503: unhealthy.
-fn code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
+/// Maps the health of AVSs to an HTTP status: 200 if healthy, 206 if partly healthy or starting, 503 if unhealthy.
+fn status_code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
     let (healthy, unhealthy): (Vec<_>, Vec<_>) = states.partition(|state| state.problems.is_empty());
     let is_starting = unhealthy.iter().any(|state| state.phase == Phase::Starting);
     match (healthy.is_empty(), unhealthy.is_empty()) {
@@ -188,7 +188,7 @@ fn code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
 
 pub(crate) async fn node_health(State(checker): State<HealthChecker>) -> StatusCode {
     let report = checker.check().await;
-    if report.node_problems().is_empty() { code(report.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
+    if report.node_problems().is_empty() { status_code(report.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
 /// An AVS, which EigenLayer's API calls a service.
@@ -196,7 +196,7 @@ pub(crate) async fn node_health(State(checker): State<HealthChecker>) -> StatusC
 pub(crate) struct NodeService {
     id: AvsId,
     name: AvsId,
-    /// Its health issues.
+    /// The health issues of the node and the AVS, separated by semicolons.
     description: String,
     status: &'static str,
 }
@@ -231,5 +231,5 @@ pub(crate) async fn service_health(
 ) -> Result<StatusCode, ApiError> {
     let states = checker.check().await.avss;
     let state = states.iter().find(|(id, _)| id.as_str() == avs);
-    state.map(|(_, state)| code(std::iter::once(state))).ok_or_else(unknown_avs)
+    state.map(|(_, state)| status_code(std::iter::once(state))).ok_or_else(unknown_avs)
 }

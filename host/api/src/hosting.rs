@@ -25,7 +25,7 @@ use crate::{ApiError, body};
 /// request's connection breaks.
 #[async_trait]
 pub trait Hosting: Send + Sync + 'static {
-    /// Starts, in the background, an AVS that is configured but not on the node yet. With `bootstrap`, the node bootstraps the AVS's
+    /// Starts, in the background, an AVS that is configured but not on the node yet. If `bootstrap` is true, the node bootstraps the AVS's
     /// cluster.
     ///
     /// # Errors
@@ -44,8 +44,8 @@ pub trait Hosting: Send + Sync + 'static {
     /// As [`Hosting::pause`]; also when the AVS is neither paused nor failed.
     async fn resume(&self, avs: &AvsId) -> Result<(), ApiError>;
 
-    /// Takes this node out of the cluster of a paused or failed AVS, then erases the AVS's data on this node. With `force`, the node does
-    /// not ask the cluster to remove it.
+    /// Takes this node out of the cluster of a paused or failed AVS, then erases the AVS's data on this node. If `force` is true, the node
+    /// does not ask the cluster to remove it.
     ///
     /// # Errors
     /// As [`Hosting::resume`]; also when the cluster cannot remove this node now.
@@ -68,11 +68,11 @@ pub trait Hosting: Send + Sync + 'static {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RecoverRequest {
-    /// The public listener of a member of the successor. Without it, this node bootstraps the successor.
+    /// The public API URL of a member of the successor cluster. If omitted, this node bootstraps the successor.
     pub join: Option<String>,
     /// The id that the successor at `join` must have.
     pub cluster_id: Option<ClusterId>,
-    /// Whether to run only the checks.
+    /// Whether to only check that a recovery is possible, without changing anything.
     pub dry_run: bool,
 }
 
@@ -81,7 +81,8 @@ pub struct RecoverRequest {
 pub struct Recovering {
     /// The successor's epoch.
     pub epoch: Epoch,
-    /// The questions that were open when the majority was lost. Only the node that bootstraps the successor reports them.
+    /// The questions (contract events that become tasks) that were unanswered when the majority was lost. Only the node that bootstraps the
+    /// successor reports them.
     pub open: Option<OpenAtLoss>,
 }
 
@@ -105,7 +106,7 @@ struct RemoveQuery {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LogsQuery {
-    /// Only lines with a higher number than this are returned.
+    /// Only lines with a line number greater than this are returned.
     #[serde(default)]
     after: u64,
 }
@@ -125,7 +126,7 @@ async fn list(State(admin): State<Admin>) -> Json<Vec<AvsEntry>> {
     Json(admin.avss.entries())
 }
 
-fn id(path: AvsPath) -> Result<AvsId, ApiError> {
+fn parse_avs_id(path: AvsPath) -> Result<AvsId, ApiError> {
     path?.parse().map_err(|error: InvalidId| ApiError::malformed(error.to_string()))
 }
 
@@ -135,15 +136,15 @@ async fn add(
     query: Result<Query<AddQuery>, QueryRejection>,
 ) -> ApiResult<()> {
     let Query(AddQuery { found }) = query?;
-    Ok(Json(admin.hosting.add(&id(path)?, found).await?))
+    Ok(Json(admin.hosting.add(&parse_avs_id(path)?, found).await?))
 }
 
 async fn pause(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
-    Ok(Json(admin.hosting.pause(&id(path)?).await?))
+    Ok(Json(admin.hosting.pause(&parse_avs_id(path)?).await?))
 }
 
 async fn resume(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
-    Ok(Json(admin.hosting.resume(&id(path)?).await?))
+    Ok(Json(admin.hosting.resume(&parse_avs_id(path)?).await?))
 }
 
 async fn remove(
@@ -152,11 +153,11 @@ async fn remove(
     query: Result<Query<RemoveQuery>, QueryRejection>,
 ) -> ApiResult<()> {
     let Query(RemoveQuery { force }) = query?;
-    Ok(Json(admin.hosting.remove(&id(path)?, force).await?))
+    Ok(Json(admin.hosting.remove(&parse_avs_id(path)?, force).await?))
 }
 
 async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Recovering> {
-    let avs = id(path)?;
+    let avs = parse_avs_id(path)?;
     let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
     Ok(Json(admin.hosting.recover(&avs, request).await?))
 }
@@ -167,5 +168,5 @@ async fn logs(
     query: Result<Query<LogsQuery>, QueryRejection>,
 ) -> ApiResult<Page> {
     let Query(LogsQuery { after }) = query?;
-    admin.logs.page(&id(path)?, after).map(Json).ok_or_else(unknown_avs)
+    admin.logs.page(&parse_avs_id(path)?, after).map(Json).ok_or_else(unknown_avs)
 }

@@ -5,7 +5,7 @@
 //! # Layout
 //! - [`public`]: joining, responses, status, tasks, certificates, evidence and metrics; [`health`]: health checks.
 //! - `page`: the status page at `/`.
-//! - [`admin`]: creating tasks, rotation and bundles; only on loopback, with a token.
+//! - [`admin`]: creating tasks, rotating the leader or aggregator, and managing plugin bundles; only on loopback, with a token.
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
 //! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.

@@ -29,7 +29,7 @@ pub struct Line {
 /// The reply to a request for log lines, oldest line first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The lines that are still kept.
+    /// The requested lines that are still in the buffer.
     pub lines: Vec<Line>,
     /// The number of requested lines that newer lines have evicted.
     pub lost: u64,
@@ -76,17 +76,17 @@ impl fmt::Debug for Logs {
 }
 
 impl Logs {
-    /// Starts keeping an AVS's lines. Lines that are already kept for the AVS are preserved.
+    /// Starts buffering an AVS's log lines. Lines that are already buffered are preserved.
     pub fn open(&self, avs: &AvsId) {
         self.0.write().entry(avs.to_string()).or_default();
     }
 
-    /// Drops an AVS's lines and stops keeping new ones.
+    /// Drops an AVS's log lines and stops buffering new ones.
     pub fn close(&self, avs: &AvsId) {
         self.0.write().remove(avs.as_str());
     }
 
-    /// Whether lines of this AVS are kept.
+    /// Whether this AVS's log lines are buffered.
     #[must_use]
     pub fn keeps(&self, avs: &str) -> bool {
         self.0.read().contains_key(avs)

@@ -1,7 +1,7 @@
 //! `GET /metrics`, in Prometheus's text format.
 //!
-//! Label cardinality is bounded: `avs` is an AVS of this node; `event`, `phase` and `code` come from the host. Codes chosen by a plugin or
-//! another node are counted under [`OTHER`](eigenshift_engine::counters::OTHER).
+//! Label cardinality is bounded: `avs` is an AVS of this node; the values of `event`, `phase` and `code` are defined by the node itself.
+//! Codes chosen by a plugin or another node are counted under [`OTHER`](eigenshift_engine::counters::OTHER).
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -45,7 +45,7 @@ struct Public {
     env: Env,
     avss: Avss,
     checker: HealthChecker,
-    /// Held during a query and the idle time after it. See [`throttle`].
+    /// Held during a query and during the idle time that follows it. See [`throttle`].
     query_lock: Arc<Mutex<()>>,
     /// Held while the node queries the other members.
     peer_query_lock: Arc<Mutex<()>>,
@@ -139,7 +139,7 @@ async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult
     Ok(Json(public.avss.get(&avs?)?.questions()))
 }
 
-/// Which tasks to return: those with a lower index than `before`, newest first, at most `limit`.
+/// Pagination: selects up to `limit` tasks with an index below `before`, newest first.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PageQuery {
@@ -191,7 +191,7 @@ async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) ->
     Ok(Json(avs.tasks(page.before, page.limit()).into_iter().flat_map(|task| task.certificates).collect()))
 }
 
-/// Returns evidence, newest first. Here `before` is a position in the list, counted from the oldest piece.
+/// Returns evidence, newest first. For this route, `before` is a position in the evidence list, counted from the oldest entry.
 async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Evidence>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;

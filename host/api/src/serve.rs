@@ -54,7 +54,7 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
 
 /// A request body. Once it has been received in full, the client is waiting for this node, so its connection stays open.
 ///
-/// The end of the body is reached only if the handler reads the body. All other handlers reply immediately.
+/// The end of the body is detected only if the handler reads the body. Handlers that do not read it reply immediately.
 struct TrackedBody {
     body: Incoming,
     permit: Arc<ConnectionPermit<Origin>>,

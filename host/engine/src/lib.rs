@@ -9,10 +9,11 @@
 //! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
 //! - `tasks`: the task lifecycle, by role: `create`, `respond`, `aggregate`, `submit` and `verify`. `queue` retries open questions,
-//!   `common` holds shared rules, and `runner` keeps one worker per duty.
-//! - `outbox`: sends all transactions: nonce, signature, cost check, intent in the ledger, broadcast. Includes the operator's [`spending`]
-//!   limit.
-//! - `leader`: the commands that a leader proposes, Raft membership changes, rotation, and the collection of voter approvals.
+//!   `common` holds shared rules, and `runner` keeps one worker running for each of this node's duties.
+//! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
+//!   Includes the operator's [`spending`] limit.
+//! - `leader`: the commands that a leader proposes, Raft membership changes, leader and aggregator rotation, and the collection of voter
+//!   approvals.
 //! - `health`: detects members that cannot lead or aggregate, and decides when to abandon a leader.
 //! - `bundles`: proposes, fetches, activates and rolls back bundles while tasks run.
 //! - [`settings`]: proposals and approvals of settings changes, and the release that each member runs.

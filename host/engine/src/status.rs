@@ -25,9 +25,9 @@ use crate::telemetry::times::{TaskTimes, millis};
 pub struct MemberStatus {
     pub node: NodeId,
     pub operator: Address,
-    /// URL of its public listener.
+    /// The member's public API URL.
     pub http_url: String,
-    /// Whether it votes in the Raft group. Other members are learners.
+    /// Whether the member votes in the Raft group. Other members are learners.
     pub voter: bool,
     /// Whether the leader has marked it as down.
     pub down: bool,
@@ -41,7 +41,7 @@ pub struct MemberStatus {
     /// A human-readable description of its problem, if it has one.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// Time since its last reply to this node. None for this node itself, and on a learner for outbound-only members.
+    /// Time since its last reply to this node. None for this node itself. Also None for an outbound-only member if this node is a learner.
     #[serde(default)]
     pub silent_ms: Option<u64>,
     /// The release that it reports. None until it has replied to this node.
@@ -50,7 +50,7 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// Whether it has no listener. Such a member is never `fit`, even when it is healthy.
+    /// Whether the member accepts no inbound connections. For such a member `fit` is always false, even when the member is healthy.
     #[must_use]
     pub fn is_outbound_only(&self) -> bool {
         self.http_url == OUTBOUND_HTTP_URL
@@ -142,7 +142,7 @@ pub struct TaskStatus {
     /// `open`, `submitting`, `finalized`, `done`, `expired` or `failed`.
     pub phase: String,
     pub aggregator: NodeId,
-    /// How often the task was reassigned to another aggregator.
+    /// Number of times that the task was reassigned to another aggregator.
     pub assignment_epoch: u64,
     /// Index of the log entry that created the task.
     pub created_at: u64,
@@ -161,7 +161,7 @@ pub struct TaskStatus {
     /// Number of operators that were eligible to sign.
     #[serde(default)]
     pub operators: usize,
-    /// Number of signers in the certificate. With several response keys, the lowest number.
+    /// Number of signers in the certificate. If the task has several response keys, this is the lowest number among their certificates.
     #[serde(default)]
     pub signed: usize,
     /// The signers' accounts. Empty in task lists.
@@ -229,7 +229,7 @@ pub struct ObservationStatus {
     pub value: Bytes,
 }
 
-/// A proposed bundle. It becomes active when members with enough stake have loaded it.
+/// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposedStatus {
     pub digest: B256,
@@ -266,7 +266,7 @@ pub struct BundlesStatus {
     /// Who or what activated it.
     #[serde(default)]
     pub active_why: Option<String>,
-    /// Number of tasks since its activation. Members compare their responses during the first `trial-tasks`.
+    /// Number of tasks since its activation. Members compare their responses during the first `trial-tasks` tasks.
     #[serde(default)]
     pub active_tasks: u32,
     /// Name and version of the bundles that are loaded on this node.
@@ -333,20 +333,21 @@ pub struct ProposedSettings {
     pub approved_by: Vec<NodeId>,
     /// How many more voters must approve.
     pub voters_missing: usize,
-    /// Why this node does not sign the proposal yet, if the reason is not just that its operator has not approved it.
+    /// Why this node does not sign the proposal yet: a cooldown, or a blocked automatic upgrade. None if only the operator's approval
+    /// is missing.
     pub waits: Option<String>,
 }
 
-/// A question that has a task, or is waiting for a retry.
+/// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionStatus {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
     /// The transaction that emitted the event.
     pub tx: B256,
-    /// None while no task could be created.
+    /// The question's task. None until a task has been created for it.
     pub task: Option<TaskIndex>,
-    /// Time since its block.
+    /// Time since the block that contains its event.
     pub age_seconds: u64,
     /// Failed attempts.
     pub attempts: u32,
@@ -371,7 +372,7 @@ pub struct ClosedQuestion {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Questions {
     pub open: Vec<QuestionStatus>,
-    /// The last 256 that were closed without a result from this cluster.
+    /// The last 256 questions that were closed without a result from this cluster.
     pub closed: Vec<ClosedQuestion>,
 }
 
@@ -382,12 +383,13 @@ pub struct QuestionsStatus {
     pub open: usize,
     /// Number of questions with a failed attempt.
     pub waiting: usize,
-    /// Estimated number that exist only on chain so far. It may be 30 seconds old, and may include events that the plugin ignores.
+    /// Estimated number of questions that exist on chain but are not in the ledger yet. The estimate may be 30 seconds old, and may include
+    /// events that the plugin ignores.
     pub backlog: usize,
     pub oldest_age_seconds: Option<u64>,
-    /// Why the oldest one has no result.
+    /// Why the oldest open question has no result.
     pub reason: Option<String>,
-    /// The ten oldest in the ledger.
+    /// The ten oldest open questions in the ledger.
     pub oldest: Vec<QuestionStatus>,
     /// For how long after its block's timestamp a question keeps being retried. None if it gets a single attempt.
     pub deadline_ms: Option<u64>,
@@ -421,7 +423,7 @@ pub struct AvsStatus {
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
     pub settings: Option<Settings>,
-    /// How often the settings have changed.
+    /// Number of times that the settings have changed.
     #[serde(default)]
     pub settings_revision: u64,
     #[serde(default)]
@@ -438,7 +440,7 @@ pub struct AvsStatus {
     pub counters: BTreeMap<String, u64>,
     /// Why this node stopped applying entries, if it did.
     pub halted: Option<String>,
-    /// Earlier releases do not report this.
+    /// What this node has spent on the AVS's transactions. Earlier releases do not report this.
     #[serde(default)]
     pub spending: SpendingStatus,
     /// The newest block of the AVS's chain that this node knows.

@@ -20,12 +20,14 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the AVS's current options. May wait for the AVS's chain.
     async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError>;
 
-    /// Like [`Source::options`], with the additional options of [`AvsSetup`]. The node calls only this one.
+    /// Like [`Source::options`], with the additional options of [`AvsSetup`]. The node calls this method, and never calls `options`
+    /// directly.
     async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {
         self.options(avs).await.map(AvsSetup::from)
     }
 
-    /// Makes this node the bootstrap node of the AVS: options returned from now on must say so.
+    /// Makes this node the bootstrap node of the AVS: the options returned from now on must use
+    /// [`Entrance::bootstrap`](crate::Entrance::bootstrap).
     fn found(&self, avs: &AvsId);
 }
 
@@ -63,7 +65,7 @@ impl Hosting for Control {
             source.found(avs);
         }
         let name = avs.clone();
-        // Do not wait for the start: the list of AVSs shows its progress.
+        // Do not wait for the AVS to start: the list of AVSs shows the progress.
         drop(node.begin_add(avs, true, async move { source.setup(&name).await })?);
         Ok(())
     }

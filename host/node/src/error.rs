@@ -358,19 +358,19 @@ impl NodeError {
 }
 
 /// The error for a corrupt file.
-pub(crate) fn damaged(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
+pub(crate) fn corrupt_file_error(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
     let why =
         format!("{why}; nothing was overwritten: repair or restore the file, or rejoin with an empty data directory");
     NodeError::Directory { path: path.to_owned(), why }
 }
 
 /// The error for a transient fault, such as a full disk.
-pub(crate) fn unusable(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
+pub(crate) fn transient_disk_error(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
     let why = format!("{why}; check the free disk space and the file's owner, then try again");
     NodeError::Directory { path: path.to_owned(), why }
 }
 
 /// The error for a file or folder that cannot be read or written.
 pub(crate) fn directory_error(path: &Path, error: &std::io::Error) -> NodeError {
-    if is_corruption(error) { damaged(path, error) } else { unusable(path, error) }
+    if is_corruption(error) { corrupt_file_error(path, error) } else { transient_disk_error(path, error) }
 }

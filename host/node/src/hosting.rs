@@ -3,10 +3,10 @@
 //! Only one operation runs on an AVS at a time; other AVSs are not blocked. An operation runs to completion even if its caller stops
 //! waiting.
 //!
-//! - `starting` becomes `running`, or `failed` with the reason. A pause cancels the start.
-//! - `running` becomes `stopping`, then `paused`. It becomes `failed` when the cluster removes this node, or when the
+//! - `starting` becomes `running`, or `failed_state` with the reason. A pause cancels the start.
+//! - `running` becomes `stopping`, then `paused`. It becomes `failed_state` when the cluster removes this node, or when the
 //!   Raft group stops.
-//! - `paused` and `failed` become `starting` again, or the AVS is removed and leaves the list. The node retries automatically after a
+//! - `paused` and `failed_state` become `starting` again, or the AVS is removed and leaves the list. The node retries automatically after a
 //!   transient failure, such as a full disk.
 
 use std::future::Future;
@@ -29,7 +29,7 @@ use crate::launch::{AvsResources, Start};
 use crate::node::{AvsOptions, Inner, Node};
 use crate::setup::AvsSetup;
 
-/// How long a pause waits for the tasks that this node aggregates.
+/// How long pausing an AVS waits for the tasks that this node aggregates to end.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Initial backoff before a failed AVS is restarted. It doubles with each further failure.
@@ -49,7 +49,7 @@ struct KeyClaim {
 /// One AVS on this node.
 pub(crate) struct Slot {
     pub avs: AvsId,
-    operating: Arc<tokio::sync::Mutex<()>>,
+    operation_lock: Arc<tokio::sync::Mutex<()>>,
     /// Cancels the start in progress.
     cancel_start: Mutex<CancellationToken>,
     running: Mutex<Option<RunningAvs>>,
@@ -61,14 +61,14 @@ pub(crate) struct Slot {
 /// The most recent automatic restart of a failed AVS.
 #[derive(Clone, Copy)]
 struct Retry {
-    /// The backoff that preceded it.
+    /// The backoff that preceded the restart.
     after: Duration,
     /// When it happened (monotonic).
     at: Duration,
 }
 
 struct RunningAvs {
-    opened: AvsResources,
+    resources: AvsResources,
     /// Cancels [`Inner::watch`].
     ended: CancellationToken,
 }
@@ -77,7 +77,7 @@ impl Slot {
     fn new(avs: &AvsId) -> Arc<Self> {
         Arc::new(Self {
             avs: avs.clone(),
-            operating: Arc::default(),
+            operation_lock: Arc::default(),
             cancel_start: Mutex::default(),
             running: Mutex::new(None),
             claim: Mutex::new(None),
@@ -86,11 +86,11 @@ impl Slot {
     }
 
     fn begin_operation(&self) -> Result<Operation, NodeError> {
-        Arc::clone(&self.operating).try_lock_owned().map_err(|_| NodeError::Busy)
+        Arc::clone(&self.operation_lock).try_lock_owned().map_err(|_| NodeError::Busy)
     }
 }
 
-fn failed(error: &NodeError) -> AvsState {
+fn failed_state(error: &NodeError) -> AvsState {
     AvsState::Failed(ErrorBody { code: error.code().to_owned(), message: error.to_string() })
 }
 
@@ -139,7 +139,8 @@ impl Node {
 
     /// Restarts a paused or failed AVS.
     ///
-    /// [`NodeError::Busy`], [`NodeError::NotPaused`] and [`NodeError::Unknown`] change nothing. Any other error leaves the AVS failed.
+    /// [`NodeError::Busy`], [`NodeError::NotPaused`] and [`NodeError::Unknown`] leave the AVS unchanged. After any other error, the AVS is
+    /// in the `failed_state` phase.
     pub async fn resume(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
@@ -154,11 +155,11 @@ impl Node {
         self.0.pause(avs).await
     }
 
-    /// Removes a paused or failed AVS. The cluster removes this node, and the node deletes the AVS's log, bundles and key-value store. It
-    /// keeps the signing guard (its record of signed responses, for slashing protection), in case the operator rejoins.
+    /// Removes a paused or failed AVS. The cluster removes this node, and the node deletes the AVS's Raft log, plugin bundles and key-value
+    /// store. It keeps the signing guard (its record of signed responses, for slashing protection), in case the operator rejoins.
     ///
-    /// With `force`, the node does not ask the cluster. The cluster then counts it as a member that is down.
-    /// [`NodeError::LastMember`] and [`NodeError::NotLeft`] change nothing.
+    /// If `force` is true, the node does not ask the cluster to remove it. The cluster then treats the node as a member that is down.
+    /// If the call fails with [`NodeError::LastMember`] or [`NodeError::NotLeft`], nothing has changed.
     pub async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), NodeError> {
         self.0.remove(avs, force).await
     }
@@ -182,7 +183,7 @@ impl Inner {
         self.env.spawn(work.instrument(tracing::error_span!("avs", %avs)))
     }
 
-    /// Starts an AVS in the background. With `rejoin`, an AVS that left its cluster rejoins it.
+    /// Starts an AVS in the background. If `rejoin` is true, an AVS that left its cluster rejoins it.
     pub fn begin_add(
         self: &Arc<Self>,
         avs: &AvsId,
@@ -280,7 +281,7 @@ impl Inner {
 
     /// Marks an AVS as failed. If the error is transient, schedules a restart, unless the operator intervenes first.
     fn fail(self: &Arc<Self>, slot: &Arc<Slot>, why: &NodeError) {
-        self.avss.set(&slot.avs, failed(why));
+        self.avss.set(&slot.avs, failed_state(why));
         let Some(source) = self.source.get().cloned().filter(|_| why.is_transient()) else { return };
         let clock = Arc::clone(&self.env.clock);
         let recent = slot.last_retry.lock().filter(|last| clock.monotonic() < last.at + MAX_RESTART_BACKOFF * 2);
@@ -311,27 +312,27 @@ impl Inner {
         start: &Start,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send,
     ) -> Result<AvsHandle, NodeError> {
-        let mut opened = AvsResources::default();
+        let mut resources = AvsResources::default();
         let starting = async {
             let options = start.unless_cancelled(options).await?;
             self.claim(slot, &options.options).await?;
-            start.run(options, &mut opened).await
+            start.run(options, &mut resources).await
         };
         match starting.await {
             Ok((handle, record)) => {
                 let ended = CancellationToken::new();
-                self.watch(slot, record, &opened, ended.clone());
-                *slot.running.lock() = Some(RunningAvs { opened, ended });
+                self.watch(slot, record, &resources, ended.clone());
+                *slot.running.lock() = Some(RunningAvs { resources, ended });
                 self.avss.set(&slot.avs, AvsState::Running(handle.clone()));
                 tracing::info!(node = %handle.identity().node, cluster = %handle.identity().cluster, "running");
                 Ok(handle)
             }
             Err(error) => {
-                self.close(&slot.avs, opened).await;
+                self.close(&slot.avs, resources).await;
                 *slot.claim.lock() = None;
                 match error {
                     NodeError::Left => self.forget(&slot.avs),
-                    NodeError::Cancelled => self.avss.set(&slot.avs, failed(&error)),
+                    NodeError::Cancelled => self.avss.set(&slot.avs, failed_state(&error)),
                     _ => {
                         tracing::error!(code = error.code(), "not started: {error}");
                         self.fail(slot, &error);
@@ -350,8 +351,8 @@ impl Inner {
         // Hold the lock throughout: of two AVSs that start concurrently, the second must see the first one's key.
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {
-            let taken = other.claim.lock();
-            if taken.as_ref().is_some_and(|taken| taken.key == claim.key && !(taken.shared && claim.shared)) {
+            let other_claim = other.claim.lock();
+            if other_claim.as_ref().is_some_and(|other_claim| other_claim.key == claim.key && !(other_claim.shared && claim.shared)) {
                 return Err(NodeError::SharedKey { other: other.avs.clone() });
             }
         }
@@ -362,9 +363,9 @@ impl Inner {
     pub async fn pause(self: &Arc<Self>, avs: &AvsId) -> Result<(), NodeError> {
         let slot = self.slot(avs)?;
         let operation = if matches!(self.avss.state(avs), Some(AvsState::Starting)) {
-            // A start holds the lock. Cancel it and wait for it to finish.
+            // The start operation holds the lock. Cancel the start, and wait for it to finish.
             slot.cancel_start.lock().cancel();
-            Arc::clone(&slot.operating).lock_owned().await
+            Arc::clone(&slot.operation_lock).lock_owned().await
         } else {
             slot.begin_operation()?
         };
@@ -378,8 +379,8 @@ impl Inner {
             // Persist this first, so that the AVS stays paused if the process crashes midway.
             node.set_paused(&slot.avs, true).await?;
             let running = slot.running.lock().take();
-            if let Some(RunningAvs { opened, ended }) = running {
-                if let Some(handle) = opened.handle() {
+            if let Some(RunningAvs { resources, ended }) = running {
+                if let Some(handle) = resources.handle() {
                     node.avss.set(&slot.avs, AvsState::Stopping(Some(handle.clone())));
                     tokio::select! {
                         () = handle.retire(DRAIN_TIMEOUT) => {}
@@ -388,7 +389,7 @@ impl Inner {
                 }
                 node.avss.set(&slot.avs, AvsState::Stopping(None));
                 ended.cancel();
-                node.close(&slot.avs, opened).await;
+                node.close(&slot.avs, resources).await;
                 tracing::info!("paused");
             }
             node.avss.set(&slot.avs, AvsState::Paused);
@@ -417,13 +418,13 @@ impl Inner {
 
     /// Closes an AVS that stopped on its own, and marks it as failed. Does nothing if it was paused in the meantime.
     pub async fn ended(self: &Arc<Self>, slot: &Arc<Slot>, ended: &CancellationToken, why: NodeError) {
-        let _operation = Arc::clone(&slot.operating).lock_owned().await;
+        let _operation = Arc::clone(&slot.operation_lock).lock_owned().await;
         if ended.is_cancelled() {
             return;
         }
         let running = slot.running.lock().take();
-        if let Some(RunningAvs { opened, .. }) = running {
-            self.close(&slot.avs, opened).await;
+        if let Some(RunningAvs { resources, .. }) = running {
+            self.close(&slot.avs, resources).await;
         }
         self.fail(slot, &why);
     }
@@ -434,11 +435,11 @@ impl Inner {
         let closing = slots.iter().map(|slot| {
             let closing = async {
                 // Wait for the operation in progress, which `stop` has already cancelled.
-                let _operation = slot.operating.lock().await;
+                let _operation = slot.operation_lock.lock().await;
                 let running = slot.running.lock().take();
-                if let Some(RunningAvs { opened, ended }) = running {
+                if let Some(RunningAvs { resources, ended }) = running {
                     ended.cancel();
-                    self.close(&slot.avs, opened).await;
+                    self.close(&slot.avs, resources).await;
                 }
                 self.avss.remove(&slot.avs);
             };
@@ -450,7 +451,7 @@ impl Inner {
     pub fn kill_all(&self) {
         for slot in self.slots.lock().values() {
             if let Some(running) = slot.running.lock().take() {
-                running.opened.kill();
+                running.resources.kill();
             }
             self.avss.remove(&slot.avs);
         }

@@ -9,7 +9,7 @@ use eigenshift_types::{ClusterId, Epoch, NodeId, NodeKey, Service, frame};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::error::{NodeError, damaged, directory_error};
+use crate::error::{NodeError, corrupt_file_error, directory_error};
 use crate::membership::StartOfLedger;
 
 const VERSION: u8 = 1;
@@ -33,7 +33,7 @@ pub struct Record {
     pub guarded: bool,
     /// Whether the cluster removed this node. A removed node does not start again.
     pub removed: bool,
-    /// The initial ledger entry that the bootstrap node has yet to write.
+    /// The initial entry of the ledger (the Raft state machine), if the bootstrap node has not written it yet.
     #[serde(default)]
     pub start: Option<StartOfLedger>,
     /// The other members at the time of joining.
@@ -73,7 +73,7 @@ pub fn read(env: &Env, directory: &Path) -> Result<Option<Record>, NodeError> {
     let Some(bytes) = env.disk.read(&path, MAX_RECORD_BYTES).map_err(|error| directory_error(&path, &error))? else {
         return Ok(None);
     };
-    frame::decode(VERSION, &bytes, usize::MAX).map(Some).map_err(|error| damaged(&path, &error))
+    frame::decode(VERSION, &bytes, usize::MAX).map(Some).map_err(|error| corrupt_file_error(&path, &error))
 }
 
 /// Durably writes the record to an AVS's directory.
@@ -86,9 +86,9 @@ pub fn write(env: &Env, directory: &Path, record: &Record) -> Result<(), NodeErr
 /// Reads the node's key, or creates it on first start.
 pub fn node_key(env: &Env, directory: &Path) -> Result<NodeKey, NodeError> {
     let path = directory.join("node.key");
-    let known = env.disk.read(&path, 64).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
-    if let Some(bytes) = known {
-        let seed: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| damaged(&path, &"expected 32 bytes"))?;
+    let stored = env.disk.read(&path, 64).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
+    if let Some(bytes) = stored {
+        let seed: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| corrupt_file_error(&path, &"expected 32 bytes"))?;
         return Ok(NodeKey::from_seed(seed));
     }
     let seed = Zeroizing::new(env.random_32());
@@ -99,9 +99,9 @@ pub fn node_key(env: &Env, directory: &Path) -> Result<NodeKey, NodeError> {
 /// Reads the admin token, or creates one of 64 hexadecimal digits on first start.
 pub fn admin_token(env: &Env, directory: &Path) -> Result<Zeroizing<String>, NodeError> {
     let path = directory.join("admin.token");
-    let known = env.disk.read(&path, 1024).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
-    if let Some(bytes) = known {
-        let text = std::str::from_utf8(&bytes).map_err(|error| damaged(&path, &error))?;
+    let stored = env.disk.read(&path, 1024).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
+    if let Some(bytes) = stored {
+        let text = std::str::from_utf8(&bytes).map_err(|error| corrupt_file_error(&path, &error))?;
         return Ok(Zeroizing::new(text.trim().to_owned()));
     }
     let token = Zeroizing::new(hex::encode(*Zeroizing::new(env.random_32())));

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 #[cfg(feature = "wasm")]
-use crate::error::unusable;
+use crate::error::transient_disk_error;
 use crate::error::{NodeError, directory_error};
 use crate::hosting::Slot;
 use crate::identity::{self, Predecessor, Record};
@@ -54,7 +54,7 @@ pub(crate) struct AvsResources {
 }
 
 impl AvsResources {
-    /// Holds only a Raft group.
+    /// Creates resources that consist of only a Raft group.
     pub fn of(group: Group) -> Self {
         Self { group: Some(group), ..Self::default() }
     }
@@ -120,14 +120,14 @@ impl Start {
         }
     }
 
-    /// Starts an AVS. After an error, the caller must close `opened`.
-    pub async fn run(&self, setup: AvsSetup, opened: &mut AvsResources) -> Result<(AvsHandle, Record), NodeError> {
+    /// Starts an AVS. After an error, the caller must close `resources`.
+    pub async fn run(&self, setup: AvsSetup, resources: &mut AvsResources) -> Result<(AvsHandle, Record), NodeError> {
         let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline } = setup;
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
         let folder = directory.clone();
         let plan = node.disk(move |env| RecoveryPlan::read(env, &folder)).await?;
-        let known = self.earlier_record(&options, plan.as_ref()).await?;
+        let known = self.read_previous_record(&options, plan.as_ref()).await?;
         // After a recovery, the configured cluster id may still be that of the predecessor cluster.
         let pending =
             plan.as_ref().filter(|plan| known.as_ref().is_some_and(|known| known.cluster == plan.predecessor));
@@ -149,7 +149,7 @@ impl Start {
             wallet: options.wallet.as_ref(),
             node_key: &node.key,
             statement: statement.as_ref(),
-            former: known.as_ref().map(|former| (former.cluster, former.node)),
+            previous: known.as_ref().map(|previous| (previous.cluster, previous.node)),
             used: &used,
             urls: &node.urls,
             cluster_id,
@@ -159,12 +159,12 @@ impl Start {
             Logic::NativeVersions { first, others } => LoadedLogic { callbacks: first, bundles: Some(others) },
             #[cfg(feature = "wasm")]
             Logic::Plugin(plugin) => {
-                self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, opened).await?
+                self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, resources).await?
             }
         };
-        // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its former
+        // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
         // contracts.
-        let predecessor = known.as_ref().map(|former| Predecessor { node: former.node, guarded: former.guarded });
+        let predecessor = known.as_ref().map(|previous| Predecessor { node: previous.node, guarded: previous.guarded });
         let record = match (known, pending.map(|plan| &plan.role), &options.entrance) {
             (Some(record), ..) if !record.removed => record,
             (_, Some(Role::Bootstrap(succession)), _) => {
@@ -176,7 +176,7 @@ impl Start {
                 predecessor,
                 ..self.unless_cancelled(applicant.join(std::slice::from_ref(url), *registry)).await?
             },
-            (Some(former), None, Entrance::Found { .. }) if former.service == options.service => {
+            (Some(previous), None, Entrance::Found { .. }) if previous.service == options.service => {
                 return Err(NodeError::FoundedBefore);
             }
             (_, None, Entrance::Found { settings, start_block }) => {
@@ -204,8 +204,8 @@ impl Start {
         let replica = Replica::default();
         let group = node.start_group(&record, &replica).await?;
         group.peers().redirect(&raft_urls);
-        opened.group = Some(group.clone());
-        opened.replica = Some(replica.clone());
+        resources.group = Some(group.clone());
+        resources.replica = Some(replica.clone());
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
             let (queue, publication) = match plan.map(|plan| plan.role) {
@@ -245,15 +245,15 @@ impl Start {
             io_pool: node.io_pool.clone(),
         };
         let handle = eigenshift_engine::avs::start(&node.env, engine).await?;
-        opened.handle = Some(handle.clone());
+        resources.handle = Some(handle.clone());
         // The signing guard exists now. The next start must find it.
         let record = Record { guarded: true, start: None, ..record };
         node.write_record(&record.service.avs, &record).await?;
         Ok((handle, record))
     }
 
-    /// Returns the record of an earlier start. Fails if the AVS must not start from that record.
-    async fn earlier_record(
+    /// Returns the membership record from a previous start. Fails if the AVS must not start from that record.
+    async fn read_previous_record(
         &self,
         options: &AvsOptions<BlsKey>,
         plan: Option<&RecoveryPlan>,
@@ -278,7 +278,7 @@ impl Start {
     /// none of the blocks that the cluster knows.
     async fn check_chain(&self, options: &AvsOptions<BlsKey>, is_resuming: bool) -> Result<(), NodeError> {
         let first = options.chain.header_by_number(0);
-        // Without a reply, assume that the chain is the same.
+        // If the endpoint does not reply, assume that the chain is the same.
         let Some(Ok(Some(first))) = self.node.env.timeout(GENESIS_READ_TIMEOUT, first).await else { return Ok(()) };
         let avs = &options.service.avs;
         let hash = format!("{}\n", first.block.hash);
@@ -308,7 +308,7 @@ impl Start {
         service: &eigenshift_types::Service,
         chain: Arc<dyn eigenshift_chain::Chain>,
         mut options: crate::plugins::PluginOptions,
-        opened: &mut AvsResources,
+        resources: &mut AvsResources,
     ) -> Result<LoadedLogic, NodeError> {
         let node = &*self.node;
         // Keep the permit until the plugin is loaded.
@@ -318,9 +318,9 @@ impl Start {
         {
             options.provided.keyvalue = Some(node.plugins.open_keyvalue(&node.env, &directory).await?);
         }
-        opened.keyvalue.clone_from(&options.provided.keyvalue);
+        resources.keyvalue.clone_from(&options.provided.keyvalue);
         let files = crate::plugins::BundleFiles::open(node, service.clone(), chain, &options).await;
-        let files = files.map_err(|error| unusable(&directory, &error))?;
+        let files = files.map_err(|error| transient_disk_error(&directory, &error))?;
         let callbacks = self.unless_cancelled(async { Ok(files.callbacks(options.bundle).await?) }).await?;
         Ok(LoadedLogic { callbacks, bundles: Some(Arc::new(files)) })
     }
@@ -386,7 +386,7 @@ impl Inner {
         let from = owner(predecessor.node);
         let to = owner(record.node);
         self.disk(move |env| match Guard::pass_on(env, &path, from, to) {
-            // The earlier node never signed.
+            // The previous node never signed anything.
             Err(GuardError::Missing) if !predecessor.guarded => Ok(()),
             passed => passed.map_err(|error| NodeError::Engine(StartError::Guard(error))),
         })
@@ -433,16 +433,16 @@ impl Inner {
     }
 
     /// Closes an AVS's resources, so that it can be restarted.
-    pub async fn close(&self, avs: &AvsId, opened: AvsResources) {
-        if let Some(handle) = opened.handle {
+    pub async fn close(&self, avs: &AvsId, resources: AvsResources) {
+        if let Some(handle) = resources.handle {
             handle.shutdown().await;
         }
-        if let Some(group) = opened.group {
+        if let Some(group) = resources.group {
             group.shutdown().await;
         }
-        drop(opened.replica);
+        drop(resources.replica);
         #[cfg(feature = "wasm")]
-        if let Some(store) = opened.keyvalue {
+        if let Some(store) = resources.keyvalue {
             self.plugins.close_keyvalue(store).await;
         }
         let store = self.open.lock().as_ref().map(|open| open.store.clone());
@@ -452,8 +452,8 @@ impl Inner {
     }
 
     /// Stops the AVS on this node when its cluster removes the node, or when its Raft group stops.
-    pub fn watch(self: &Arc<Self>, slot: &Arc<Slot>, record: Record, opened: &AvsResources, ended: CancellationToken) {
-        let (Some(group), Some(replica), Some(handle)) = (&opened.group, &opened.replica, &opened.handle) else {
+    pub fn watch(self: &Arc<Self>, slot: &Arc<Slot>, record: Record, resources: &AvsResources, ended: CancellationToken) {
+        let (Some(group), Some(replica), Some(handle)) = (&resources.group, &resources.replica, &resources.handle) else {
             return;
         };
         let mut removed = group.removed();
@@ -464,7 +464,7 @@ impl Inner {
         let stop = self.stop.clone();
         let node: Weak<Self> = Arc::downgrade(self);
         let slot = Arc::clone(slot);
-        let disk_failure = opened.disk_failure();
+        let disk_failure = resources.disk_failure();
         let fatal = Arc::clone(&self.fatal);
         self.env.spawn(async move {
             let was_removed = tokio::select! {
@@ -502,7 +502,7 @@ impl Inner {
         });
     }
 
-    /// Deletes the AVS's log, bundles and key-value store. Keeps its record, the signing guard and evidence.
+    /// Deletes the AVS's Raft log, plugin bundles and key-value store. Keeps its membership record, the signing guard and evidence.
     pub async fn erase(&self, avs: &AvsId, record: Option<Record>) -> Result<(), NodeError> {
         let store = self.open.lock().as_ref().map(|open| open.store.clone()).ok_or(NodeError::Stopping)?;
         store.forget(avs).await?;

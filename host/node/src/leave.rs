@@ -17,7 +17,7 @@ use crate::node::Inner;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The reason for the removal that the ledger stores.
+/// The removal reason that is stored in the ledger (the Raft state machine).
 const REMOVAL_REASON: &str = "its operator removed the AVS from the host";
 
 impl Inner {
@@ -28,7 +28,7 @@ impl Inner {
         let Some(record) = record else { return self.erase(avs, None).await };
         if !record.removed {
             if !force {
-                self.resign(avs, &record).await?;
+                self.request_removal(avs, &record).await?;
             }
             // Store this before deleting anything: the node must never start as a member again.
             self.write_record(avs, &Record { removed: true, ..record.clone() }).await?;
@@ -37,22 +37,22 @@ impl Inner {
     }
 
     /// Runs only the Raft group, without the AVS's logic and without signing, until the cluster has removed this node.
-    async fn resign(&self, avs: &AvsId, record: &Record) -> Result<(), NodeError> {
+    async fn request_removal(&self, avs: &AvsId, record: &Record) -> Result<(), NodeError> {
         let replica = Replica::default();
         let group = self.start_group(record, &replica).await?;
         let ledger = self.ledger(record, &replica, &group);
         let mut blocker = "there is currently no leader".to_owned();
-        let resigned = tokio::select! {
-            resigned = self.until_removed(record, &group, &ledger, &mut blocker) => resigned,
+        let result = tokio::select! {
+            result = self.wait_until_removed(record, &group, &ledger, &mut blocker) => result,
             () = self.env.clock.sleep(REMOVAL_TIMEOUT) => Err(None),
             () = self.stop.cancelled() => Err(Some(NodeError::Stopping)),
         };
         self.close(avs, AvsResources::of(group)).await;
-        resigned.map_err(|error| error.unwrap_or(NodeError::NotLeft(blocker)))
+        result.map_err(|error| error.unwrap_or(NodeError::NotLeft(blocker)))
     }
 
     /// Waits until the cluster has removed this node. Meanwhile, `blocker` holds the reason why this node is still a member.
-    async fn until_removed(
+    async fn wait_until_removed(
         &self,
         record: &Record,
         group: &Group,

@@ -1,6 +1,6 @@
 //! Run EigenShift in a process: one node, many AVSs.
 //!
-//! For the `eigenshift` binary, and for Rust teams that embed the node in their own program.
+//! For the `eigenshift` binary, and for Rust programs that embed the node.
 //!
 //! # Example
 //! One operator starts a node on an embedded chain, bootstraps a cluster, and certifies the square of 7.
@@ -75,7 +75,8 @@
 //!   AVS's cluster.
 //! - [`membership`]: bootstraps a cluster, or joins one. [`statement`]: the join authorization that an operator signs in a wallet.
 //! - [`identity`]: a node's persistent identity and memberships.
-//! - [`plugins`] (feature `wasm`): an AVS's plugins and their bundles on disk. `requests` detects requests that a plugin cannot decode.
+//! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
+//!   requests that a plugin cannot decode.
 //! - [`native`]: native Rust callbacks instead of a plugin.
 //! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
 //!
@@ -91,7 +92,7 @@
 //! - An operation on one AVS does not wait for operations on other AVSs. An operation that fails leaves no file open.
 //! - A node that leaves an AVS's cluster keeps its signing guard, the record of what it signed (slashing protection). If the operator
 //!   rejoins on this host, the new node never signs a conflicting response.
-//! - A joining node trusts a member's key only if a registered operator signed it. The node reads the operator registry
+//! - A joining node trusts a member's node key only if a registered operator signed that key. The node reads the operator registry
 //!   through its own chain endpoint.
 //!
 //! # Not here

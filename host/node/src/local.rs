@@ -47,7 +47,7 @@ pub fn setup<'a>(chain: &'a dyn Chain, env: &'a Env, wallet: &'a dyn Signer) -> 
     Setup { chain, env, wallet, timeout: SETUP_TIMEOUT }
 }
 
-/// Deploys an operator registry for keys over `curve`. `owner` administers it.
+/// Deploys an operator registry for BLS keys on `curve`. `owner` administers it.
 pub async fn deploy_registry(owner: &Setup<'_>, curve: Curve) -> Result<Address, Error> {
     let artifact = match curve {
         Curve::Bn254 => REGISTRY,

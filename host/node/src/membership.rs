@@ -32,19 +32,19 @@ pub(crate) struct Applicant<'a> {
     pub node_key: &'a NodeKey,
     pub statement: Option<&'a SignedJoin>,
     /// The previous membership recorded in this data directory.
-    pub former: Option<(ClusterId, NodeId)>,
+    pub previous: Option<(ClusterId, NodeId)>,
     pub used: &'a UsedIds,
     pub urls: &'a Urls,
     /// If set, the only cluster that the node may be a member of.
     pub cluster_id: Option<ClusterId>,
 }
 
-/// The initial ledger entry, written by the bootstrap node.
+/// The initial entry of the ledger (the Raft state machine), written by the bootstrap node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOfLedger {
     /// The cluster's initial settings.
     pub settings: Settings,
-    /// The initially active bundle.
+    /// The digest of the initially active plugin bundle.
     pub bundle_digest: B256,
     /// The first block whose events create tasks.
     pub start_block: u64,
@@ -54,20 +54,20 @@ pub struct StartOfLedger {
 const REPLY_TIMEOUT: Duration = Duration::from_secs(40);
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// The node gives up after this many rounds in which members reject the join. One rejection is not final, because a member may still resend
-/// a reply that was lost.
+/// The node stops retrying after this many rounds in which members reject the join. One rejection is not final, because a member may still
+/// resend a reply that was lost.
 const MAX_REJECTED_ROUNDS: u32 = 4;
 
 /// Asks a member for a join challenge. The reply also contains the member's cluster id.
 pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Service) -> Result<Challenge, NodeError> {
     let request = ChallengeRequest { ledger: *LEDGER_VERSIONS.end() };
-    let asked = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, REPLY_TIMEOUT).await;
-    let challenge: Challenge = asked.map_err(|error| NodeError::Join(error.to_string()))?;
+    let reply = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, REPLY_TIMEOUT).await;
+    let challenge: Challenge = reply.map_err(|error| NodeError::Join(error.to_string()))?;
     if challenge.service == *service { Ok(challenge) } else { Err(NodeError::OtherService { url: url.to_owned() }) }
 }
 
-/// Explains why a member did not admit a node with these URLs.
-fn refused(urls: &Urls, error: PostError) -> NodeError {
+/// Converts a member's rejection of a join into a [`NodeError`]. `urls` are the URLs of the joining node.
+fn join_rejection_error(urls: &Urls, error: PostError) -> NodeError {
     let code = if let PostError::Refused { code, .. } = &error { code.as_str() } else { "" };
     match code {
         // Members of earlier releases try to reach the placeholder URL of an outbound-only node, and fail.
@@ -75,11 +75,11 @@ fn refused(urls: &Urls, error: PostError) -> NodeError {
         "unreachable-url" => NodeError::Join(format!(
             "{error}. If you cannot open ports, set `outbound-only = true` in [node] instead of raft-url and http-url"
         )),
-        _ => statement::refused(error),
+        _ => statement::rejection_error(error),
     }
 }
 
-pub(crate) fn chain_failed(error: eigenshift_chain::Error) -> NodeError {
+pub(crate) fn chain_error(error: eigenshift_chain::Error) -> NodeError {
     NodeError::Chain(error.to_string())
 }
 
@@ -123,11 +123,11 @@ impl Applicant<'_> {
             raft_url: self.urls.raft.clone(),
             http_url: self.urls.http.clone(),
             node_key: self.node_key.public(),
-            block: self.chain.head().await.map_err(chain_failed)?.block,
+            block: self.chain.head().await.map_err(chain_error)?.block,
             issuer,
             challenge,
         };
-        sign_join(self.wallet, join).await.map_err(chain_failed)
+        sign_join(self.wallet, join).await.map_err(chain_error)
     }
 
     /// Fails if the operator has configured a different cluster id.
@@ -151,7 +151,7 @@ impl Applicant<'_> {
         }
     }
 
-    /// The record of a new cluster with this node as its first member.
+    /// Returns the membership record for a new cluster with this node as its first member.
     pub async fn bootstrap(&self, start: StartOfLedger) -> Result<Record, NodeError> {
         if self.urls.is_outbound_only() {
             return Err(NodeError::OutboundOnlyBootstrap);
@@ -204,7 +204,7 @@ impl Applicant<'_> {
         Ok(())
     }
 
-    /// Asks the members at `urls` in turn until one of them admits this node.
+    /// Asks the members at `urls` one after another until one of them admits this node.
     ///
     /// Fails only when a retry cannot help: a member serves a different AVS or lists a member whose key no registered operator signed, the
     /// join authorization is invalid, or the cluster does not support outbound-only members.
@@ -256,14 +256,14 @@ impl Applicant<'_> {
                     "the join authorization is for another cluster than that of {url}"
                 )));
             }
-            let block = self.chain.head().await.map_err(chain_failed)?.block;
+            let block = self.chain.head().await.map_err(chain_error)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);
             http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT)
                 .await
-                .map_err(|error| refused(self.urls, error))?
+                .map_err(|error| join_rejection_error(self.urls, error))?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
-            http.post(url, &path, &signed, REPLY_TIMEOUT).await.map_err(|error| refused(self.urls, error))?
+            http.post(url, &path, &signed, REPLY_TIMEOUT).await.map_err(|error| join_rejection_error(self.urls, error))?
         };
         let peers = self.trusted_peers(url, &challenge, &joined, registry).await?;
         Ok(Record { peers, ..self.record(challenge.cluster_id, challenge.epoch, joined.node) })
@@ -281,7 +281,7 @@ impl Applicant<'_> {
         registry: Registry,
     ) -> Result<Vec<Peer>, NodeError> {
         let untrusted = |node| Err(NodeError::UntrustedMember { url: url.to_owned(), node });
-        let head = self.source.head().await.map_err(chain_failed)?.block;
+        let head = self.source.head().await.map_err(chain_error)?.block;
         let mut peers = Vec::new();
         for member in &joined.members {
             let join = &member.join.join;
@@ -290,12 +290,12 @@ impl Applicant<'_> {
                 return untrusted(member.node);
             }
             let is_registered = registry::is_registered(self.source, registry, join.operator, head.hash).await;
-            if is_registered.map_err(chain_failed)? {
+            if is_registered.map_err(chain_error)? {
                 peers.push(Peer { node: member.node, raft_url: join.raft_url.clone(), key: join.node_key });
             }
         }
         let has_voted =
-            self.former.is_some_and(|(cluster, node)| cluster == challenge.cluster_id && joined.node <= node)
+            self.previous.is_some_and(|(cluster, node)| cluster == challenge.cluster_id && joined.node <= node)
                 || self.used.has(challenge.cluster_id, joined.node);
         let own = joined.members.iter().find(|member| member.node == joined.node);
         if own.is_none_or(|own| own.join.join.node_key != self.node_key.public()) || has_voted {

@@ -28,7 +28,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::{Control, Source};
-use crate::error::{NodeError, damaged, directory_error};
+use crate::error::{NodeError, corrupt_file_error, directory_error};
 use crate::hosting::{DRAIN_TIMEOUT, Slot};
 use crate::identity;
 use crate::launch::BUNDLES;
@@ -36,7 +36,7 @@ use crate::local::OperatorKeys;
 #[cfg(feature = "wasm")]
 use crate::plugins::{Approval, PluginHost, PluginOptions, Plugins};
 
-/// When a node stores a snapshot of an AVS's ledger and deletes older log entries.
+/// When a node stores a snapshot of an AVS's ledger (the Raft state machine) and deletes older log entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshots {
     /// Log entries between two snapshots.
@@ -95,7 +95,7 @@ pub enum Entrance {
     Join {
         /// Public URLs of members, as `http://host:port`. One reachable member is enough.
         urls: Vec<String>,
-        /// The operator registry contract. The node checks the members against it.
+        /// The operator registry contract. The node checks that the members' operators are registered in it.
         registry: Registry,
     },
 }
@@ -138,10 +138,10 @@ impl Logic {
     }
 }
 
-/// Who sends the AVS's transactions, and what they may cost.
+/// The account that sends the AVS's transactions, and its spending limit.
 #[derive(Clone, Debug)]
 pub struct TransactionOptions {
-    /// The account that sends and pays for them. Defaults to the operator's account.
+    /// The account that sends the transactions and pays for them. Defaults to the operator's account.
     pub sender: Option<Arc<dyn Signer>>,
     /// Spending limit per day (UTC). Once it is reached, other members take over.
     pub max_per_day: Amount,
@@ -166,7 +166,7 @@ pub struct AvsOptions<Key = Arc<SecretKey>> {
     pub share_bls_key: bool,
     /// The operator's account.
     pub wallet: Arc<dyn Signer>,
-    /// Who sends the AVS's transactions, and what they may cost.
+    /// The account that sends the AVS's transactions, and its spending limit.
     pub transactions: TransactionOptions,
     /// The AVS's chain.
     pub chain: Arc<dyn Chain>,
@@ -174,8 +174,8 @@ pub struct AvsOptions<Key = Arc<SecretKey>> {
     pub source: Option<Arc<dyn Chain>>,
     /// The plugin or native callbacks that compute responses.
     pub logic: Logic,
-    /// Accounts that this node trusts to publish new versions of the logic. It runs no version signed by anyone else, even if the cluster's
-    /// settings allow it.
+    /// Accounts that this node trusts to publish new versions of the logic. The node does not run a version signed by any other account,
+    /// even if the cluster's settings allow it.
     pub publishers: Vec<Address>,
     /// Timers that create tasks while this node is the leader, in addition to the plugin's.
     pub timers: Vec<Timer>,
@@ -224,7 +224,7 @@ pub(crate) struct Inner {
     pub source: OnceLock<Arc<dyn Source>>,
     pub stop: CancellationToken,
     /// The accept loops of the public and the admin listener. They end when the listeners are closed.
-    listening: Mutex<Vec<JoinHandle<()>>>,
+    listener_tasks: Mutex<Vec<JoinHandle<()>>>,
     /// None once the node has stopped.
     pub open: Mutex<Option<OpenStore>>,
     admin: Option<SocketAddr>,
@@ -248,7 +248,7 @@ impl Node {
         env.disk.create_dir_all(&directory).map_err(|error| directory_error(&directory, &error))?;
         let lock = env.disk.lock(&directory).map_err(|error| directory_error(&directory, &error))?;
         let lock = lock.ok_or_else(|| NodeError::InUse(directory.clone()))?;
-        remove_unfinished(env.disk.as_ref(), &directory);
+        remove_partial_files(env.disk.as_ref(), &directory);
         let key = Arc::new(identity::node_key(&env, &directory)?);
         let store = Store::open(&env, &directory.join("raft"))?;
         let security = if options.insecure_dev { Security::InsecureLoopback } else { Security::Tls(&key) };
@@ -273,7 +273,7 @@ impl Node {
             Some(address) => {
                 let token = identity::admin_token(&env, &directory)?;
                 let token = Token::new(token.to_string())
-                    .ok_or_else(|| damaged(&directory.join("admin.token"), &"it is shorter than 32 characters"))?;
+                    .ok_or_else(|| corrupt_file_error(&directory.join("admin.token"), &"it is shorter than 32 characters"))?;
                 Some((listen(address).await?, token))
             }
             None => None,
@@ -292,7 +292,7 @@ impl Node {
         watch_store(&env, &store, &fatal, &stop);
         // Start serving only once nothing can fail, so that an error leaves the port free.
         let public = public::router(env.clone(), avss.clone(), &directory, io_pool.clone());
-        let listening = vec![env.spawn(serve::serve(env.clone(), listener, public, stop.clone()))];
+        let listener_tasks = vec![env.spawn(serve::serve(env.clone(), listener, public, stop.clone()))];
         let inner = Arc::new(Inner {
             env,
             urls,
@@ -305,7 +305,7 @@ impl Node {
             io_pool,
             avss,
             slots: Mutex::default(),
-            listening: Mutex::new(listening),
+            listener_tasks: Mutex::new(listener_tasks),
             source: OnceLock::new(),
             stop,
             open: Mutex::new(Some(OpenStore { store, _lock: lock })),
@@ -318,7 +318,7 @@ impl Node {
             let router =
                 admin::router(inner.env.clone(), inner.avss.clone(), inner.options.logs.clone(), control, token);
             let serving = inner.env.spawn(serve::serve(inner.env.clone(), listener, router, inner.stop.clone()));
-            inner.listening.lock().push(serving);
+            inner.listener_tasks.lock().push(serving);
         }
         Ok(Self(inner))
     }
@@ -369,9 +369,9 @@ impl Node {
         self.0.stop.cancel();
         self.0.close_all().await;
         self.0.transport.shutdown().await;
-        let listening = std::mem::take(&mut *self.0.listening.lock());
-        // Once these have ended, another node can bind the same addresses.
-        join_all(listening).await;
+        let listener_tasks = std::mem::take(&mut *self.0.listener_tasks.lock());
+        // Once the listener tasks have ended, another node can bind the same addresses.
+        join_all(listener_tasks).await;
         let open = self.0.open.lock().take();
         if let Some(OpenStore { store, _lock }) = open {
             store.close().await;
@@ -389,7 +389,7 @@ impl Node {
 
 /// Removes partially written files that a crash left in the AVSs' directories. These files may have filled the disk, so this runs before
 /// any database is opened.
-fn remove_unfinished(disk: &dyn Disk, directory: &Path) {
+fn remove_partial_files(disk: &dyn Disk, directory: &Path) {
     for avs in disk.list(&directory.join("avs")).unwrap_or_default() {
         for directory in [avs.join(BUNDLES), avs] {
             if let Err(error) = remove_temporary(disk, &directory) {

@@ -1,4 +1,4 @@
-//! The plugins of an AVS: their bundles on disk, and the logic made from them.
+//! The plugins of an AVS: their bundles (manifest and component) on disk, and the callbacks that are compiled from them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -33,9 +33,10 @@ const MAX_BUNDLE_FILE_BYTES: u64 = 4 + MAX_COMPONENT_BYTES as u64 + MAX_MANIFEST
 const BUNDLE_SUFFIX: &str = ".bundle";
 /// An empty file with this suffix marks a bundle as approved.
 const APPROVED_SUFFIX: &str = ".approved";
-/// An empty file with this name means that every approved bundle has a marker file. Older releases recorded only manual approvals. With
-/// [`Approval::Automatic`], all bundles that an older release left on disk count as approved, because that release already ran them.
-const ALL_RECORDED: &str = "approvals-recorded";
+/// An empty file with this name means that every approved bundle has a marker file. Older releases recorded only manual approvals. If the
+/// approval mode is [`Approval::Automatic`], all bundles that an older release left on disk count as approved, because that release already
+/// ran them.
+const APPROVALS_RECORDED_FILE: &str = "approvals-recorded";
 
 /// Cache size of one plugin's key-value store.
 const KEYVALUE_CACHE_BYTES: usize = 1024 * 1024;
@@ -57,8 +58,8 @@ pub struct PluginOptions {
     pub grants: Grants,
     /// Whether the operator must approve new versions.
     pub approval: Approval,
-    /// Configuration, secrets and limits. If it has no key-value store and `keyvalue` is granted, the node opens one in the AVS's
-    /// directory.
+    /// Configuration, secrets and limits. If these options have no key-value store and the `keyvalue` import is granted, the node opens a
+    /// store in the AVS's directory.
     pub provided: TenantOptions,
 }
 
@@ -66,13 +67,13 @@ pub struct PluginOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Approval {
-    /// Versions that request more permissions than the last approved version. For other versions, a trusted publisher's signature is
-    /// enough.
+    /// Only versions that request more permissions than the last approved version need approval. For other versions, a trusted publisher's
+    /// signature is enough.
     #[default]
     Automatic,
-    /// Every new version.
+    /// Every new version needs approval.
     Manual,
-    /// No version. This is for operators that a development tool runs; a configuration file cannot select this.
+    /// No version needs approval. This mode is for nodes that a development tool runs; a configuration file cannot select it.
     #[serde(skip)]
     Unneeded,
 }
@@ -165,7 +166,7 @@ fn digest_of(path: &Path, suffix: &str) -> Option<B256> {
     path.file_name()?.to_str()?.strip_suffix(suffix)?.parse().ok()
 }
 
-fn disk_failed(error: impl std::fmt::Display) -> LoadFailure {
+fn disk_error(error: impl std::fmt::Display) -> LoadFailure {
     LoadFailure::NotNow(format!("the disk failed: {error}"))
 }
 
@@ -214,7 +215,7 @@ impl BundleFiles {
         let (paths, are_recorded) = self
             .blocking(|env, directory| {
                 let paths = env.disk.list(directory)?;
-                let are_recorded = paths.contains(&directory.join(ALL_RECORDED));
+                let are_recorded = paths.contains(&directory.join(APPROVALS_RECORDED_FILE));
                 Ok((paths, are_recorded))
             })
             .await?;
@@ -227,7 +228,7 @@ impl BundleFiles {
             }
         }
         if !are_recorded {
-            self.blocking(|env, directory| env.disk.write_atomic(&directory.join(ALL_RECORDED), &[])).await?;
+            self.blocking(|env, directory| env.disk.write_atomic(&directory.join(APPROVALS_RECORDED_FILE), &[])).await?;
         }
         Ok(())
     }
@@ -238,8 +239,8 @@ impl BundleFiles {
     ) -> Result<T, LoadFailure> {
         let env = self.env.clone();
         let directory = self.directory.clone();
-        let done = self.io_pool.run(move || work(&env, &directory)).await.map_err(disk_failed)?;
-        done.map_err(disk_failed)
+        let done = self.io_pool.run(move || work(&env, &directory)).await.map_err(disk_error)?;
+        done.map_err(disk_error)
     }
 
     async fn write(&self, bundle: &Bundle) -> Result<(), LoadFailure> {
@@ -304,7 +305,7 @@ impl BundleStore for BundleFiles {
     async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure> {
         match Bundle::from_bytes(&bytes).filter(|bundle| bundle.digest() == digest) {
             Some(bundle) => self.write(&bundle).await,
-            // Retryable: the fault lies with the member that sent the bytes, not with the bundle.
+            // Retryable: the member that sent the bytes is at fault, not the bundle.
             None => Err(LoadFailure::NotNow(format!("the fetched bytes do not match bundle {digest}"))),
         }
     }
@@ -334,7 +335,7 @@ impl BundleStore for BundleFiles {
         let mut provided = self.provided.clone();
         if let Some(store) = &provided.keyvalue {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
-            provided.keyvalue = Some(copy.map_err(disk_failed)?);
+            provided.keyvalue = Some(copy.map_err(disk_error)?);
         }
         // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
         let tenant = self.host.shadow_tenant(provided, is_new);

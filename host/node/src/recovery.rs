@@ -13,7 +13,7 @@ use eigenshift_env::Env;
 use eigenshift_types::{AvsId, ClusterId, Registry, frame};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{NodeError, damaged, directory_error};
+use crate::error::{NodeError, corrupt_file_error, directory_error};
 use crate::identity::Record;
 use crate::membership::ask_for_challenge;
 use crate::node::{Inner, Node};
@@ -47,7 +47,7 @@ impl RecoveryPlan {
         let path = directory.join(FILE);
         let bytes = env.disk.read(&path, MAX_PLAN_BYTES).map_err(|error| directory_error(&path, &error))?;
         bytes
-            .map(|bytes| frame::decode(VERSION, &bytes, usize::MAX).map_err(|error| damaged(&path, &error)))
+            .map(|bytes| frame::decode(VERSION, &bytes, usize::MAX).map_err(|error| corrupt_file_error(&path, &error)))
             .transpose()
     }
 
@@ -58,10 +58,10 @@ impl RecoveryPlan {
 }
 
 impl Node {
-    /// Leaves the cluster of a running AVS, which has permanently lost its majority, and bootstraps or joins a successor. The node keeps
-    /// its signing guard and its bundles. Returns once the AVS is starting: [`Node::list`] shows the outcome.
+    /// For a running AVS whose cluster has permanently lost its majority: leaves that cluster, and bootstraps or joins a successor. The
+    /// node keeps its signing guard and its bundles. Returns once the AVS is starting: [`Node::list`] shows the outcome.
     ///
-    /// [`NodeError::NoRecovery`] changes nothing.
+    /// If the call fails with [`NodeError::NoRecovery`], nothing has changed.
     pub async fn recover(&self, setup: impl Into<AvsSetup>, request: RecoverRequest) -> Result<Recovering, NodeError> {
         let setup = setup.into();
         let avs = setup.options.service.avs.clone();
@@ -98,40 +98,40 @@ impl Inner {
     }
 
     async fn plan(&self, avs: &AvsId, request: &RecoverRequest) -> Result<(RecoveryPlan, Recovering), NodeError> {
-        let refused = |why: &dyn std::fmt::Display| NodeError::NoRecovery(why.to_string());
+        let recovery_error = |why: &dyn std::fmt::Display| NodeError::NoRecovery(why.to_string());
         let Some(AvsState::Running(handle)) = self.avss.state(avs) else {
-            return Err(refused(
+            return Err(recovery_error(
                 &"the AVS is not running on this node; without its log, join the successor like a new operator",
             ));
         };
         let predecessor = handle.identity().cluster;
         let Some(url) = request.join.clone() else {
             if self.urls.is_outbound_only() {
-                return Err(refused(&NodeError::OutboundOnlyBootstrap));
+                return Err(recovery_error(&NodeError::OutboundOnlyBootstrap));
             }
-            let (succession, open) = handle.plan_successor().await.map_err(|error| refused(&error))?;
+            let (succession, open) = handle.plan_successor().await.map_err(|error| recovery_error(&error))?;
             let recovering = Recovering { epoch: succession.epoch, open: Some(open) };
             return Ok((RecoveryPlan { predecessor, role: Role::Bootstrap(Box::new(succession)) }, recovering));
         };
         let challenge = ask_for_challenge(&HttpClient::new(&self.env), &url, handle.service())
             .await
-            .map_err(|error| refused(&error))?;
+            .map_err(|error| recovery_error(&error))?;
         let cluster = challenge.cluster_id;
         let epoch = challenge.epoch;
         if request.cluster_id.is_some_and(|wanted| wanted != cluster) {
-            return Err(refused(&format_args!("{url} is in cluster {cluster}; ask its operator for the right id")));
+            return Err(recovery_error(&format_args!("{url} is in cluster {cluster}; ask its operator for the right id")));
         }
-        handle.check_successor(epoch).await.map_err(|error| refused(&error))?;
+        handle.check_successor(epoch).await.map_err(|error| recovery_error(&error))?;
         let registry = handle.read(|state| state.settings.as_ref().map(|settings| settings.registry));
         let registry =
-            registry.ok_or_else(|| refused(&"this node has no ledger yet; join the successor like a new operator"))?;
+            registry.ok_or_else(|| recovery_error(&"this node has no ledger yet; join the successor like a new operator"))?;
         Ok((
             RecoveryPlan { predecessor, role: Role::Join { url, cluster, registry } },
             Recovering { epoch, open: None },
         ))
     }
 
-    /// Deletes the predecessor's log. Returns the record of a node that may join a cluster again.
+    /// Deletes the Raft log of the predecessor cluster. Returns an updated membership record that allows this node to join a cluster again.
     pub async fn leave_predecessor(&self, avs: &AvsId, record: Record) -> Result<Record, NodeError> {
         let record = Record { removed: true, erased: true, ..record };
         // Persist this first: the node must never vote in the predecessor again.

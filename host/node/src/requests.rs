@@ -20,8 +20,8 @@ impl LoadedPlugins {
     }
 
     /// Returns why the plugin cannot decode a request. The schema is only descriptive text, so the plugin must decide. The check calls the
-    /// plugin's response validation with an empty response. That callback is deterministic, and if it rejects the task, no response can
-    /// count.
+    /// plugin's `on-leader-process-task-response` with an empty response. That callback is deterministic, so if it rejects the task as
+    /// invalid, it would reject every response to that task.
     pub async fn refusal(&self, avs: &AvsHandle, request: &Bytes) -> Option<CallError> {
         let service = avs.service();
         let active = avs.read(|state| state.bundle);

@@ -12,10 +12,11 @@ use eigenshift_types::{ClusterId, NodeId, SignedJoin};
 use crate::node::{AvsOptions, NodeOptions};
 
 impl NodeOptions {
-    /// Makes the node a member that accepts no connections from the others. It signs and observes, and never votes, leads or
-    /// aggregates. Its clusters need ledger version 4.
+    /// Makes the node a member that accepts no connections from the others. It signs responses and provides observations, but never votes,
+    /// leads or aggregates. Its clusters need ledger version 4.
     ///
-    /// Replaces both URLs with reserved ones. The node ignores `raft`, and serves `http` for its own operator.
+    /// Replaces both URLs with reserved ones. The node ignores the `raft` address, and listens on the `http` address only for its own
+    /// operator's use.
     #[must_use]
     pub fn outbound_only(self) -> Self {
         Self { raft_url: Some(OUTBOUND_RAFT_URL.to_owned()), http_url: Some(OUTBOUND_HTTP_URL.to_owned()), ..self }
@@ -36,22 +37,23 @@ pub struct AvsSetup {
     pub cluster_id: Option<ClusterId>,
     /// Overrides the Raft URLs that members advertise.
     pub raft_urls: BTreeMap<NodeId, String>,
-    /// Cooldown after a change of the cluster's settings, during which the node signs no further change.
+    /// Cooldown after a change of the cluster's settings, during which the node does not sign another change.
     pub settings_pause: Duration,
     /// The join authorization, if the operator's key is not on this machine. See [`Draft`](crate::statement::Draft).
     pub statement: Option<SignedJoin>,
-    /// The node signs only tasks that contract events created. As leader it rejects requests, and a timer may only send a transaction that
-    /// creates a task on chain. All operators of the AVS should use the same value.
+    /// If true, the node signs only tasks that were triggered by contract events. As leader it rejects manual triggers, and a timer may
+    /// only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
     /// The deadline of questions (contract events that become tasks) in a cluster that this node bootstraps.
     pub deadline: Deadline,
 }
 
-/// How long after its block a question is retried. Ledger versions before 4 give each question one attempt.
+/// How long a question is retried, measured from the block that contains its event. Ledger versions before 4 give each question one
+/// attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deadline {
-    /// One day if the settings have the default `expiry`; otherwise the same as [`Deadline::Expiry`].
+    /// One day if the settings have the default `expiry` (the time limit of one attempt); otherwise the same as [`Deadline::Expiry`].
     #[default]
     Default,
     /// A question gets one attempt.
@@ -75,7 +77,7 @@ impl Deadline {
 }
 
 impl AvsSetup {
-    /// Takes options whose BLS key may be in a remote signer, and uses defaults for the rest.
+    /// Creates a setup from options whose BLS key may be in a remote signer. The advanced options get their defaults.
     #[must_use]
     pub const fn new(options: AvsOptions<BlsKey>) -> Self {
         Self {

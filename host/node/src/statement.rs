@@ -10,7 +10,7 @@ use eigenshift_types::{Address, B256, ClusterId, Join, NodeId, Service};
 
 use crate::error::{NodeError, directory_error};
 use crate::identity;
-use crate::membership::{ask_for_challenge, chain_failed};
+use crate::membership::{ask_for_challenge, chain_error};
 
 /// The inputs of a join authorization.
 pub struct Draft<'a> {
@@ -27,8 +27,8 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Returns the message to sign: it authorizes new URLs if the node is already a member, and otherwise the node's join. Creates the
-    /// node's key if there is none. Blocks on disk I/O.
+    /// Returns the message to sign. If the node is already a member, the message authorizes its new URLs. Otherwise it authorizes the node
+    /// to join. Creates the node's key if there is none. Blocks on disk I/O.
     pub async fn message(self, env: &Env, chain: &dyn Chain) -> Result<Join, NodeError> {
         let Self { data_dir, service, operator, urls, members } = self;
         env.disk.create_dir_all(data_dir).map_err(|error| directory_error(data_dir, &error))?;
@@ -46,7 +46,7 @@ impl Draft<'_> {
             (None, Some(members)) => first_reply(env, members, &service).await?,
             (None, None) => (ClusterId(B256::from(env.random_32())), NodeId(0)),
         };
-        let block = chain.head().await.map_err(chain_failed)?.block;
+        let block = chain.head().await.map_err(chain_error)?.block;
         let challenge = B256::from(env.random_32());
         Ok(Join {
             service,
@@ -77,8 +77,8 @@ async fn first_reply(env: &Env, members: &[String], service: &Service) -> Result
     )))
 }
 
-/// Explains why a member rejected a join authorization.
-pub(crate) fn refused(error: PostError) -> NodeError {
+/// Converts a member's rejection of a join authorization into a [`NodeError`].
+pub(crate) fn rejection_error(error: PostError) -> NodeError {
     match error {
         PostError::Refused { code, message, .. } if code == "old-statement" => NodeError::NoStatement(message),
         PostError::Refused { code, .. } if code == "unknown-path" => NodeError::Join(

@@ -30,9 +30,9 @@ impl HostServices {
     }
 
     pub(crate) fn nonces(&self, chain_id: u64, account: Address) -> Arc<Nonces> {
-        let mut known = self.nonces.lock();
-        known.retain(|_, nonces| nonces.strong_count() > 0);
-        let entry = known.entry((chain_id, account)).or_default();
+        let mut nonces_by_account = self.nonces.lock();
+        nonces_by_account.retain(|_, nonces| nonces.strong_count() > 0);
+        let entry = nonces_by_account.entry((chain_id, account)).or_default();
         entry.upgrade().unwrap_or_else(|| {
             let nonces = Arc::new(Nonces::default());
             *entry = Arc::downgrade(&nonces);

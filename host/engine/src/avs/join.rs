@@ -28,7 +28,7 @@ use crate::rpc::requests::{self, RequestCode};
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ChallengeRequest {
-    /// The highest ledger version that the node supports.
+    /// The highest version of the ledger (the Raft state machine) that the node supports.
     pub ledger: u32,
 }
 
@@ -279,15 +279,15 @@ impl Joins {
     }
 
     /// Verifies the signature, URLs, registration and block, and that the node is reachable. Cheap checks come first because joins are
-    /// unauthenticated. The challenge's issuer calls this first, then each voter. `recent` is the signed block that proves that the request
-    /// is fresh.
+    /// unauthenticated. The member that issued the challenge calls this first, and then each voter does. `recent` is the block that the
+    /// joining side signed to prove that the request is fresh.
     pub(super) async fn check_message(&self, signed: &SignedJoin, recent: BlockRef) -> Result<(), JoinError> {
         if !signed.is_authentic() {
             return Err(JoinError::BadSignature);
         }
         let join = &signed.join;
         check_url(&join.raft_url, &["https", "http"])?;
-        // Responses go to this URL without TLS: they are signed, and not secret.
+        // Task responses are sent to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
         let version = self.ctx.ledger.read(State::version);
         if join.is_outbound_only() && version < 4 {
@@ -327,8 +327,8 @@ impl Joins {
             None => {
                 let registry = self.ctx.setting(|settings| Some(settings.registry));
                 let registry = registry.ok_or_else(|| JoinError::not_now("the ledger has no settings yet"))?;
-                let asked = self.ctx.operator_sets.is_registered(registry, join.operator).await;
-                asked.map_err(JoinError::not_now)?
+                let registration = self.ctx.operator_sets.is_registered(registry, join.operator).await;
+                registration.map_err(JoinError::not_now)?
             }
         };
         if is_registered { Ok(()) } else { Err(JoinError::NotRegistered) }
@@ -409,9 +409,9 @@ impl Joins {
     }
 }
 
-/// Whether this is a replayed message, rather than one that the operator signed to replace its current node. Only the issuer can verify a
-/// challenge, so a malicious member could replay the victim's signed URL change, or one of the victim's earlier joins. The victim would
-/// then be assigned a node id that no process uses.
+/// Whether this is a replayed message, rather than one that the operator signed to replace its current node. Only the member that issued a
+/// challenge can verify it, so a malicious member could replay the victim's signed URL change, or one of the victim's earlier joins. The
+/// victim would then be assigned a node id that no process uses.
 fn is_replayed(state: &State, join: &Join) -> bool {
     state.member_of(join.operator).is_some_and(|(node, current)| {
         let changes_urls = join.issuer == node && join.node_key == *current.key();

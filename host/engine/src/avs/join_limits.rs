@@ -60,10 +60,10 @@ fn now(env: &Env) -> u64 {
     crate::telemetry::times::millis(env.clock.monotonic())
 }
 
-/// Concurrent registry lookups of unknown accounts.
+/// Maximum number of concurrent registry lookups of unknown accounts.
 const MAX_LOOKUPS: usize = 4;
 
-/// How long a lookup keeps its permit after it found no registered operator.
+/// How long a lookup keeps its permit after it found that the account is not a registered operator.
 const LOOKUP_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// Minimum time between two reads of the operator set.
@@ -71,8 +71,8 @@ const MIN_READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Rate-limits lookups in the operator registry.
 ///
-/// Creating an account costs nothing, so there can be any number of unregistered ones. Once they hold all [`MAX_LOOKUPS`] permits, this
-/// node looks up only operators in the latest operator set. One read of that set serves all callers.
+/// Creating an account costs nothing, so there can be any number of unregistered ones. Once their lookups hold all [`MAX_LOOKUPS`] permits,
+/// this node looks up only operators in the latest operator set. One read of that set serves all callers.
 pub(super) struct Lookups {
     permits: Arc<Semaphore>,
     newest: Mutex<CachedSet>,
@@ -85,8 +85,8 @@ struct CachedSet {
     read_at: Option<Duration>,
 }
 
-/// A permit to look up one account. Dropping it without calling [`Lookup::found`] starts the cooldown, even if the cause is that the client
-/// disconnected.
+/// A permit to look up one account. Dropping it without calling [`Lookup::found`] holds the permit for [`LOOKUP_COOLDOWN`], even if it was
+/// dropped because the client disconnected.
 pub(super) struct Lookup(Option<oneshot::Sender<()>>);
 
 impl Lookup {

@@ -1,4 +1,4 @@
-//! Requests that only the leader can serve, and requests of other members to this node.
+//! Routes requests that only the leader can serve, and handles the requests that other members send to this node.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -34,7 +34,7 @@ const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long a member may take to report how its operator responded to a task.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The cluster settings allow payloads of up to 64 KiB.
+/// Maximum size of an operator's response. The cluster settings allow payloads of up to 64 KiB.
 const MAX_RESPONSE_BYTES: usize = 80 * 1024;
 
 /// How long a member keeps retrying to find a leader that accepts a request.
@@ -50,7 +50,8 @@ struct TaskRequest {
 }
 
 impl AvsHandle {
-    /// Creates a task from a request, forwarding it to the leader if necessary. A repeated `key` creates no second task.
+    /// Creates a task from a request, forwarding it to the leader if necessary. `key` is an idempotency key: repeating it does not create a
+    /// second task.
     pub async fn request_task(&self, key: String, payload: Bytes) -> Result<Triggered, RequestError> {
         let request = TaskRequest { key, payload };
         let local = || self.creator.request(request.key.clone(), request.payload.clone());
@@ -72,7 +73,7 @@ impl AvsHandle {
 
     /// Rate-limits a member's rotation requests, because no task starts during a leadership transfer. A request over the limit is rejected
     /// as `NotLeader`, which makes the member retry.
-    async fn rotate_for(&self, member: NodeId) -> Result<(), TriggerError> {
+    async fn rotate_for_member(&self, member: NodeId) -> Result<(), TriggerError> {
         if self.ctx.leads() && self.ctx.setting(|settings| settings.rotation.mode == Mode::Leadership) {
             let now = self.ctx.now();
             let mut rotations = self.rotations.lock();
@@ -176,14 +177,14 @@ impl AvsHandle {
 
     async fn check_and_admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
         self.joins.check(&signed).await?;
-        let leader = self.admitting_leader()?;
+        let leader = self.leader_for_join()?;
         if leader == self.ctx.identity.node {
             return self.joins.admit(signed).await;
         }
         Ok(self.ask(leader, requests::JOIN, &signed).await?)
     }
 
-    fn admitting_leader(&self) -> Result<NodeId, JoinError> {
+    fn leader_for_join(&self) -> Result<NodeId, JoinError> {
         self.ctx.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("there is currently no leader; if this persists, the cluster has lost its majority, and its survivors must run `eigenshift cluster recover`"))
     }
 
@@ -194,18 +195,18 @@ impl AvsHandle {
         if let Some(joined) = self.joins.repeated_reply(&proven) {
             return Ok(joined);
         }
-        let leader = self.admitting_leader()?;
+        let leader = self.leader_for_join()?;
         if let Err(error) = self.joins.check_statement(&proven).await {
             // The leader may have committed this attempt, and its reply to this node may have been lost.
-            let may_repeat = matches!(error, JoinError::OldStatement(_))
+            let may_be_repeated_attempt = matches!(error, JoinError::OldStatement(_))
                 && self.read(|state| state.members.values().any(|member| member.join == proven.statement));
-            if !may_repeat {
+            if !may_be_repeated_attempt {
                 return Err(error);
             }
-            let repeated = self.admit_at(leader, proven).await;
+            let repeated = self.admit_via_leader(leader, proven).await;
             return repeated.map_err(|other| if matches!(other, JoinError::NotNow(_)) { other } else { error });
         }
-        let admitted = self.admit_at(leader, proven).await;
+        let admitted = self.admit_via_leader(leader, proven).await;
         if admitted.as_ref().is_err_and(|error| error.code() == requests::UNKNOWN) {
             self.ballot.survey().await;
             let voters = self.read(|state| state.voters.clone()).into_iter();
@@ -217,7 +218,7 @@ impl AvsHandle {
         admitted
     }
 
-    async fn admit_at(&self, leader: NodeId, proven: ProvenJoin) -> Result<Joined, JoinError> {
+    async fn admit_via_leader(&self, leader: NodeId, proven: ProvenJoin) -> Result<Joined, JoinError> {
         if leader == self.ctx.identity.node {
             return self.joins.admit_statement(proven).await;
         }
@@ -278,7 +279,7 @@ impl AvsHandle {
                 let TaskRequest { key, payload } = read(body)?;
                 json(&self.creator.request(key, payload).await.map_err(RequestError::from)?)
             }
-            requests::ROTATE => json(&self.rotate_for(from).await.map_err(RequestError::from)?),
+            requests::ROTATE => json(&self.rotate_for_member(from).await.map_err(RequestError::from)?),
             requests::JOIN => json(&self.joins.admit(read(body)?).await.map_err(refused)?),
             requests::APPROVE_JOIN => json(&self.joins.approve(&read(body)?).await.map_err(refused)?),
             requests::JOIN_STATEMENT => json(&self.joins.admit_statement(read(body)?).await.map_err(refused)?),

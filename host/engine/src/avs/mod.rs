@@ -2,12 +2,13 @@
 //!
 //! # Layout
 //! - this file: [`AvsHandle`].
-//! - `start`: constructs and wires up the parts. `host`: resources that all AVSs on a host share.
+//! - `start`: constructs and wires up the AVS's components. `host`: resources that all AVSs on a host share.
 //! - `leader_requests`: requests that only the leader can serve, and other members' requests to this node.
 //! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
-//! - `view`: the status that operators see. [`questions`]: the open questions (contract events that need a result).
+//! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
+//!   chain yet).
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
@@ -81,7 +82,7 @@ pub struct AvsHandle {
     backlog: Arc<Backlog>,
     /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
-    /// The span in which the AVS was started. Later calls log within it too.
+    /// The tracing span in which the AVS was started. Later calls on the handle run in the same span.
     span: Span,
 }
 
@@ -96,7 +97,7 @@ impl AvsHandle {
         self.ctx.identity
     }
 
-    /// Reads the ledger's state. Keep `read` short: it blocks the node from applying entries.
+    /// Reads the state of the ledger (the Raft state machine). Keep `read` short: it blocks the node from applying entries.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
         self.replica.read(read)
     }
@@ -128,8 +129,8 @@ impl AvsHandle {
         self.ctx.ledger.propose(command).await
     }
 
-    /// Records a transaction that the AVS's developers sent themselves, outside the engine, to submit a task's result. The task ends as
-    /// `finalized` when the transaction is confirmed. Only the task's aggregator can record it.
+    /// Records a transaction that the AVS's developers sent themselves, outside the engine, to submit a task's result. The task's outcome
+    /// becomes `finalized` when the transaction is confirmed. Only the task's aggregator can record the transaction.
     pub async fn report_submitted(&self, task: TaskIndex, tx: B256) -> Result<(), CommandError> {
         let assignment_epoch = self.read(|state| state.tasks.get(&task).map_or(0, |task| task.assignment_epoch));
         let sender = self.funds.account;
@@ -138,13 +139,13 @@ impl AvsHandle {
         self.ctx.ledger.propose(&Command::Intent(intent)).await.map(drop)
     }
 
-    /// Proposes a bundle to all members, and returns its digest. Each member fetches and loads the bundle, and reports
+    /// Proposes a plugin bundle to all members, and returns its digest. Each member fetches and loads the bundle, and reports
     /// the result. The leader activates the bundle when members with enough stake have loaded it.
     pub async fn propose_bundle(&self, bundle: Bytes, publication: Publication) -> Result<B256, RequestError> {
         propose::propose(&self.bundles, bundle, publication).await
     }
 
-    /// Proposes a previously active bundle. Members still store its bytes.
+    /// Proposes a rollback to a previously active bundle, whose bytes the members still store.
     pub async fn propose_former(&self, digest: B256, publication: Publication) -> Result<(), RequestError> {
         propose::propose_former(&self.ctx.ledger, digest, publication).await
     }
@@ -169,7 +170,8 @@ impl AvsHandle {
         self.ballot.withdraw().instrument(self.span.clone()).await
     }
 
-    /// Holds the error once the signing guard's storage has failed. See [`Guard::failure`](crate::signing::guard::Guard::failure).
+    /// Returns a receiver that holds the error once the storage of the signing guard (slashing protection) has failed. See
+    /// [`Guard::failure`](crate::signing::guard::Guard::failure).
     #[must_use]
     pub fn guard_failure(&self) -> watch::Receiver<Option<String>> {
         self.ctx.guard.failure()

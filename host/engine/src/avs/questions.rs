@@ -18,7 +18,7 @@ const MAX_LISTED: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum QuestionName {
-    /// The index of its task.
+    /// The index of the question's task.
     Task(u32),
     /// The event's block number and log index.
     Event(u64, u32),
@@ -78,7 +78,7 @@ fn open_questions(state: &State, now: u64) -> Vec<QuestionStatus> {
     all.into_iter().map(|(_, status)| status).collect()
 }
 
-/// A cause that blocks all questions, if the ledger shows one.
+/// Describes a cause that blocks all questions (too few funds or too little stake), if the ledger shows one.
 fn common_blocker(state: &State) -> Option<String> {
     let up = state.members.values().filter(|member| !member.down).map(|member| member.operator());
     lacks_funds(state).or_else(|| lacks_stake(state, state.sets.get(&state.latest_set?)?, &up.collect()))
@@ -127,7 +127,8 @@ impl AvsHandle {
         })
     }
 
-    /// Makes the leader skip the backoff of one waiting question, or of all. Returns the number of affected questions.
+    /// Makes the leader skip the backoff of the named question, or of all waiting questions if `name` is `None`. Returns the number of
+    /// affected questions.
     pub async fn retry_questions(&self, name: Option<QuestionName>) -> Result<usize, RequestError> {
         let id = name.map(|name| self.read(|state| find_waiting(state, name))).transpose()?;
         self.at_leader(requests::RETRY, &id, || async { self.retry_locally(id) }).await

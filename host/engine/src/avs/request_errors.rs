@@ -1,7 +1,7 @@
 //! Decides whether a client should retry a rejected request.
 //!
-//! A forwarded request fails with only a code and a message. This module maps the code back to its error type and asks that type, so the
-//! verdict is the same on the leader and on every other member.
+//! A forwarded request fails with only a code and a message. This module maps the code back to its error type and calls that type's
+//! `is_transient`, so the verdict is the same on the leader and on every other member.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use eigenshift_types::logic::CallError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::TriggerError;
 
-/// Release 0.2 reports a revert as `not-now`, with the revert reason between these two texts.
+/// Release 0.2 reports a revert as `not-now`, with the revert reason between this prefix and suffix.
 const REVERT_PREFIX_0_2: &str = "the contract refuses the transaction that creates the task: ";
 const REVERT_SUFFIX_0_2: &str = "; correct the request, unless that reason passes";
 
@@ -51,7 +51,7 @@ impl RequestError {
             || trigger_errors().any(|error| error.code() == self.code && error.is_transient())
     }
 
-    /// The leader's rejection of a forwarded request.
+    /// Converts the leader's rejection of a forwarded request into an error.
     pub(super) fn from_leader(code: String, message: String) -> Self {
         let error = Self { code, message };
         match error.message.strip_prefix(REVERT_PREFIX_0_2).and_then(|rest| rest.strip_suffix(REVERT_SUFFIX_0_2)) {

@@ -59,7 +59,7 @@ use crate::util::json_file::JsonFile;
 /// check then covers all of them, which saves a small cluster a tenth of its CPU time.
 const VERIFY_DELAY: Duration = Duration::from_millis(5);
 
-/// What [`start`] needs.
+/// The inputs of [`start`].
 pub struct AvsOptions {
     pub service: Service,
     pub identity: Identity,
@@ -74,23 +74,23 @@ pub struct AvsOptions {
     /// The chain on which operators register with EigenLayer. Usually the same as `chain`.
     pub source: Arc<dyn Chain>,
     pub callbacks: Arc<dyn Callbacks>,
-    /// The bundles on this node's disk, with other versions of the logic. None for native logic.
+    /// The store of plugin bundles on this node's disk, which provides other versions of the logic. None for native logic.
     pub bundles: Option<Arc<dyn BundleStore>>,
     /// Trusted publishers: this node runs bundles that these accounts signed, in addition to the bundle that the operator configured.
     pub publishers: Vec<Address>,
     /// How other members reach this node.
     pub urls: Urls,
-    /// A join authorization that the operator signed in a wallet. Used here only to publish new URLs.
+    /// A join authorization that the operator signed in a wallet. The engine uses it only to publish new URLs.
     pub statement: Option<SignedJoin>,
     /// The running Raft group.
     pub group: Group,
     /// The state machine that the group writes to.
     pub replica: Replica,
-    /// File of the signing guard.
+    /// The file of the signing guard (slashing protection).
     pub guard: PathBuf,
     /// File for the evidence against operators that signed conflicting responses.
     pub evidence: PathBuf,
-    /// Whether this node has just become a member. If it has not, a missing guard is an error.
+    /// Whether this node has just become a member. If false, a missing signing guard file is an error.
     pub fresh: bool,
     /// File that records the daily cost of the AVS's transactions.
     pub spending: PathBuf,
@@ -98,11 +98,12 @@ pub struct AvsOptions {
     pub max_spending: Amount,
     /// Directory for the AVS's other small files.
     pub directory: PathBuf,
-    /// Cooldown: after a change of the cluster settings, this node signs no further change for this long.
+    /// Cooldown after a change of the cluster settings, during which this node does not sign another change.
     pub settings_pause: Duration,
     /// Timers from this node's own configuration.
     pub timers: Vec<Timer>,
-    /// Whether only contract events create tasks. The node then signs no other tasks, and rejects task requests as leader.
+    /// Whether only contract events create tasks. If true, the node does not sign other tasks, and rejects manual triggers while it is the
+    /// leader.
     pub events_only: bool,
     pub timeouts: Timeouts,
     pub host: HostServices,

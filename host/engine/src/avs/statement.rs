@@ -1,8 +1,8 @@
 //! Joins with a join authorization (`statement`), for operators whose key is not on the node.
 //!
 //! The operator signs the usual join message in a wallet, up to a week in advance. The node key in the message then signs a
-//! challenge and a recent block. Only the message goes into the ledger, so members of release 0.1 can apply the join. See
-//! `docs/protocol.md`, "Membership".
+//! challenge and a recent block. Only the operator's message is committed to the ledger (the Raft state machine), so members of release 0.1
+//! can apply the join. See `docs/protocol.md`, "Membership".
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::rpc::requests;
 
 /// How long a join authorization is valid, in chain time.
 const LIFETIME_SECS: u64 = 7 * 24 * 3600;
-/// Number of recent joins for which a member can repeat its reply.
+/// Number of recent joins that a member remembers, so that it can resend a lost reply.
 const MAX_REPEATABLE: usize = 64;
 
 /// An operator's join authorization, and its node's proof that it wants to join now.
@@ -31,8 +31,8 @@ pub struct ProvenJoin {
     pub challenge: B256,
     /// The newest block that the node knows.
     pub block: BlockRef,
-    /// A random id. The node keeps it only in memory, and only until it has a reply, so a node that still knows this id cannot have voted
-    /// yet.
+    /// A random id of this join attempt. The joining node keeps it only in memory, and only until it receives a reply, so a node that still
+    /// knows this id cannot have voted yet.
     pub attempt: B256,
     /// The node key's signature over all other fields.
     pub proof: NodeSignature,
@@ -83,7 +83,7 @@ pub async fn check_age(chain: &dyn Chain, join: &Join) -> Result<(), JoinError> 
     Ok(())
 }
 
-/// Returns the change in the cluster that has invalidated a join authorization, if any.
+/// Returns why a join authorization is no longer valid, if a change in the cluster has invalidated it.
 fn invalidation_reason(state: &State, join: &Join) -> Option<&'static str> {
     if state.member_of(join.operator).is_some_and(|(_, current)| current.join.join.block.number >= join.block.number) {
         return Some("the operator's current node has a newer one");

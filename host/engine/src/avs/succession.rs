@@ -1,5 +1,6 @@
-//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger. The successor is a new cluster, with a
-//! higher epoch, that inherits the settings, the bundle and the open questions.
+//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger (the Raft state machine). The successor
+//! is a new cluster, with a higher epoch, that inherits the settings, the active plugin bundle and the open questions (contract events that
+//! are not answered on chain yet).
 
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
@@ -19,8 +20,8 @@ use crate::tasks::common::assess::{Assessment, assess, filters, find_event, firs
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;
-/// These two limits keep the successor's first log entry small enough. Beyond them, only `is-answered` prevents the successor from
-/// reopening answered questions.
+/// These two limits keep the successor's first log entry small enough. If they are exceeded, only the plugin's `is-answered` function
+/// prevents the successor from reopening answered questions.
 const MAX_MARKS: usize = 16_384;
 const MAX_WAITING: usize = 2048;
 /// Maximum number of tasks on which a recovery tests `is-answered`.
@@ -45,7 +46,7 @@ pub struct OpenAtLoss {
     /// Whether the successor will answer them. False if the plugin cannot tell which ones are already answered on chain.
     pub are_answered: bool,
     pub count: usize,
-    /// The oldest ones, each as `BLOCK:LOG_INDEX` with its transaction.
+    /// The oldest open questions, each as `BLOCK:LOG_INDEX` with the hash of the transaction that emitted the event.
     pub oldest: Vec<(String, B256)>,
 }
 
@@ -80,16 +81,16 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
 
 impl AvsHandle {
     /// Returns the applied index of each other survivor. Fails unless the cluster has lost its majority, as far as this node can tell.
-    async fn survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
+    async fn poll_survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
         let ctx = &self.ctx;
         let own = self.ctx.identity.node;
         let (members, voters) =
             self.read(|state| (state.members.keys().copied().collect::<Vec<_>>(), state.voters.clone()));
-        let asking = members.into_iter().filter(|node| *node != own).map(async |node| {
+        let applied_requests = members.into_iter().filter(|node| *node != own).map(async |node| {
             let reply = ctx.group.ask(node, requests::APPLIED, bytes::Bytes::new(), ctx.timeouts.down_after).await;
             Some((node, serde_json::from_slice(&reply.ok()?).ok()?))
         });
-        let others: Vec<(NodeId, u64)> = join_all(asking).await.into_iter().flatten().collect();
+        let others: Vec<(NodeId, u64)> = join_all(applied_requests).await.into_iter().flatten().collect();
         let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
         let leader = ctx.group.leadership().borrow().leader;
         if up * 2 > voters.len() || leader.is_some_and(|leader| ctx.group.follows(leader)) {
@@ -103,7 +104,7 @@ impl AvsHandle {
 
     /// Checks that this node may leave its cluster for a successor with this epoch.
     pub async fn check_successor(&self, epoch: Epoch) -> Result<(), RequestError> {
-        self.survivors().await?;
+        self.poll_survivors().await?;
         if epoch <= self.ctx.identity.epoch {
             return Err(recovery_error(
                 "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --bootstrap`",
@@ -122,7 +123,7 @@ impl AvsHandle {
         let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
         if let Some((node, peer_applied)) =
-            self.survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied)
+            self.poll_survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied)
         {
             return Err(recovery_error(format_args!(
                 "node {node} has applied {peer_applied} log entries, and this one {applied}: run this command there, or stop that node"
@@ -154,8 +155,8 @@ impl AvsHandle {
             ));
         }
         let mut open = OpenAtLoss::default();
-        let newest = self.list_open(&plan.queue, head.number, &mut open).await?;
-        let are_answered = self.recognizes_answers(logic.as_ref(), newest, head).await?;
+        let newest = self.list_open_questions(&plan.queue, head.number, &mut open).await?;
+        let are_answered = self.can_detect_answered_questions(logic.as_ref(), newest, head).await?;
         open.are_answered = are_answered;
         if !are_answered {
             plan.start_block = head.number.saturating_add(1);
@@ -166,7 +167,7 @@ impl AvsHandle {
 
     /// Whether `is-answered` will work in the successor. It will not if the cluster assigns the task indices and the contract stores
     /// answers by that index: the successor uses new indices, so an answered question that this node has missed would be signed again.
-    async fn recognizes_answers(
+    async fn can_detect_answered_questions(
         &self,
         logic: &dyn Callbacks,
         open: Option<QuestionId>,
@@ -176,7 +177,7 @@ impl AvsHandle {
         if logic.submission().is_none() || open.is_none() {
             return Ok(logic.submission().is_some());
         }
-        // The contract may have an answer for a task that this node did not see end.
+        // The contract may have an answer for a task that is still unsettled in this node's ledger.
         let samples: Vec<(QuestionId, TaskSpec)> = self.read(|state| {
             let questions = || state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task)));
             let answered =
@@ -208,9 +209,9 @@ impl AvsHandle {
         )))
     }
 
-    /// Lists the waiting questions, and the events up to block `to` that have no task. The plugin is consulted only for the first
-    /// [`MAX_LISTED`]. Returns the last question that was listed.
-    async fn list_open(
+    /// Lists the waiting questions, and the events up to block `to` that have no task. The plugin is asked whether an event needs a task
+    /// only for the first [`MAX_LISTED`] questions. Returns the last question that was listed.
+    async fn list_open_questions(
         &self,
         queue: &Queue,
         to: u64,

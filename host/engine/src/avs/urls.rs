@@ -25,7 +25,7 @@ enum PublishError {
     Ledger(CommandError),
 }
 
-/// This node's URLs, and the means to authorize them.
+/// This node's URLs, and the join authorization or wallet that can authorize them.
 #[derive(Clone)]
 pub(super) struct NewUrls {
     pub urls: Urls,
@@ -44,7 +44,8 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         let own = state.members.get(&node).map(|member| &member.join.join);
         (state.members.len() == 1, own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http)))
     });
-    // Members probe the URLs of a joining node, but nobody has probed changed URLs or those of a cluster's only member.
+    // Members probe the URLs of a joining node. Changed URLs, and the URLs of a cluster's only member, have not been probed, so this node
+    // probes them itself.
     if (is_only_member || !are_urls_published)
         && !urls.is_outbound_only()
         && let Err(error) = probe(&ctx.env, &http, &urls.raft, &urls.http).await
@@ -55,8 +56,8 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         );
     }
     loop {
-        let known = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
-        let Some(known) = known.filter(|known| (&known.raft_url, &known.http_url) != (&urls.raft, &urls.http)) else {
+        let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
+        let Some(current_join) = current_join.filter(|current_join| (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http)) else {
             return;
         };
         let refusal = ctx.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
@@ -69,11 +70,11 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
             ctx.env.clock.sleep(backoff.next()).await;
             continue;
         }
-        let wanted = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..known };
+        let new_join = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..current_join };
         // Do not publish an authorization older than the current one: that would make superseded authorizations valid again.
         let statement = statement.as_ref().filter(|SignedJoin { join, .. }| {
-            *join == Join { block: join.block, challenge: join.challenge, ..wanted.clone() }
-                && join.block.number >= wanted.block.number
+            *join == Join { block: join.block, challenge: join.challenge, ..new_join.clone() }
+                && join.block.number >= new_join.block.number
         });
         if statement.is_none() && wallet.is_elsewhere() {
             health.own.lock().lacks_statement = true;
@@ -82,7 +83,7 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         let published = async {
             let join = match statement {
                 Some(statement) => statement.clone(),
-                None => sign(&ctx, wallet.as_ref(), wanted).await?,
+                None => sign(&ctx, wallet.as_ref(), new_join).await?,
             };
             ctx.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(PublishError::Ledger)
         };

@@ -67,7 +67,7 @@ impl AvsHandle {
         versions.digests().into_iter().find_map(|digest| versions.get(digest)?.usage())
     }
 
-    /// The task that a request would become now, at the newest block.
+    /// Returns the task that would be created from `request` now, with the newest block as its reference block.
     #[must_use]
     pub fn next_task(&self, request: Bytes) -> logic::Task {
         let head = *self.ctx.chain.heads().borrow();
@@ -133,7 +133,7 @@ impl AvsHandle {
         })
     }
 
-    /// At most `limit` tasks, newest first. With `before`, only those with a lower index.
+    /// Returns at most `limit` tasks, newest first. If `before` is set, returns only tasks with an index below it.
     #[must_use]
     pub fn tasks(&self, before: Option<TaskIndex>, limit: usize) -> Vec<TaskStatus> {
         self.read(|state| {

@@ -1,7 +1,8 @@
-//! Loads the bundles that this node needs, and reports on them to the cluster. The leader also activates bundles here.
+//! Loads the plugin bundles that this node needs, and reports on them to the cluster. The leader also activates bundles here.
 //!
-//! A node needs the active bundle, those of open tasks, the proposed ones, and the most recent former ones in case of a rollback. The
-//! ledger's state lists them all. [`next`] compares them with the loaded bundles and returns actions, which the driver performs.
+//! A node needs the active bundle, those of open tasks, the proposed ones, and the most recent previously active ones, in case of a
+//! rollback. The state of the ledger (the Raft state machine) lists them all. [`next`] compares them with the loaded bundles and returns
+//! actions, which the driver performs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ struct LocalState {
     refused: BTreeMap<B256, String>,
     /// Bundles that await approval by this node's operator.
     unapproved: BTreeSet<B256>,
-    /// Proposed bundles that are in a shadow run.
+    /// Proposed bundles that are in a shadow run: they run alongside the active bundle, and their responses are compared.
     in_shadow_run: BTreeSet<B256>,
     /// Verdicts of the shadow runs that have finished.
     verdicts: BTreeMap<B256, Verdict>,
@@ -66,7 +67,7 @@ enum Action {
     ProposeOperatorSet,
 }
 
-/// What this node must do now.
+/// Returns the actions that this node must perform now.
 fn next(state: &State, local: &LocalState) -> Vec<Action> {
     let wanted = wanted(state);
     let is_known =
@@ -80,17 +81,17 @@ fn next(state: &State, local: &LocalState) -> Vec<Action> {
     actions
 }
 
-/// The bundle reports that this member must still propose, and the shadow runs that must finish before it can report.
+/// Returns the readiness reports that this member must still propose, and the shadow runs that it must start before it can report.
 fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     if !state.members.contains_key(&local.node) {
         return Vec::new();
     }
     // Reports from an earlier shadow run do not count: each run starts from scratch.
-    let trials = state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
+    let shadow_proposals = state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
     let can_start = |digest: &B256| {
         local.loaded.contains(digest) && !local.in_shadow_run.contains(digest) && !is_revoked(state, *digest)
     };
-    let shadows = trials.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
+    let shadows = shadow_proposals.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
     // A node that loads the active bundle late still reports it, because leadership is transferred only to members that have it.
     let active = state.bundle_reports.contains_key(&state.bundle).then_some((&state.bundle, None));
     let proposed = state.proposals.iter().map(|(digest, proposal)| (digest, proposal.publication.shadow));
@@ -128,12 +129,12 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         return (!state.proposals.is_empty()).then_some(Action::ProposeOperatorSet);
     };
     // The ledger still counts reports from an earlier shadow run as ready, so this node waits for its own verdict in the current run.
-    let is_on_trial = |digest: &B256| {
+    let awaits_shadow_verdict = |digest: &B256| {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
     };
     let is_ready =
-        |digest: &B256| rules::is_ready(state, *digest, set) && !is_on_trial(digest) && !is_revoked(state, *digest);
+        |digest: &B256| rules::is_ready(state, *digest, set) && !awaits_shadow_verdict(digest) && !is_revoked(state, *digest);
     let ready = proposed(state).into_iter().find(is_ready);
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
@@ -156,8 +157,8 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     }
 }
 
-/// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed`: whether the bundle passed its shadow run on
-/// this node. `was_rolled_back`: see [`History::rolled_back`].
+/// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed` is whether the bundle passed its shadow run
+/// on this node. For `was_rolled_back`, see [`History::rolled_back`].
 fn objection(
     state: &State,
     digest: B256,
@@ -194,7 +195,7 @@ struct Driver {
     loads: Loads,
     refused: BTreeMap<B256, String>,
     clean_up: CleanUp,
-    /// The state at the last clean-up.
+    /// The marker values at the last clean-up.
     cleaned_at: Option<CleanUpMarker>,
     /// The activation count at the last audit trail entry.
     audited: Option<u64>,
@@ -230,7 +231,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     // ledger may not change after that for a long time.
     let mut leadership = ctx.group.leadership();
     let mut backoff = Backoff::new(&ctx.timeouts);
-    // Drop and delete nothing before this node has caught up.
+    // Do not unload or delete bundles until this node has caught up with the log.
     let mut caught_up = false;
     let mut recorded_activations = None;
     loop {
@@ -242,7 +243,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
             recorded_activations = activations;
             update_history(&ctx, &mut history, &file).await;
         }
-        let all_done = driver.act(caught_up).await;
+        let all_done = driver.perform_actions(caught_up).await;
         if caught_up {
             driver.audit_active();
             driver.clean_up().await;
@@ -283,11 +284,11 @@ impl Driver {
             tracing::info!(bundle = %active, "this version of the plugin is active: {why}");
             *self.bundles.reason.lock() = Some(why);
         }
-        ledger.read(|state| self.bundles.note_failure(state));
+        ledger.read(|state| self.bundles.record_failure(state));
     }
 
     /// Performs the actions from [`next`]. Returns whether all succeeded.
-    async fn act(&mut self, caught_up: bool) -> bool {
+    async fn perform_actions(&mut self, caught_up: bool) -> bool {
         let unapproved = self.forget_unwanted();
         let ctx = &self.ctx;
         ctx.ledger.read(|state| self.bundles.shadows.retain(state));
@@ -353,7 +354,7 @@ impl Driver {
             Loaded::Logic(logic) => {
                 self.ctx.versions.insert(logic);
                 // Wake the tasks that wait for the bundle.
-                self.ctx.ledger.nudge();
+                self.ctx.ledger.notify_watchers();
             }
             Loaded::Refused(why) => drop(self.refused.insert(digest, why)),
             Loaded::Unapproved(asks) => drop(self.bundles.unapproved.lock().insert(digest, asks)),
@@ -361,7 +362,7 @@ impl Driver {
         }
     }
 
-    /// Deletes unreferenced bundles from disk. After a failure, retries at the next change.
+    /// Deletes unreferenced bundles from disk. After a failure, retries when the ledger next changes.
     async fn clean_up(&mut self) {
         let purged = self.ctx.group.health().purged;
         let due = self.ctx.ledger.read(|state| {
@@ -371,7 +372,7 @@ impl Driver {
         let Some((now, references)) = due else { return };
         let deleting = async {
             let mut on_disk = self.store.kept().await?;
-            // New bundles may be compared with the configured one.
+            // Keep the configured bundle: the permissions of new bundles may be compared with its permissions.
             on_disk.retain(|digest| *digest != self.bundles.configured);
             for digest in self.clean_up.deletable(&on_disk, &references, purged) {
                 self.store.remove(digest).await?;
@@ -455,7 +456,7 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
         if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_rolled_back) {
             return Err(Refusal::InvalidBundle { why });
         }
-        bundles.note_failure(state);
+        bundles.record_failure(state);
         Ok(Claim::Activation { digest, sequence: state.activations })
     });
     let claim = checked.map_err(|refusal: Refusal| RequestError::new(refusal.code(), &refusal))?;

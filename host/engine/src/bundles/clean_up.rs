@@ -1,4 +1,4 @@
-//! Decides which bundles a node may delete from its disk.
+//! Decides which plugin bundles a node may delete from its disk.
 //!
 //! A bundle may be needed although the current state does not refer to it. A node that restarts loads its newest snapshot
 //! and applies the log after it. A member that was offline receives a snapshot and the log from the leader. The tasks in the snapshot and
@@ -12,9 +12,9 @@ use eigenshift_types::B256;
 /// The bundles that a state of the ledger refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct References {
-    /// Index of the last entry that is applied in the state.
+    /// Index of the last log entry applied to that state.
     pub applied: u64,
-    /// Bundles that are or were active, and those of known tasks. Tasks in the log may run them.
+    /// Bundles that are or were active, and the bundles of retained tasks. Tasks in the Raft log may need them.
     pub used_by_tasks: BTreeSet<B256>,
     /// Bundles that are proposed now. No task runs them yet.
     pub proposed: BTreeSet<B256>,
@@ -42,7 +42,7 @@ pub(super) struct CleanUp {
 impl CleanUp {
     /// Returns the bundles on disk that neither the state, nor the log, nor a snapshot needs.
     ///
-    /// The log begins after the entry `purged`. The newest snapshot is never older than that.
+    /// The log begins after the entry `purged`. The newest snapshot is never older than that entry.
     pub fn deletable(&mut self, on_disk: &[B256], references: &References, purged: Option<u64>) -> Vec<B256> {
         let used_by_tasks = self.used_by_tasks.get_or_insert_with(|| on_disk.iter().copied().collect());
         used_by_tasks.extend(&references.used_by_tasks);
@@ -50,7 +50,7 @@ impl CleanUp {
         let is_referenced =
             |digest: &B256| references.used_by_tasks.contains(digest) || references.proposed.contains(digest);
         self.unreferenced.retain(|digest, _| on_disk.contains(digest) && !is_referenced(digest));
-        let gone = |digest: &&B256| {
+        let is_deletable = |digest: &&B256| {
             if is_referenced(digest) {
                 return false;
             }
@@ -58,7 +58,7 @@ impl CleanUp {
             // A bundle that no task ran can be deleted immediately. Others must wait until their tasks are purged from the log.
             !used_by_tasks.contains(*digest) || purged.is_some_and(|purged| purged >= since)
         };
-        on_disk.iter().filter(gone).copied().collect()
+        on_disk.iter().filter(is_deletable).copied().collect()
     }
 }
 
@@ -135,10 +135,10 @@ mod tests {
                 let now = references(at, &numbers, &[]);
                 history.push(now.clone());
                 let files: Vec<B256> = on_disk.iter().copied().collect();
-                for gone in clean_up.deletable(&files, &now, Some(purged)) {
+                for deleted in clean_up.deletable(&files, &now, Some(purged)) {
                     let left = history.iter().filter(|then| then.applied >= purged);
-                    prop_assert!(left.clone().all(|then| !then.used_by_tasks.contains(&gone)), "{} is needed", gone);
-                    on_disk.remove(&gone);
+                    prop_assert!(left.clone().all(|then| !then.used_by_tasks.contains(&deleted)), "{} is needed", deleted);
+                    on_disk.remove(&deleted);
                 }
             }
         }

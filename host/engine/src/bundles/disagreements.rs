@@ -1,8 +1,8 @@
-//! Reports this operator's responses that differ from the certified ones, if a new bundle is on trial and the responses differ more often
-//! than under earlier bundles. A bundle is on trial during its first `trial-tasks` tasks.
+//! Reports this operator's responses that differ from the certified results. It reports them only while a new plugin bundle is on trial,
+//! and only if they differ more often than under earlier bundles. A bundle is on trial during its first `trial-tasks` tasks.
 //!
 //! An operator also reports its response if the task expired without a certificate for the response key. The ledger then compares the
-//! responses of all members. When the bundle fails for a third of the stake, the leader rolls it back.
+//! responses of all members. Once the bundle fails for operators with a third of the stake, the leader rolls it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,8 +31,8 @@ impl EndedTask {
 }
 
 /// The tasks of the active bundle that ended since `State::ends` had the value `ends`. Empty if the bundle's trial is over, or if there is
-/// no former bundle to roll back to.
-fn ended_on_trial(state: &State, ends: u64, compared: &BTreeSet<TaskIndex>) -> Vec<EndedTask> {
+/// no previous bundle to roll back to.
+fn tasks_ended_during_trial(state: &State, ends: u64, compared: &BTreeSet<TaskIndex>) -> Vec<EndedTask> {
     let on_trial = state.settings.as_ref().is_some_and(|settings| state.trial.tasks <= settings.trial.tasks);
     if !on_trial || state.former_bundles.is_empty() {
         return Vec::new();
@@ -59,7 +59,7 @@ fn differing(task: &EndedTask, signed: &[SignedResponse]) -> Vec<Command> {
 struct Trial {
     /// The ledger's activation count while this bundle is active.
     activation: u64,
-    /// The baseline from earlier bundles. `None` until a response differs.
+    /// The disagreement rate under earlier bundles, which is the baseline. `None` until a response differs.
     before: Option<DisagreementRate>,
     now: DisagreementRate,
     /// Disagreements that are held back because they may be due to chance.
@@ -76,7 +76,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     loop {
         changes.borrow_and_update();
         let (activation, ended) = ctx.ledger.read(|state| {
-            let ended = ended_on_trial(state, std::mem::replace(&mut ends, state.ends), &compared);
+            let ended = tasks_ended_during_trial(state, std::mem::replace(&mut ends, state.ends), &compared);
             if !ended.is_empty() {
                 compared.retain(|index| state.tasks.contains_key(index));
             }
@@ -99,7 +99,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 async fn own_differences(ctx: &AvsContext, task: &EndedTask) -> Option<Vec<Command>> {
     let guard = ctx.guard.clone();
     let guarded = task.task;
-    // Without the guard's record there is nothing to compare. `respond` reports the guard's error.
+    // Without the signing guard's record of the signed responses, there is nothing to compare. `respond` reports the guard's error.
     let signed = ctx.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))
 }
@@ -175,6 +175,6 @@ mod tests {
         let other = [signed("a", 2), signed("b", 3)];
         assert_eq!(differing(&task(false), &other), [logged("a", 2)]);
         assert_eq!(differing(&task(true), &other), [logged("a", 2), logged("b", 3)]);
-        assert_eq!(differing(&task(true), &[]), [], "this operator gave no answer");
+        assert_eq!(differing(&task(true), &[]), [], "this operator did not respond");
     }
 }

@@ -1,4 +1,4 @@
-//! Reports that the active bundle produced no response to a task on this node.
+//! Reports to the cluster that the active plugin bundle failed to produce a response to a task on this node.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
 
-/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. When operators with a third of the stake
-/// have reported the active bundle, the leader rolls it back.
+/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. Once operators with a third of the stake
+/// have reported failures of the active bundle, the leader rolls the bundle back.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
     let ctx = &bundles.ctx;
     let plugin_failed = match error {
@@ -21,8 +21,8 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     };
     let node = ctx.identity.node;
     let digest = spec.bundle_digest;
-    let is_new = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
-    if !plugin_failed || !is_new {
+    let is_unreported = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
+    if !plugin_failed || !is_unreported {
         return;
     }
     let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
@@ -42,11 +42,12 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     });
 }
 
-/// Whether the previous version produces a response to a task. True if there is no such version, so that the failure is reported.
+/// Whether the previous version produces a response to a task. Returns true if there is no previous version or it cannot be loaded, so that
+/// the failure is reported. Returns false if the comparison is rate-limited.
 async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     let ctx = &bundles.ctx;
     let rolled_back = ctx.versions.rolled_back.lock().clone();
-    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back)))
+    let (Some(store), Some(previous)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back)))
     else {
         return true;
     };
@@ -54,10 +55,11 @@ async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     if !ctx.versions.may_compare(ctx.now()) {
         return false;
     }
-    match store.load_shadow(former, false).await {
+    // Load the previous version as a shadow: its responses are never signed, and its writes go to a disposable copy of its state.
+    match store.load_shadow(previous, false).await {
         Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.seen(spec)).await.is_ok(),
         Err(why) => {
-            tracing::debug!(bundle = %former, "cannot load the previous version for comparison: {why}");
+            tracing::debug!(bundle = %previous, "cannot load the previous version for comparison: {why}");
             true
         }
     }

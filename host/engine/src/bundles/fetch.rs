@@ -1,4 +1,4 @@
-//! Fetches bundles from other members in parts, and serves parts to them.
+//! Downloads plugin bundles from other members in parts, and serves such parts to other members.
 
 use bytes::{BufMut, BytesMut};
 use eigenshift_consensus::{AskError, Refusal};
@@ -45,7 +45,7 @@ pub(crate) async fn serve(store: Option<&dyn BundleStore>, body: &[u8]) -> Resul
     Ok(reply.freeze())
 }
 
-/// Fetches a bundle from the member that proposed it, or else from any other that has it.
+/// Fetches a bundle from the member that proposed it, or else from any other member that has it.
 pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadFailure> {
     let own = ctx.identity.node;
     let (proposer, members) = ctx.ledger.read(|state| {

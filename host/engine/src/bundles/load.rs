@@ -1,4 +1,4 @@
-//! Fetches and loads bundles, one at a time.
+//! Fetches and loads plugin bundles, one at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,12 +31,12 @@ pub(super) enum Loaded {
 pub(super) struct Loads {
     running: FuturesUnordered<BoxFuture<'static, (B256, Loaded)>>,
     digests: BTreeSet<B256>,
-    one_at_a_time: Arc<Semaphore>,
+    load_semaphore: Arc<Semaphore>,
 }
 
 impl Loads {
     pub fn new() -> Self {
-        Self { running: FuturesUnordered::new(), digests: BTreeSet::new(), one_at_a_time: Arc::new(Semaphore::new(1)) }
+        Self { running: FuturesUnordered::new(), digests: BTreeSet::new(), load_semaphore: Arc::new(Semaphore::new(1)) }
     }
 
     pub fn digests(&self) -> &BTreeSet<B256> {
@@ -46,10 +46,10 @@ impl Loads {
     pub fn start(&mut self, bundles: &Arc<Bundles>, store: &Arc<dyn BundleStore>, digest: B256) {
         let task_bundles = Arc::clone(bundles);
         let store = Arc::clone(store);
-        let one_at_a_time = Arc::clone(&self.one_at_a_time);
+        let load_semaphore = Arc::clone(&self.load_semaphore);
         self.digests.insert(digest);
         let loading =
-            bundles.ctx.spawn(async move { load(&task_bundles, store.as_ref(), &one_at_a_time, digest).await });
+            bundles.ctx.spawn(async move { load(&task_bundles, store.as_ref(), &load_semaphore, digest).await });
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));
     }
 
@@ -75,8 +75,8 @@ enum UntrustedBundle {
 }
 
 /// Checks that the operator configured the bundle, or that a publisher trusted by the operator signed it. The ledger's list of publishers
-/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which is unsigned: the caller must then check
-/// that it matches the configured bundle.
+/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which has no publisher signature: the caller
+/// must then check that this bundle matches the configured bundle.
 fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, UntrustedBundle> {
     let ctx = &bundles.ctx;
     if digest == bundles.configured {
@@ -92,27 +92,27 @@ fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, UntrustedBun
 }
 
 /// Retries until the bundle is loaded, is refused, awaits approval, or is no longer needed.
-async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaphore, digest: B256) -> Loaded {
+async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
-    let untrusted = |why: UntrustedBundle| {
+    let refuse_untrusted = |why: UntrustedBundle| {
         ctx.counters.count("bundle-load", "untrusted");
         tracing::error!(bundle = %digest, "bundle refused: {why}");
         Loaded::Refused(why.to_string())
     };
     let is_trusted = match check_publisher(bundles, digest) {
         Ok(is_trusted) => is_trusted,
-        Err(why) => return untrusted(why),
+        Err(why) => return refuse_untrusted(why),
     };
     let mut backoff = Backoff::new(&ctx.timeouts);
     while ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         let loaded = async {
-            let _loading = one_at_a_time.acquire().await.map_err(|closed| LoadFailure::NotNow(closed.to_string()))?;
+            let _loading = load_semaphore.acquire().await.map_err(|closed| LoadFailure::NotNow(closed.to_string()))?;
             if !store.has(digest).await {
                 store.keep(digest, fetch(ctx, digest).await?).await?;
             }
             if !is_trusted {
                 if !store.is_configured(digest).await? {
-                    return Ok(untrusted(UntrustedBundle::FirstBundleMismatch));
+                    return Ok(refuse_untrusted(UntrustedBundle::FirstBundleMismatch));
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
                 store.approve(digest).await?;

@@ -1,13 +1,13 @@
 //! Replaces an AVS's plugin while tasks run. A bundle is one version of the plugin: its manifest and its WebAssembly component.
 //!
 //! # Layout
-//! - [`propose`]: an operator proposes a bundle, restores a former one, or approves one.
+//! - [`propose`]: an operator proposes a bundle, restores a previous one, or approves one.
 //! - [`fetch`], `load`: a member fetches a bundle from another member, and loads its plugin.
 //! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
 //! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
 //! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when the bundle produces no
 //!   response.
-//! - [`trial`]: whether a new bundle performs worse than its predecessor, and what activated the current bundle.
+//! - [`trial`]: whether a new bundle performs worse than its predecessor, and why the current bundle became active.
 //! - `clean_up`: finds the bundles that may be deleted from disk.
 
 pub(crate) mod activate;
@@ -38,19 +38,19 @@ pub(crate) struct Bundles {
     pub store: Option<Arc<dyn BundleStore>>,
     /// Digest of the bundle that the operator configured.
     pub configured: B256,
-    /// Accounts whose bundles this node runs.
+    /// Trusted publishers: this node runs the bundles that these accounts signed.
     pub publishers: Vec<Address>,
     /// Bundles that await approval by this node's operator. None of their code runs on this node.
     pub unapproved: Mutex<BTreeMap<B256, Asks>>,
     pub shadows: Shadows,
     /// Why the active bundle is active.
     pub reason: Mutex<Option<String>>,
-    /// The active bundle's latest failure. The ledger forgets it when another bundle is activated.
+    /// The active bundle's latest failure. The ledger discards it when another bundle is activated.
     pub failure: Mutex<Option<String>>,
 }
 
 impl Bundles {
-    fn note_failure(&self, state: &State) {
+    fn record_failure(&self, state: &State) {
         if let Some(failure) = trial::failure(state) {
             *self.failure.lock() = Some(failure);
         }
@@ -60,17 +60,17 @@ impl Bundles {
 /// The ledger accepts a reason of up to 1 KiB, and a character takes up to four bytes.
 const MAX_REASON_CHARS: usize = 256;
 
-/// Former bundles that stay loaded, so that a rollback does not wait for compilation.
-const MAX_FORMER_LOADED: usize = 3;
+/// Number of previously active bundles that stay loaded, so that a rollback does not wait for compilation.
+const MAX_PREVIOUS_LOADED: usize = 3;
 
 /// Bundles that must be loaded, the most urgent first.
 fn wanted(state: &State) -> Vec<B256> {
-    let former = state.former_bundles.iter().rev().take(MAX_FORMER_LOADED);
+    let previous = state.former_bundles.iter().rev().take(MAX_PREVIOUS_LOADED);
     let mut wanted = Vec::new();
     let all = std::iter::once(state.bundle)
         .chain(state.unsettled_tasks().map(|task| task.spec.bundle_digest))
         .chain(proposed(state).into_iter().filter(|digest| !is_revoked(state, *digest)))
-        .chain(former.copied());
+        .chain(previous.copied());
     for digest in all {
         // Before the first entry is applied, the active digest is zero.
         if digest != B256::ZERO && !wanted.contains(&digest) {
@@ -80,8 +80,8 @@ fn wanted(state: &State) -> Vec<B256> {
     wanted
 }
 
-/// The most recent active or former bundle that this node's operator approved. A new bundle that requests more permissions or resources
-/// than this one needs the operator's approval.
+/// The most recent active or previously active bundle that this node's operator approved. A new bundle that requests more permissions or
+/// resources than this one needs the operator's approval.
 fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());

@@ -1,4 +1,4 @@
-//! Operator commands for bundles: propose a new one, restore a former one, approve one.
+//! Operator commands that propose a new plugin bundle, roll back to a previous bundle, or approve a bundle.
 
 use std::sync::Arc;
 
@@ -46,14 +46,14 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
         manifest_bytes: size(bundle.manifest().len()),
         publication,
     };
-    // Commit the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that requests the bytes before they are
-    // stored retries.
+    // Commit the proposal first: `clean_up` deletes stored bundles that nobody proposed. If a member requests the bytes before they are
+    // stored, it retries.
     commit_proposal(&bundles.ctx.ledger, proposal).await?;
     store.keep(digest, bytes).await.map_err(RequestError::not_now)?;
     Ok(digest)
 }
 
-/// Proposes a previously active bundle. Members still store its bytes.
+/// Proposes a rollback to a previously active bundle, whose bytes the members still store.
 pub(crate) async fn propose_former(
     ledger: &LedgerClient,
     digest: B256,
@@ -79,6 +79,6 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), Reque
         return Err(RequestError::not_now(format_args!("this node has not fetched bundle {digest} yet: try again")));
     }
     store.approve(digest).await.map_err(RequestError::not_now)?;
-    ctx.ledger.nudge();
+    ctx.ledger.notify_watchers();
     Ok(())
 }

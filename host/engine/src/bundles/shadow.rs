@@ -1,4 +1,4 @@
-//! Runs proposed bundles alongside the active one, and compares what they would sign.
+//! Runs proposed plugin bundles alongside the active one, and compares what they would sign.
 //!
 //! A proposed bundle that runs this way is called a shadow. It gets one task at a time, after the operator has signed its real response,
 //! and uses only idle CPU time. Its writes go to a disposable copy of the AVS's key-value store. The node never signs or sends what a
@@ -20,7 +20,7 @@ use crate::logic::versions::ShadowLogic;
 use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
 
-/// Tasks that may wait for a comparison. Further tasks are skipped.
+/// Maximum number of tasks queued for comparison. Further tasks are skipped.
 const MAX_QUEUED_SAMPLES: usize = 64;
 
 /// A task with the active bundle's responses.
@@ -33,7 +33,7 @@ struct Sample {
 }
 
 struct RunningShadow {
-    /// Number of activations before the proposal. A bundle that is proposed again gets a new shadow run.
+    /// Number of bundle activations before this bundle was proposed. A bundle that is proposed again gets a new shadow run.
     sequence: u64,
     logic: Arc<dyn ShadowLogic>,
     status: ShadowStatus,
@@ -90,7 +90,7 @@ impl Shadows {
         running.iter().filter_map(|(digest, shadow)| Some((*digest, verdict(&shadow.status)?))).collect()
     }
 
-    /// Queues a task for comparison, if a shadow still needs one.
+    /// Queues a task for comparison, if any shadow run is still unfinished.
     pub fn offer(&self, ctx: &AvsContext, spec: &TaskSpec, signed: &[SignedResponse]) {
         if self.unfinished().is_empty() {
             return;
@@ -149,7 +149,7 @@ fn difference(sample: &Sample, responses: Result<Vec<Signable>, CallError>) -> R
         Err(error) => return Ok(Some(format!("it has no response to task {index}: {error}"))),
     };
     let first = responses.symmetric_difference(&sample.responses).next();
-    Ok(first.map(|(key, _)| format!("first to task {index}, under key {key}")))
+    Ok(first.map(|(key, _)| format!("the first difference is in task {index}, under key {key}")))
 }
 
 /// Runs the shadows on the queued tasks until the AVS stops.
@@ -167,7 +167,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
                     let outcome = if difference.is_some() { "different" } else { "same" };
                     ctx.counters.count("shadow", outcome);
                     if shadows.record(digest, difference) {
-                        ctx.ledger.nudge();
+                        ctx.ledger.notify_watchers();
                     }
                 }
                 Err(error) => {

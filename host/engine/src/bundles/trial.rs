@@ -1,7 +1,7 @@
 //! Decides whether the active plugin version performs worse than its predecessor.
 //!
-//! Web services occasionally give operators different values, regardless of the version. So each operator measures how often its own
-//! responses differed before the upgrade, and reports only a significantly higher rate afterwards.
+//! External web services occasionally return different values to different operators, regardless of the plugin version. So each operator
+//! measures how often its own responses differed before the upgrade, and reports only a significantly higher rate afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ pub(super) const BASELINE_TASKS: usize = 128;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DisagreementRate {
     pub tasks: u64,
-    /// Tasks in which its response differed from the others'.
+    /// Number of tasks in which this operator's response differed from the other operators' responses.
     pub differing: u64,
 }
 
@@ -43,7 +43,7 @@ impl DisagreementRate {
 /// The order in which this node saw versions become active. The ledger loses that order when a publisher restores a version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    /// The active version, preceded by those that it replaced.
+    /// The versions in order of activation, ending with the active one. Rolled-back versions are omitted.
     line: Vec<B256>,
     /// Versions that the cluster has rolled back.
     #[serde(rename = "left")]
@@ -65,8 +65,8 @@ impl History {
     }
 }
 
-/// The rollback target if the active version fails: the most recent former version that was not itself rolled back. `rolled_back` comes from this
-/// node's [`History`]. For the time before that history, the retained tasks show the order of activations.
+/// The rollback target if the active version fails: the most recent previous version that was not itself rolled back. `rolled_back` comes
+/// from this node's [`History`]. For activations that predate that history, the order is derived from the retained tasks.
 pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Option<B256> {
     let mut runs: BTreeMap<B256, BTreeSet<u64>> = BTreeMap::new();
     for task in state.tasks.values() {
@@ -74,10 +74,10 @@ pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Op
     }
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
     // The cluster's first version has no publication sequence number, and `None` sorts before all numbers.
-    let number = |digest: &B256| state.publications.get(digest).map(|publication| publication.sequence);
-    let is_between = |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
+    let publication_sequence = |digest: &B256| state.publications.get(digest).map(|publication| publication.sequence);
+    let is_within_other_version = |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
     let was_rolled_back = |digest: &B256| {
-        rolled_back.contains(digest) || number(digest) > number(&state.bundle) || span(digest).is_some_and(is_between)
+        rolled_back.contains(digest) || publication_sequence(digest) > publication_sequence(&state.bundle) || span(digest).is_some_and(is_within_other_version)
     };
     state
         .former_bundles
@@ -110,7 +110,7 @@ fn first_activation(state: &State) -> Option<u64> {
 
 /// Describes the members for which the active version fails.
 pub(super) fn failure(state: &State) -> Option<String> {
-    let no_response = state.no_answers.iter().map(|(node, why)| format!("no answer on node {node}: {why}"));
+    let no_response = state.no_answers.iter().map(|(node, why)| format!("no response on node {node}: {why}"));
     let tasks = state.trial.tasks;
     let differing = eigenshift_ledger::apply::bundles::dissents(state, |_| eigenshift_types::U256::from(1));
     let differing = differing

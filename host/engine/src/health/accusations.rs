@@ -1,4 +1,4 @@
-//! Tracks which leaders this node accuses, and which ones the voters have suspended. These rules are pure. Times are monotonic.
+//! Tracks which leaders this node accuses, and which ones the voters have suspended. This module does no I/O. Times are monotonic.
 //!
 //! An accusation is this node's local record that a member misbehaved as leader. It applies to a member, not a term, and nothing in the
 //! ledger clears it. So a leader cannot escape it by winning a new election, marking its successors as down, or dropping complaints. It is
@@ -33,7 +33,7 @@ pub(crate) struct Accusations {
     open: BTreeMap<NodeId, Accusation>,
     /// When each member was suspended.
     suspended: BTreeMap<NodeId, Duration>,
-    /// The leader that each other voter last proposed to abandon, and when.
+    /// For each other voter: the leader that it last proposed to abandon, and when it did so.
     opposed: BTreeMap<NodeId, (NodeId, Duration)>,
 }
 
@@ -87,17 +87,17 @@ impl Accusations {
         self.open.insert(node, Accusation { why: why.to_owned(), raised_at: now, led_for, others_led: Duration::ZERO });
     }
 
-    /// Accuses each member that has led for at least a third of the last `span`. This spares a leader that has just taken over, and catches
-    /// two leaders that take turns.
+    /// Accuses each member that was the leader for at least a third of the most recent period of length `span`. This spares a leader that
+    /// has just taken over, and catches two leaders that alternate.
     pub fn accuse_recent(&mut self, span: Duration, why: &str, now: Duration) {
         let recent = self.leaders.iter().filter(|(at, _)| now.saturating_sub(*at) <= span);
         let leaders: Vec<Option<NodeId>> = recent.map(|(_, leader)| *leader).collect();
         let share = |node: &NodeId| leaders.iter().filter(|leader| **leader == Some(*node)).count();
-        let mut blamed: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
-        blamed.retain(|node| share(node) * 3 >= leaders.len());
+        let mut to_accuse: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        to_accuse.retain(|node| share(node) * 3 >= leaders.len());
         // If more members qualify than can be accused at once, the most recent leader stays accused.
-        blamed.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));
-        for node in blamed {
+        to_accuse.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));
+        for node in to_accuse {
             self.accuse(node, why, now);
         }
     }
@@ -112,7 +112,7 @@ impl Accusations {
         self.open.get(&node).is_some_and(|accusation| accusation.led_for >= self.unit / 3)
     }
 
-    pub(super) fn note_opposition(&mut self, voter: NodeId, leader: NodeId, now: Duration) {
+    pub(super) fn record_opposition(&mut self, voter: NodeId, leader: NodeId, now: Duration) {
         self.opposed.insert(voter, (leader, now));
     }
 
@@ -121,7 +121,7 @@ impl Accusations {
         self.opposed.get(&voter).is_some_and(|(opposed, _)| *opposed == leader)
     }
 
-    /// Abandons a leader. This node then reports it as unhealthy for a few minutes.
+    /// Suspends a leader: this node stops following it, and reports it as unhealthy for a few minutes.
     pub(super) fn suspend(&mut self, node: NodeId, now: Duration) {
         if node == self.own {
             return;
@@ -138,8 +138,8 @@ impl Accusations {
         self.suspended.keys().copied().collect()
     }
 
-    /// The members that this node currently neither follows nor votes for: all suspended members, but only while a new leader is being
-    /// elected after the latest suspension.
+    /// Returns the members that this node currently refuses to follow or vote for. During the election that follows the latest suspension,
+    /// these are all suspended members. At other times the set is empty.
     pub(super) fn shunned(&self, now: Duration) -> BTreeSet<NodeId> {
         let is_electing = self.suspended.values().any(|since| now.saturating_sub(*since) < self.unit / 4);
         if is_electing { self.suspended() } else { BTreeSet::new() }

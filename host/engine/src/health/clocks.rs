@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 
 use crate::rpc::requests;
 
-/// Clocks that differ by less count as equal. A new block's timestamp is already a few seconds old when a node first sees it.
+/// Clocks that differ by less than this count as equal. A new block's timestamp is already a few seconds old when a node first sees it.
 const TOLERANCE_MS: u64 = 5_000;
 /// How often a node polls the other clocks while a majority agrees.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The poll interval while too few members reply.
+/// The poll interval while too few members reply to the poll.
 const FEW_REPLIES_INTERVAL: Duration = Duration::from_secs(5);
 /// The poll interval while the clocks disagree.
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,10 +28,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The outcome of a clock comparison. Times are Unix milliseconds minus this node's monotonic time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Verdict {
-    /// There is no other member, or all run release 0.1 and do not support the request. This node uses its own clock.
+    /// There is no other member, or all other members run release 0.1, which does not support the time request. This node uses its own
+    /// clock.
     #[default]
     NoPeerClocks,
-    /// Members disagree and the chain has no new block yet, or no other member replies. It is unknown whether this node's clock is wrong.
+    /// Either the members' clocks disagree and no new block has arrived to break the tie, or no other member replies. It is unknown whether
+    /// this node's clock is wrong.
     Dispute,
     Agreed(i64),
 }
@@ -84,7 +86,7 @@ impl Verdict {
 struct ClockState {
     /// When this node last polled (monotonic), and its own clock at that time.
     last_poll: Option<(Duration, i64)>,
-    /// How many members it asked, and how many replied.
+    /// How many members this node polled, and how many replied.
     others: usize,
     replies: usize,
     /// The time of the latest block. None until a new block arrives after startup, because the first one seen may be old.
@@ -98,14 +100,15 @@ struct ClockState {
 pub(crate) struct Clocks {
     state: Mutex<ClockState>,
     /// Held during a poll.
-    asking: tokio::sync::Mutex<()>,
+    poll_lock: tokio::sync::Mutex<()>,
 }
 
 fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn own(clock: &dyn Clock) -> i64 {
+/// This node's Unix time minus its monotonic time, in milliseconds.
+fn own_clock_offset(clock: &dyn Clock) -> i64 {
     i64::try_from(clock.unix_ms()).unwrap_or(i64::MAX).saturating_sub(millis(clock.monotonic()))
 }
 
@@ -122,7 +125,7 @@ impl Clocks {
     /// tolerance, or unknown.
     pub fn error(&self, clock: &dyn Clock) -> Option<i64> {
         let Verdict::Agreed(time) = self.state.lock().verdict else { return None };
-        Some(own(clock).saturating_sub(time)).filter(|error| error.unsigned_abs() >= TOLERANCE_MS)
+        Some(own_clock_offset(clock).saturating_sub(time)).filter(|error| error.unsigned_abs() >= TOLERANCE_MS)
     }
 
     /// Describes the clock's offset, if it is out of tolerance.
@@ -146,24 +149,24 @@ impl Clocks {
     }
 
     /// Polls the other voters' clocks, unless this node has done so recently. Takes up to a second, or two if a clock differs from this
-    /// node's: it then also polls the members marked as `down`, because the leader controls those marks.
+    /// node's: it then also polls the members marked as `down`, because the leader decides which members are marked as down.
     pub async fn compare(&self, clock: &dyn Clock, group: &Group, others: Vec<NodeId>, down: Vec<NodeId>) {
-        let _asking = self.asking.lock().await;
+        let _poll_guard = self.poll_lock.lock().await;
         let now = clock.monotonic();
-        let own = own(clock);
+        let own_clock_offset = own_clock_offset(clock);
         {
             let mut state = self.state.lock();
-            // With a single reply the chain breaks the tie, and its time may be wrong too.
+            // If only one member replied, block timestamps break the tie. They may be wrong too, so poll again sooner.
             let max_interval = if state.replies < others.len().min(2) { FEW_REPLIES_INTERVAL } else { POLL_INTERVAL };
             let has_new_peers = std::mem::replace(&mut state.others, others.len()) < others.len().min(2);
             let valid_for = if has_new_peers { Duration::ZERO } else { state.verdict.valid_for().min(max_interval) };
             if state
                 .last_poll
-                .is_some_and(|(at, then)| now.saturating_sub(at) < valid_for && own.abs_diff(then) < CLOCK_JUMP_MS)
+                .is_some_and(|(at, then)| now.saturating_sub(at) < valid_for && own_clock_offset.abs_diff(then) < CLOCK_JUMP_MS)
             {
                 return;
             }
-            state.last_poll = Some((now, own));
+            state.last_poll = Some((now, own_clock_offset));
         }
         let ask = async |voter: NodeId| {
             let start = clock.monotonic();
@@ -172,14 +175,14 @@ impl Clocks {
             Ok(time.map(|time| time.saturating_sub(millis((start + clock.monotonic()) / 2))))
         };
         let mut replies = join_all(others.into_iter().map(ask)).await;
-        if replies.iter().flatten().flatten().any(|time: &i64| time.abs_diff(own) >= TOLERANCE_MS) {
+        if replies.iter().flatten().flatten().any(|time: &i64| time.abs_diff(own_clock_offset) >= TOLERANCE_MS) {
             replies.extend(join_all(down.into_iter().map(ask)).await);
         }
-        let is_silent = replies.iter().any(|reply| !matches!(reply, Ok(_) | Err(AskError::Refused { .. })));
-        let clocks: Vec<i64> = [own].into_iter().chain(replies.into_iter().flatten().flatten()).collect();
+        let has_unresponsive_member = replies.iter().any(|reply| !matches!(reply, Ok(_) | Err(AskError::Refused { .. })));
+        let clocks: Vec<i64> = [own_clock_offset].into_iter().chain(replies.into_iter().flatten().flatten()).collect();
         let mut state = self.state.lock();
         state.replies = clocks.len() - 1;
-        let has_no_replies = clocks.len() == 1 && is_silent;
+        let has_no_replies = clocks.len() == 1 && has_unresponsive_member;
         let verdict = if has_no_replies { Verdict::Dispute } else { Verdict::of(clocks, state.chain) };
         state.verdict = verdict.after(state.verdict, state.chain);
         drop(state);

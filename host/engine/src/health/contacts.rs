@@ -12,19 +12,19 @@ const SLOW_THRESHOLD: Duration = Duration::from_millis(350);
 const LATE_MARGIN: Duration = Duration::from_millis(150);
 /// Number of recent replies that are tracked per member.
 const MAX_SAMPLES: usize = 16;
-/// This many late replies indicate a bad connection.
+/// A connection counts as bad if at least this many of the recent replies were late.
 const LATE_REPLIES_THRESHOLD: usize = 3;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Latency {
     /// Round-trip time of a request.
     pub round_trip: Duration,
-    /// How long its disk takes to write a log entry, as the member reports it.
+    /// How long the member's disk takes to write a log entry, as reported by that member.
     pub disk: Duration,
 }
 
 struct Contact {
-    /// When the member last replied, or when it was first polled if it never has (monotonic).
+    /// When the member last replied, or, if it has never replied, when it was first polled (monotonic).
     since: Duration,
     /// Whether it replied to the last poll.
     is_responsive: bool,

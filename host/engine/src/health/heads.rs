@@ -29,21 +29,21 @@ impl PeerHeads {
 
     /// Records a host's head block number.
     pub fn note(&self, chain_id: u64, host: NodePublicKey, number: u64, now: Duration) {
-        let mut known = self.0.lock();
-        known.retain(|_, head| now.saturating_sub(head.at) < Self::TTL);
-        known.insert((chain_id, host), PeerHead { number, at: now });
+        let mut heads = self.0.lock();
+        heads.retain(|_, head| now.saturating_sub(head.at) < Self::TTL);
+        heads.insert((chain_id, host), PeerHead { number, at: now });
     }
 
     /// Returns the head that a host has reported within the last second.
     pub fn get(&self, chain_id: u64, host: NodePublicKey, now: Duration) -> Option<u64> {
-        let known = self.0.lock();
-        known.get(&(chain_id, host)).filter(|head| now.saturating_sub(head.at) < Self::TTL).map(|head| head.number)
+        let heads = self.0.lock();
+        heads.get(&(chain_id, host)).filter(|head| now.saturating_sub(head.at) < Self::TTL).map(|head| head.number)
     }
 }
 
-/// Whether an endpoint with the head `own` lags behind the majority of voters.
-pub(super) const fn lacks_blocks(own: u64, common: u64) -> bool {
-    own.saturating_add(LAG_THRESHOLD_BLOCKS) <= common
+/// Whether an endpoint whose head is at block `own` lags behind `majority`, the block that a majority of voters has reached.
+pub(super) const fn lags_behind(own: u64, majority: u64) -> bool {
+    own.saturating_add(LAG_THRESHOLD_BLOCKS) <= majority
 }
 
 /// The highest block number that a majority of voters has reached. `heads` has one entry per voter, `None` if it did not reply.
@@ -54,7 +54,7 @@ fn majority_head(mut heads: Vec<Option<u64>>) -> Option<u64> {
 
 impl Health {
     /// The highest block number that a majority of voters has reached. None if too few of them reply.
-    pub(super) async fn common_head(&self) -> Option<u64> {
+    pub(super) async fn poll_majority_head(&self) -> Option<u64> {
         let ctx = &self.ctx;
         let voters = ctx.ledger.read(|state| state.voters.clone());
         let heads = voters.iter().map(async |voter| {
@@ -76,9 +76,9 @@ impl Health {
 
     /// Whether this node's chain lags behind the majority of voters. If so, data that is missing at its endpoint may still exist on chain.
     pub async fn is_behind(&self) -> bool {
-        let common = self.common_head().await;
+        let majority = self.poll_majority_head().await;
         let own = self.ctx.chain.head().await;
-        own.map_or(true, |own| common.is_some_and(|common| lacks_blocks(own.block.number, common)))
+        own.map_or(true, |own| majority.is_some_and(|majority| lags_behind(own.block.number, majority)))
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
         );
         assert_eq!(majority_head(vec![Some(7), None, Some(9), Some(8)]), Some(7));
         assert_eq!(majority_head(vec![Some(7), None, Some(9), None]), None);
-        assert_eq!([6, 7].map(|own| lacks_blocks(own, 9)), [true, false]);
+        assert_eq!([6, 7].map(|own| lags_behind(own, 9)), [true, false]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Acts on this node's [accusations](super::accusations): asks the leader to transfer leadership and, if it does not, abandons it together
-//! with a majority of voters.
+//! Acts on this node's [accusations](super::accusations), its local records of misbehaving leaders. The node asks an accused leader to
+//! transfer leadership. If the leader does not, and a majority of voters agrees, the node abandons (stops following) that leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) async fn run(health: Arc<Health>) {
     let ctx = &health.ctx;
     ctx.catch_up().await;
     let mut standstill = Standstill::default();
-    // The leader and the term of the last complaint, and when it is repeated.
+    // The leader and the term of the last complaint, and when that complaint is to be repeated.
     let mut next_complaint = (None, Duration::ZERO);
     loop {
         let leadership = *ctx.group.leadership().borrow();
@@ -37,7 +37,7 @@ pub(crate) async fn run(health: Arc<Health>) {
         {
             next_complaint = (leader_and_term, ctx.now() + REPEAT_INTERVAL);
             complain(&health, leader, why.clone());
-            if health.may_leave(leader) && majority_agrees(&health, &voters, leader).await {
+            if health.may_abandon(leader) && majority_agrees(&health, &voters, leader).await {
                 ctx.counters.count("leader", "left");
                 tracing::warn!(
                     "this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}"
@@ -78,12 +78,12 @@ async fn majority_agrees(health: &Health, voters: &BTreeSet<NodeId>, leader: Nod
     let ctx = &health.ctx;
     let others = voters.iter().filter(|voter| ![ctx.identity.node, leader].contains(*voter));
     let request = requests::json(&leader).unwrap_or_default();
-    let asking = others.map(async |voter| {
+    let polls = others.map(async |voter| {
         match ctx.group.ask(*voter, requests::OPPOSES, request.clone(), REPLY_TIMEOUT).await {
             Ok(reply) => serde_json::from_slice(&reply).unwrap_or_default(),
             // A voter with a new URL is unreachable until the leader replicates the change, but its own requests still arrive.
             Err(_) => health.accusations.lock().has_opposed(*voter, leader),
         }
     });
-    (join_all(asking).await.into_iter().filter(|opposes| *opposes).count() + 1) * 2 > voters.len()
+    (join_all(polls).await.into_iter().filter(|opposes| *opposes).count() + 1) * 2 > voters.len()
 }

@@ -1,4 +1,5 @@
-//! Detects when the leader's messages do not arrive. Such a node learns of no tasks and signs nothing, although its outbound calls work.
+//! Detects when the leader's messages do not arrive. A node in that state does not learn of new tasks, and so does not sign them, although
+//! its outbound calls work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,11 +61,11 @@ async fn find_member_that_cannot_reach_us(ctx: &AvsContext) -> Option<NodeId> {
     peers.retain(|peer| {
         peer.node != own && !peer.is_outbound_only() && (voters.is_empty() || voters.contains(&peer.node))
     });
-    let asked: Vec<NodeId> = peers.iter().take(MAX_POLLED_MEMBERS).map(|peer| peer.node).collect();
-    let asking = asked.into_iter().map(async |node: NodeId| {
+    let polled_members: Vec<NodeId> = peers.iter().take(MAX_POLLED_MEMBERS).map(|peer| peer.node).collect();
+    let polls = polled_members.into_iter().map(async |node: NodeId| {
         let request = requests::json(&own).ok()?;
         let reply = ctx.group.ask(node, requests::REACHES, request, REPLY_TIMEOUT).await.ok()?;
         (reply.as_ref() == b"false").then_some(node)
     });
-    join_all(asking).await.into_iter().flatten().next()
+    join_all(polls).await.into_iter().flatten().next()
 }

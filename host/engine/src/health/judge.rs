@@ -1,4 +1,4 @@
-//! Checks the health of this node and of the others once a second, and records their health issues in the ledger.
+//! Checks the health of this node and of the other members once a second, and records their health issues in the ledger.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
-use super::heads::lacks_blocks;
+use super::heads::lags_behind;
 use super::{Health, REPLY_TIMEOUT};
 use crate::context::AvsContext;
 use crate::outbox::Funds;
@@ -19,7 +19,7 @@ use crate::rpc::requests;
 use crate::signing::bls_key::BlsSigner;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A node compares its chain head with the others' at every second check.
+/// A node compares its chain head with the other voters' heads once in this many checks.
 const CHECKS_PER_COMPARISON: u32 = 2;
 /// Time between two health checks of remote signers. Also the timeout of the BLS signer's check.
 const SIGNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,8 +27,8 @@ const SIGNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Default)]
 struct Judge {
     checks: u32,
-    /// What [`Health::common_head`] returned at the last comparison.
-    common_head: Option<u64>,
+    /// What [`Health::poll_majority_head`] returned at the last comparison.
+    majority_head: Option<u64>,
     is_behind: bool,
 }
 
@@ -80,7 +80,8 @@ pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, 
 }
 
 impl Judge {
-    /// Checks that query the endpoint come last, because an unresponsive endpoint would delay the report.
+    /// Returns this node's health issue, if any. The checks that query the chain endpoint run last, because an unresponsive endpoint would
+    /// delay the report.
     async fn own_issue(&mut self, health: &Health, funds: &Funds) -> Option<HealthIssue> {
         let ctx = &health.ctx;
         self.checks = self.checks.wrapping_add(1);
@@ -103,22 +104,23 @@ impl Judge {
         health.clocks.error(ctx.env.clock.as_ref()).map(|_| HealthIssue::WrongClock)
     }
 
-    /// Compares this node's head with the others' heads at the previous comparison, so that differences in polling frequency do not matter.
+    /// Compares this node's current head with the head that the other voters had at the previous comparison, so that differences in polling
+    /// frequency do not matter.
     async fn compare_chains(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let node = health.ctx.identity.node;
         let has_duty =
             ctx.leads() || ctx.ledger.read(|state| state.unsettled_tasks().any(|task| task.aggregator == node));
         if !has_duty && !self.is_behind {
-            self.common_head = None;
+            self.majority_head = None;
             return;
         }
-        if let Some(common) = self.common_head
+        if let Some(majority) = self.majority_head
             && let Ok(own) = ctx.chain.head().await
         {
-            self.is_behind = lacks_blocks(own.block.number, common);
+            self.is_behind = lags_behind(own.block.number, majority);
         }
-        self.common_head = health.common_head().await;
+        self.majority_head = health.poll_majority_head().await;
     }
 }
 
@@ -178,7 +180,7 @@ fn trace_report(node: NodeId, issue: Option<HealthIssue>, proposed: Result<(), C
     match (proposed, issue) {
         (Ok(()), Some(issue)) => tracing::warn!("node {node} can neither lead nor aggregate: {issue}"),
         (Ok(()), None) => tracing::info!("node {node} can lead and aggregate again"),
-        (Err(error), _) => tracing::debug!(?issue, "the health of node {node} is not logged yet: {error}"),
+        (Err(error), _) => tracing::debug!(?issue, "the health of node {node} is not committed yet: {error}"),
     }
 }
 

@@ -1,11 +1,12 @@
-//! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger then decides who is healthy.
+//! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger (the Raft state machine) then decides who is
+//! healthy.
 //!
 //! Leadership and task assignment skip unhealthy members. Each node assesses itself. It also reports members that it cannot reach, and such
 //! a report takes effect once a majority of voters has made it.
 //!
 //! # Layout
 //! - this file: the interface to the other parts of the engine.
-//! - `own`: this node's observations and health issues. [`judge`]: reports them once a second.
+//! - `own`: what this node knows about its own health. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint lags, or its clock is wrong. `contacts`: which members reply, and how fast.
 //! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: gets them replaced.
 //! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
@@ -46,10 +47,10 @@ pub(crate) use reach::reaches;
 
 /// How long a member may take to reply to a simple request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// An endpoint without a new block for this long has stalled, if other voters have newer blocks.
+/// A chain endpoint counts as stalled if it has delivered no new block for this long, and other voters have newer blocks.
 const STALE_HEAD_AGE: Duration = Duration::from_secs(120);
 
-/// Whether `own` can call a member. An outbound-only member connects only to voters.
+/// Whether this node (`own`) can send requests to `node`. An outbound-only member connects only to voters.
 fn can_call(state: &State, own: NodeId, node: NodeId) -> bool {
     node != own && (!state.is_outbound_only(node) || state.voters.contains(&own))
 }
@@ -104,7 +105,7 @@ impl Health {
         self.accusations.lock().accuse(node, why, self.ctx.now());
     }
 
-    /// Requests a new leader in place of the recent leaders, because work has been neglected for `span`.
+    /// Requests a new leader in place of the recent leaders, because they have left work undone for the duration `span`.
     pub fn accuse_recent(&self, span: Duration, why: &str) {
         self.ctx.counters.count("leader", "accused");
         tracing::warn!("this node asks for another leader: {why}");
@@ -113,13 +114,13 @@ impl Health {
 
     /// Whether this node is ready to abandon `leader`, or is not following it. Not following counts as opposition: otherwise a leader could
     /// cut off some voters, and the remaining ones would never form a majority against it.
-    pub fn opposes(&self, asker: NodeId, leader: NodeId) -> bool {
-        self.accusations.lock().note_opposition(asker, leader, self.ctx.now());
+    pub fn opposes(&self, requester: NodeId, leader: NodeId) -> bool {
+        self.accusations.lock().record_opposition(requester, leader, self.ctx.now());
         let is_suspended = self.accusations.lock().suspended().contains(&leader);
-        is_suspended || self.may_leave(leader) || !self.ctx.group.follows(leader)
+        is_suspended || self.may_abandon(leader) || !self.ctx.group.follows(leader)
     }
 
-    /// Whether this node knows of no reason why it could not lead.
+    /// Whether this node currently has no health issue that would prevent it from leading.
     pub fn is_healthy(&self) -> bool {
         self.own.lock().issue.is_none()
     }
@@ -130,7 +131,7 @@ impl Health {
 
     /// Whether this node is ready to abandon an accused leader that has not stepped down. False while this node is unhealthy itself,
     /// because the leader may have no successor.
-    fn may_leave(&self, leader: NodeId) -> bool {
+    fn may_abandon(&self, leader: NodeId) -> bool {
         self.is_healthy() && self.accusations.lock().is_defiant(leader)
     }
 
@@ -175,7 +176,7 @@ impl Health {
 
     /// The problems that prevent this node from doing its work. Polls all members, which takes up to a second.
     pub async fn problems(&self) -> Vec<String> {
-        self.ask_members().await;
+        self.ping_members().await;
         let ctx = &self.ctx;
         let own = self.ctx.identity.node;
         let now = self.ctx.now();
@@ -209,8 +210,8 @@ impl Health {
         // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.
         let head = ctx.chain.heads().borrow().block.number;
         let age = self.own.lock().head_age(now);
-        let is_stale = age >= STALE_HEAD_AGE && self.common_head().await.is_some_and(|common| common > head);
-        // A member that is down is not this node's problem, nor is one that has left.
+        let is_stale = age >= STALE_HEAD_AGE && self.poll_majority_head().await.is_some_and(|majority| majority > head);
+        // Failing to reach a member that is down or has left does not count as a problem of this node.
         let up = ctx
             .ledger
             .read(|state| state.members.iter().filter(|(_, member)| !member.down).map(|(node, _)| *node).collect());
@@ -219,12 +220,12 @@ impl Health {
     }
 
     /// Pings all other members that this node can call.
-    async fn ask_members(&self) {
+    async fn ping_members(&self) {
         let ctx = &self.ctx;
         let members: Vec<NodeId> = ctx.ledger.read(|state| {
             state.members.keys().copied().filter(|node| can_call(state, ctx.identity.node, *node)).collect()
         });
-        let asking = members.into_iter().map(async |node| {
+        let pings = members.into_iter().map(async |node| {
             let start = ctx.now();
             let ask = |kind| ctx.group.ask(node, kind, bytes::Bytes::new(), REPLY_TIMEOUT);
             let round_trip = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
@@ -234,7 +235,7 @@ impl Health {
             let (round_trip, disk) = futures::join!(round_trip, disk);
             (node, round_trip.map(|round_trip| Latency { round_trip, disk: disk.unwrap_or_default() }))
         });
-        let results = join_all(asking).await.into_iter().collect();
+        let results = join_all(pings).await.into_iter().collect();
         self.contacts.note(&results, ctx.now());
     }
 }

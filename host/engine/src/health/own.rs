@@ -1,4 +1,4 @@
-//! This node's observations of its own health, and the issues that follow from them. These rules are pure. Times are monotonic.
+//! This node's observations of its own health, and the issues that follow from them. This module does no I/O. Times are monotonic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 const READ_FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const READ_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// What a leader reads on the chain to create tasks.
+/// The kinds of chain data that a leader reads to create tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChainRead {
     Events,
@@ -105,8 +105,8 @@ impl OwnHealth {
             .map(|(node, _)| *node)
     }
 
-    /// Problems for the operator to fix. `up` holds the members that are not down. `is_stale`: the head is old, and others have newer
-    /// blocks.
+    /// Problems for the operator to fix. `up` holds the members that are not down. `is_stale` is true if this node's chain head is old and
+    /// other voters have newer blocks.
     pub(super) fn problems(&self, up: &BTreeSet<NodeId>, is_stale: bool, now: Duration) -> Vec<String> {
         let age = self.head_age(now).as_secs();
         let stale =

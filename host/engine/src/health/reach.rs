@@ -1,5 +1,5 @@
-//! Abandons a leader that a majority of voters cannot reach. In such an asymmetric partition its heartbeats still arrive, so no election
-//! starts, but it receives only the requests that are made on its own node.
+//! Abandons (stops following) a leader that a majority of voters cannot reach. In such an asymmetric partition its heartbeats still arrive,
+//! so no election starts, but it receives only the requests that are made on its own node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ struct LeaderProbe {
     /// The leader, and its term.
     leader_and_term: Option<(NodeId, u64)>,
     next: Duration,
-    /// No probe before this time, even if others suspect the leader: each poll of the other voters makes them probe too.
+    /// The earliest time of the next probe, even if other members suspect the leader. This limit is needed because each poll of the other
+    /// voters makes them probe the leader too.
     not_before: Duration,
     /// Consecutive probes without a reply.
     failures: u32,
@@ -34,8 +35,8 @@ struct LeaderProbe {
 
 /// Whether a member replies to this node.
 pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
-    let asked = group.ask(node, requests::APPLIED, bytes::Bytes::new(), REPLY_TIMEOUT).await;
-    !matches!(asked, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
+    let reply = group.ask(node, requests::APPLIED, bytes::Bytes::new(), REPLY_TIMEOUT).await;
+    !matches!(reply, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
 }
 
 /// Runs as a separate task, because any task that proposes a command would block on the unreachable leader.
@@ -97,11 +98,11 @@ async fn majority_agrees(ctx: &AvsContext, leader: NodeId) -> bool {
     let voters: BTreeSet<NodeId> = ctx.ledger.read(|state| state.voters.clone());
     let Ok(request) = serde_json::to_vec(&leader) else { return false };
     let request = bytes::Bytes::from(request);
-    let asking = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
+    let polls = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
         let reply = ctx.group.ask(*voter, requests::REACHES, request.clone(), REPLY_TIMEOUT * 2).await;
         reply.is_ok_and(|reply| reply.as_ref() == b"false")
     });
-    let agree =
-        join_all(asking).await.into_iter().filter(|agrees| *agrees).count() + usize::from(voters.contains(&own));
-    agree * 2 > voters.len()
+    let agreeing_voters =
+        join_all(polls).await.into_iter().filter(|agrees| *agrees).count() + usize::from(voters.contains(&own));
+    agreeing_voters * 2 > voters.len()
 }

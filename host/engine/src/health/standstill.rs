@@ -33,9 +33,9 @@ impl Progress {
 pub(crate) struct Standstill(Since<Progress>);
 
 impl Standstill {
-    /// Accuses a leader that has created no tasks for a long time, because it may be withholding them. In the rotation mode `assignment`,
-    /// accuses the leader after the same time even if it creates tasks, because it may be withholding some of them. Abandons a leader whose
-    /// transfer is overdue.
+    /// Accuses a leader (records locally that it misbehaves) if it has created no tasks for a long time, because it may be withholding
+    /// them. In the rotation mode `assignment`, accuses the leader after the same time even if it creates tasks, because it may be
+    /// withholding some of them. Abandons a leader whose transfer is overdue.
     pub fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let now = ctx.now();
@@ -67,7 +67,7 @@ impl Standstill {
     }
 }
 
-/// How long a leader may make no progress. None with the `sticky` policy, under which leadership does not rotate.
+/// How long a leader may make no progress. None if the rotation policy is `sticky`, which does not rotate leadership.
 fn limit(is_transfer_due: bool, policy: Option<Policy>, timeouts: &Timeouts) -> Option<Duration> {
     match policy {
         _ if is_transfer_due => Some(timeouts.overdue),

@@ -27,7 +27,8 @@ pub(crate) fn sign(ctx: &AvsContext, claim: Claim<'_>) -> NodeSignature {
     ctx.ledger.key().sign(&claim.approval(cluster, epoch))
 }
 
-/// Sends the same request to all voters, and returns a majority's signatures over `claim`. `local` yields this node's signature.
+/// Sends the same request to all voters, and returns a majority's signatures over `claim`. The future `local` yields this node's own
+/// signature.
 pub(crate) async fn collect<E: From<AskError>>(
     ctx: &AvsContext,
     claim: Claim<'_>,
@@ -36,17 +37,17 @@ pub(crate) async fn collect<E: From<AskError>>(
     local: impl Future<Output = Result<NodeSignature, E>> + Send,
 ) -> Result<Approvals, E> {
     let own = ctx.identity.node;
-    let unreadable = |node: NodeId, error: serde_json::Error| AskError::NoAnswer { node, why: error.to_string() };
-    let body = serde_json::to_vec(request).map_err(|error| unreadable(own, error))?;
+    let json_error = |node: NodeId, error: serde_json::Error| AskError::NoAnswer { node, why: error.to_string() };
+    let body = serde_json::to_vec(request).map_err(|error| json_error(own, error))?;
     let body = bytes::Bytes::from(body);
     let voters = ctx.ledger.read(|state| state.voters.clone());
-    let signed = claim.approval(ctx.identity.cluster, ctx.identity.epoch);
+    let signed_message = claim.approval(ctx.identity.cluster, ctx.identity.epoch);
     let ask = async |voter: NodeId| {
         let reply = ctx.group.ask(voter, kind, body.clone(), REPLY_TIMEOUT).await?;
-        let signature = serde_json::from_slice(&reply).map_err(|error| unreadable(voter, error))?;
+        let signature = serde_json::from_slice(&reply).map_err(|error| json_error(voter, error))?;
         // Without this check, a malicious voter that replies first could invalidate every command.
         let key = ctx.ledger.read(|state: &State| state.members.get(&voter).map(|member| *member.key()));
-        if !key.is_some_and(|key| key.verifies(&signed, &signature)) {
+        if !key.is_some_and(|key| key.verifies(&signed_message, &signature)) {
             return Err(
                 AskError::NoAnswer { node: voter, why: "its signature does not match the claim".to_owned() }.into()
             );
@@ -62,7 +63,7 @@ pub(crate) async fn collect<E: From<AskError>>(
         match pending_approvals.next().await {
             Some(Ok(approval)) => approvals.push(approval),
             Some(Err(error)) => drop(refusal.get_or_insert(error)),
-            // No refusal means that this node knows no voters yet.
+            // If no voter refused, then this node does not know any voters yet.
             None => return Err(refusal.unwrap_or_else(|| AskError::Unknown(own).into())),
         }
     }

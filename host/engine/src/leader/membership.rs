@@ -1,4 +1,4 @@
-//! Reconciles the Raft group's membership with the ledger's, one change at a time.
+//! Reconciles the Raft group's membership with the member list in the ledger (the Raft state machine), one change at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,10 +42,10 @@ impl Absences {
         }
     }
 
-    /// The voter that has been down the longest, if that is at least `limit`.
+    /// The voter that has been down the longest, if it has been down for at least `limit`.
     fn longest(&self, limit: Duration, now: Duration, votes: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let long = self.0.iter().filter(|(node, since)| votes(**node) && now.saturating_sub(**since) >= limit);
-        long.min_by_key(|(_, since)| **since).map(|(node, _)| *node)
+        let long_down = self.0.iter().filter(|(node, since)| votes(**node) && now.saturating_sub(**since) >= limit);
+        long_down.min_by_key(|(_, since)| **since).map(|(node, _)| *node)
     }
 }
 
@@ -80,8 +80,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         }
         let group = Group { members: ctx.group.health().members, peers: ctx.group.peers().members() };
         let votes = |node| group.members.get(&node).is_some_and(|peer| peer.voter);
-        let absent = absences.longest(ctx.timeouts.replace_after, ctx.now(), votes);
-        let missing = ctx.ledger.read(|state| missing_changes(state, &group, absent));
+        let long_down_voter = absences.longest(ctx.timeouts.replace_after, ctx.now(), votes);
+        let missing = ctx.ledger.read(|state| missing_changes(state, &group, long_down_voter));
         // Raft's view of its members may lag behind the ledger's, so check again even when nothing is missing.
         let delay = if missing.is_empty() { ctx.timeouts.down_after } else { ctx.timeouts.tick };
         for change in missing {
@@ -110,8 +110,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before version 4, the URL in the
-/// ledger may be an old one that the leader has replayed.
+/// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before ledger version 4, the URL in
+/// the ledger may be an old one that the leader has replayed.
 fn members_with_new_urls(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
     if state.version() < 4 || as_of.is_some_and(|index| index > state.applied) {
         return Vec::new();
@@ -133,8 +133,8 @@ pub(super) struct Group {
 /// membership lists it with the reserved outbound-only URL. If that voter is the leader, it transfers leadership first.
 fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
     let voters: Vec<NodeId> = group.members.iter().filter(|(_, peer)| peer.voter).map(|(node, _)| *node).collect();
-    let marked = group.peers.iter().filter(|peer| peer.is_outbound_only()).map(|peer| peer.node);
-    let leaving = marked
+    let outbound_only_peers = group.peers.iter().filter(|peer| peer.is_outbound_only()).map(|peer| peer.node);
+    let leaving = outbound_only_peers
         .filter(|node| voters.contains(node))
         .find(|node| *node != state.leader && state.is_outbound_only(*node))?;
     let is_up = |node: NodeId| state.members.get(&node).is_some_and(|member| !member.down);
@@ -143,8 +143,8 @@ fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
 }
 
 /// The changes that the Raft group still needs: add nodes that joined, update changed URLs, promote a learner if there is a free voter
-/// seat, and remove nodes that left. If there is no free seat, a learner replaces `absent`, a voter that has long been down.
-pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeId>) -> Vec<Change> {
+/// seat, and remove nodes that left. If there is no free seat, a learner replaces `long_down_voter`, a voter that has long been down.
+pub(super) fn missing_changes(state: &State, group: &Group, long_down_voter: Option<NodeId>) -> Vec<Change> {
     // Before the first entry is applied, the ledger has no members.
     if state.members.is_empty() {
         return Vec::new();
@@ -162,7 +162,7 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
     }
     let max_voters = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
     let is_up = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
-    // Never promote a member without a listener, on any ledger version: followers refuse such a voter.
+    // Never promote a member without a listener, on any ledger version: followers refuse to accept such a member as a voter.
     let has_listener =
         |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
     if let Some(voter) = outbound_only_voter(state, group) {
@@ -172,10 +172,10 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
         if raft.values().filter(|peer| peer.voter).count() < max_voters {
             changes.push(Change::Promote(*learner));
         } else {
-            changes.extend(absent.map(Change::Demote));
+            changes.extend(long_down_voter.map(Change::Demote));
         }
     }
-    let gone = raft.keys().filter(|node| !state.members.contains_key(node));
-    changes.extend(gone.map(|node| Change::Remove(*node)));
+    let removed_members = raft.keys().filter(|node| !state.members.contains_key(node));
+    changes.extend(removed_members.map(|node| Change::Remove(*node)));
     changes
 }

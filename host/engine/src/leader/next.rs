@@ -15,7 +15,7 @@ use crate::context::Timeouts;
 use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::util::since::Since;
 
-/// The leader's inputs other than the ledger.
+/// What the leader knows in addition to the ledger (the Raft state machine).
 pub(super) struct LeaderView {
     pub node: NodeId,
     /// The members of the Raft group, and when each last replied.
@@ -24,7 +24,7 @@ pub(super) struct LeaderView {
     pub head: BlockRef,
     /// When this node first saw each unsettled task, even if that was before it led.
     pub first_seen: Since<TaskId>,
-    /// Monotonic.
+    /// The current monotonic time.
     pub now: Duration,
 }
 
@@ -32,23 +32,24 @@ pub(super) struct LeaderView {
 #[derive(Default)]
 pub(super) struct LeaderState {
     term: u64,
-    /// When the leader first knew each member.
+    /// When the leader first saw each member.
     members: Since<NodeId>,
-    /// When it first saw each open task.
+    /// When the leader first saw each open task.
     open: Since<TaskId>,
     /// The open tasks, keyed by the values that change when an aggregator makes progress.
     progress: Since<(TaskIndex, u64, usize)>,
     /// Like `progress`, for tasks that have a transaction. Kept across terms, because a term may be shorter than the wait for a
     /// transaction.
     submitting: Since<(TaskIndex, u64, usize)>,
-    /// When the leader last rotated because of an interval.
+    /// When the leader last proposed a rotation because the rotation interval had elapsed.
     rotated: Duration,
     /// Index of the last state digest that this leader proposed.
     digest_index: u64,
 }
 
 impl LeaderState {
-    /// Records that this node leads in `term`. Returns whether the term is new. If so, resets most state, because others may have led.
+    /// Records that this node leads in `term`. Returns whether the term is new. If so, resets most state, because other nodes may have led
+    /// in between.
     pub fn lead(&mut self, term: u64, now: Duration) -> bool {
         let is_new = self.term != term;
         if is_new {
@@ -98,14 +99,14 @@ pub(super) fn next_check_delay(state: &State, view: &LeaderView, local: &LeaderS
         return timeouts.tick;
     }
     let others = state.members.keys().filter(|node| **node != view.node);
-    let marks = others.map(|node| timeouts.down_after.saturating_sub(silence(view, local, *node)));
+    let times_until_down = others.map(|node| timeouts.down_after.saturating_sub(silence(view, local, *node)));
     let rotation = match state.settings.as_ref().map(|settings| settings.rotation.policy) {
         Some(Policy::IntervalMs(ms)) => {
             Some(Duration::from_millis(ms).saturating_sub(view.now.saturating_sub(local.rotated)))
         }
         _ => None,
     };
-    marks.chain(rotation).min().unwrap_or(timeouts.down_after).max(timeouts.tick)
+    times_until_down.chain(rotation).min().unwrap_or(timeouts.down_after).max(timeouts.tick)
 }
 
 /// How long the leader has not heard from a member. If the member has never replied: how long the leader has known it.
@@ -137,18 +138,18 @@ fn mark(
     state.members.iter().find_map(mark)
 }
 
-/// Reassigns tasks whose aggregator makes no progress. A recorded transaction intent may never be sent, so it counts as progress only for
-/// as long as one replacement takes.
+/// Reassigns tasks whose aggregator makes no progress. An aggregator may record a transaction intent (a signed transaction that is about to
+/// be sent) and never send it. So an intent counts as progress only for as long as it takes to replace a stuck transaction once.
 fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &Timeouts) -> Vec<Command> {
     let is_open = |task: &Task| task.phase == Phase::Open;
-    let fact = |task: &Task| (task.spec.index, task.assignment_epoch, task.certificates.len());
-    local.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(fact), view.now);
-    local.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(fact), view.now);
+    let progress_key = |task: &Task| (task.spec.index, task.assignment_epoch, task.certificates.len());
+    local.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(progress_key), view.now);
+    local.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(progress_key), view.now);
     let is_idle = |task: &&Task| {
         if is_open(task) {
-            task.aggregator != view.node && local.progress.age(&fact(task), view.now) >= timeouts.idle_after
+            task.aggregator != view.node && local.progress.age(&progress_key(task), view.now) >= timeouts.idle_after
         } else {
-            local.submitting.age(&fact(task), view.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
+            local.submitting.age(&progress_key(task), view.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
         }
     };
     let moves = state.unsettled_tasks().filter(is_idle).filter_map(|task| {
@@ -178,11 +179,11 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
             Expiry::Blocks(blocks) => {
                 let reference = task.spec.reference_block.number;
                 let head = view.head.number;
-                // A faulty leader may have chosen a reference block that the chain reaches in a thousand years.
-                let is_far = reference > head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
+                // A faulty leader may have chosen a reference block so far in the future that the task would never expire.
+                let is_far_ahead = reference > head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
                 if head >= reference.saturating_add(blocks) {
                     (Outcome::Expired, Some(view.head))
-                } else if is_far && open_for >= timeouts.idle_after {
+                } else if is_far_ahead && open_for >= timeouts.idle_after {
                     let reason = "the chain does not have the task's reference block".to_owned();
                     (Outcome::Failed { reason }, Some(view.head))
                 } else {
@@ -234,8 +235,8 @@ fn next_aggregator(state: &State, leader: NodeId, task: &Task, idle: bool) -> No
     next().map_or(leader, |candidate| candidate.node)
 }
 
-/// The member that should lead next. A leader that a majority accuses transfers leadership even if the ledger has no transfer target,
-/// because the ledger clears the target after a failed transfer.
+/// The member that should lead next. If a majority of voters has complained about the leader, it transfers leadership even if the ledger
+/// has no transfer target, because the ledger clears the target after a failed transfer.
 pub(super) fn successor(state: &State) -> Option<NodeId> {
     let accuses = |known: &&Complaints| known.term == state.term && known.kind == ComplaintKind::Withholding;
     let is_accused = state.complaints.iter().filter(accuses).any(|known| state.is_majority(known.by.keys()));

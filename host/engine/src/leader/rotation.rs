@@ -35,23 +35,23 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
         let ring = rotation::ring(state, set, Mode::Leadership);
         let leader = state.members.get(&state.leader).and_then(|member| set.by_address(member.operator()));
         let last = leader.map(|record| record.id);
-        let next_in_turn = rotation::next(&ring, last, Order::RoundRobin, seed)?.operator;
+        let round_robin_choice = rotation::next(&ring, last, Order::RoundRobin, seed)?.operator;
         let operators: Vec<OperatorId> = ring.iter().map(|candidate| candidate.operator).collect();
-        Some((seed, last, next_in_turn, candidates(&operators, set)))
+        Some((seed, last, round_robin_choice, candidates(&operators, set)))
     });
-    let Some((seed, last, next_in_turn, candidates)) = undecided else { return };
+    let Some((seed, last, round_robin_choice, candidates)) = undecided else { return };
     let Some(logic) = ctx.active_logic() else { return };
     let operator = match logic.rotation() {
-        None => next_in_turn,
+        None => round_robin_choice,
         Some(rotation) => match catch_panic(rotation.next(&candidates, last, seed)).await {
-            Ok(index) => candidates.get(index).map_or(next_in_turn, |candidate| candidate.operator_id),
+            Ok(index) => candidates.get(index).map_or(round_robin_choice, |candidate| candidate.operator_id),
             Err(error) => {
                 ctx.counters.count("rotation", error.code());
                 tracing::warn!("the plugin did not choose the next leader: {error}");
                 if error.is_transient() {
                     return;
                 }
-                next_in_turn
+                round_robin_choice
             }
         },
     };

@@ -10,16 +10,16 @@ use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::rpc::requests;
 
-/// A voter waits two seconds for each member that it is asked about.
+/// Timeout for a voter's reply. The voter itself spends up to two seconds probing the member that it is asked about.
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Voters are asked about this many members at most, those with the most stake.
+/// Maximum number of members that a voter is asked to probe. The members with the most stake are chosen.
 const MAX_PROBED_MEMBERS: usize = 16;
 
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     while ctx.wait_to_lead().await.is_some() {
         ctx.env.clock.sleep(ctx.timeouts.down_after * 3).await;
         if ctx.leads()
-            && let Some(voter) = better_voter(&ctx).await
+            && let Some(voter) = find_voter_reaching_enough_stake(&ctx).await
         {
             tracing::warn!("this leader reaches too little stake, and transfers leadership to node {voter}");
             if let Err(error) = ctx.group.transfer_leadership(voter).await {
@@ -29,8 +29,9 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// A healthy voter that reports that it can reach the members whose stake this leader lacks.
-async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
+/// A healthy voter that reports that it can reach the members that this leader cannot reach, and whose stake is needed to meet the
+/// thresholds.
+async fn find_voter_reaching_enough_stake(ctx: &AvsContext) -> Option<NodeId> {
     let reached = ctx.reachable_operators();
     let (set, quorums, mut missing, voters) = ctx.ledger.read(|state| {
         let set = state.sets.get(&state.latest_set?)?;
@@ -46,11 +47,11 @@ async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
         .sort_by_key(|(_, operator)| std::cmp::Reverse(set.by_address(*operator).map(|record| record.stakes.clone())));
     missing.truncate(MAX_PROBED_MEMBERS);
     for voter in voters {
-        let asking = missing.iter().map(async |(node, operator)| {
+        let polls = missing.iter().map(async |(node, operator)| {
             let reply = ctx.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
             (reply.as_ref() == b"true").then_some(*operator)
         });
-        let also_reached = join_all(asking).await.into_iter().flatten();
+        let also_reached = join_all(polls).await.into_iter().flatten();
         if missing_stake(&set, &quorums, reached.iter().copied().chain(also_reached)).is_none() {
             return Some(voter);
         }

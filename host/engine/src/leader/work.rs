@@ -20,7 +20,7 @@ const MAX_ENDINGS: usize = 32;
 /// Retry delay after the voters have refused to end a task.
 const ENDING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Failed leadership transfers to one member before the leader marks it as down.
+/// Number of failed leadership transfers to one member after which the leader marks that member as down.
 const MAX_TRANSFER_ATTEMPTS: u32 = 3;
 
 /// How long a member stays marked as down after it could not be elected, because it reaches too few voters. The time doubles with each
@@ -93,7 +93,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// Task endings that await voter approval. They run in the background, so that a slow voter blocks no other work.
+/// Commands that end a task and still await voter approval. The approvals are collected in the background, so that a slow voter blocks no
+/// other work.
 #[derive(Default)]
 struct Endings(BTreeMap<TaskId, JoinHandle<Option<()>>>);
 
@@ -170,7 +171,7 @@ impl Successors {
         None
     }
 
-    /// Whether a member reaches enough voters to be elected, or did a moment ago.
+    /// Whether a member reaches enough voters to be elected, or did so within the last [`ELECTABILITY_TTL`].
     async fn can_win(&mut self, ctx: &AvsContext, next: NodeId) -> bool {
         let clock = &ctx.env.clock;
         if self.electable_at.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < ELECTABILITY_TTL)

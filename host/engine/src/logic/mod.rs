@@ -33,7 +33,7 @@ use signer::Signer;
 /// The AVS's logic. The engine may make many calls concurrently.
 #[async_trait]
 pub trait Callbacks: Send + Sync + 'static {
-    /// SHA-256 of the bundle. Each task uses this digest to identify the logic that must run it.
+    /// SHA-256 of the plugin bundle (manifest and component). Each task uses this digest to identify the logic that must run it.
     fn bundle_digest(&self) -> B256;
 
     /// Human-readable name and version. None for native logic.
@@ -54,7 +54,7 @@ pub trait Callbacks: Send + Sync + 'static {
 
     /// Returns what the operator must sign for its responses. Must be a pure function of its arguments.
     ///
-    /// The engine signs what this callback returns. Logic that needs a signature itself gets it from `signer`, under
+    /// The engine signs what this callback returns. If the logic needs the signature itself, it can request it from `signer`, which applies
     /// the same rules.
     async fn on_submit_task_to_leader(
         &self,
@@ -72,13 +72,13 @@ pub trait Callbacks: Send + Sync + 'static {
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError>;
 
-    /// Rejects a transaction from the logic that this node must not sign. Native logic may send anything, because it is the operator's own
-    /// program.
+    /// Rejects a transaction from the logic that this node must not sign. Native logic may send any transaction, because it is the
+    /// operator's own program.
     fn check_transaction(&self, _: &Transaction) -> Result<(), TransactionError> {
         Ok(())
     }
 
-    /// The part that combines differing observations into one result, if the AVS has one. The engine then never calls
+    /// The part that combines differing observations into one result, if the AVS has one. If it does, the engine never calls
     /// [`Callbacks::on_task_request`].
     fn observer(&self) -> Option<&dyn Observer> {
         None
@@ -94,8 +94,8 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// Whether a task ends with a transaction. [`Callbacks::submission`] builds the transaction. Without that part, the AVS's developers
-    /// send the transaction separately and report it to the node.
+    /// Whether a task ends with a transaction. [`Callbacks::submission`] builds the transaction. If that returns `None`, the AVS's
+    /// developers send the transaction separately and report it to the node.
     fn submits(&self) -> bool {
         self.submission().is_some()
     }
@@ -110,7 +110,7 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// The directory of operators, if the AVS has one. Without it, the engine asks the registry contract.
+    /// The directory of operators, if the AVS has one. If there is none, the engine queries the registry contract.
     fn directory(&self) -> Option<&dyn OperatorDirectory> {
         None
     }
@@ -119,7 +119,7 @@ pub trait Callbacks: Send + Sync + 'static {
 /// Handles tasks for which operators observe different values.
 #[async_trait]
 pub trait Observer: Send + Sync {
-    /// Must be the same on all nodes.
+    /// Returns the observation settings, which must be the same on all nodes.
     fn settings(&self) -> ObserveSettings {
         ObserveSettings::default()
     }
@@ -173,7 +173,7 @@ pub trait TaskSubmission: Send + Sync {
         block: BlockRef,
     ) -> Result<SubmissionDecision, CallError>;
 
-    /// Whether the contract has an answer to the task after `block`.
+    /// Whether the contract has an answer to the task in the state after `block`.
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError>;
 }
 

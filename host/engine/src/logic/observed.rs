@@ -1,7 +1,7 @@
-//! Signed observations, as members exchange them and as a task's request holds them.
+//! Signed observations: the values that operators observe off chain. Members exchange them, and the leader embeds them in a task's request.
 //!
-//! The ledger treats a request as opaque bytes, so observations need no changes to the ledger, certificates or contracts. See
-//! `docs/protocol.md`, "Observations".
+//! The ledger (the Raft state machine) treats a request as opaque bytes, so observations need no changes to the ledger, certificates or
+//! contracts. See `docs/protocol.md`, "Observations".
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::chain::operator_sets::missing_stake;
 use crate::replication::ledger::Identity;
 
-/// How long a node keeps returning the same observed value for a trigger, so that a leader cannot ask again until it gets a value that it
-/// likes.
+/// How long a node keeps returning the same observed value for a trigger. This stops a leader from asking repeatedly to select a favourable
+/// value.
 pub(crate) const VALUE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum age of a value that the leader accepts. Allows for some clock skew.
 pub(crate) const MAX_GATHERED_AGE: Duration = Duration::from_secs(75);
@@ -62,7 +62,7 @@ pub struct SignedObservation {
     /// When the member observed the value, in Unix milliseconds.
     pub at: u64,
     pub value: Bytes,
-    /// Made with the node key.
+    /// Signed with the observer's node key.
     pub signature: NodeSignature,
 }
 
@@ -85,7 +85,7 @@ pub struct Entry {
 pub struct Observed {
     /// The plugin's own request.
     pub request: Bytes,
-    /// Ascending by position, and so by operator id.
+    /// Sorted by ascending position, and therefore by operator id.
     pub entries: Vec<Entry>,
 }
 
@@ -137,7 +137,7 @@ impl Observed {
         Self { request, entries }
     }
 
-    /// The observations as the logic gets them, with a stake for each of the task's quorums.
+    /// Returns the observations in the form that is passed to the logic, with a stake for each of the task's quorums.
     pub(crate) fn seen(&self, set: &OperatorSet, quorums: &Quorums) -> Vec<Observation> {
         self.entries.iter().filter_map(|entry| entry.observation(set, quorums)).collect()
     }
@@ -163,7 +163,7 @@ pub(crate) struct Rules<'a> {
     pub set: &'a OperatorSet,
     pub quorums: &'a Quorums,
     pub max_bytes: u32,
-    /// In Unix milliseconds.
+    /// The current time, in Unix milliseconds.
     pub now: u64,
     pub oldest: Duration,
 }

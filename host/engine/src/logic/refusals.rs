@@ -8,14 +8,14 @@ use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::CallError;
 use parking_lot::Mutex;
 
-/// More than the number of questions that can be waiting or open at once with the default settings.
+/// Maximum number of remembered triggers. It exceeds the number of questions that can be waiting or open at once with the default settings.
 const MAX_TRIGGERS: usize = 4096;
 /// Longer delays are clamped to this.
 const MAX_DELAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The plugin does not want to be called before this time (monotonic).
+    /// The plugin asked not to be called again before this time (monotonic).
     Until(Duration),
     Invalid,
     Other,
@@ -50,7 +50,7 @@ impl Refusals {
         self.0.lock().get(trigger).map(|(_, refusal)| *refusal)
     }
 
-    /// What is left of the delay that the plugin has requested.
+    /// The remainder of the delay that the plugin requested.
     pub fn delay(&self, trigger: &TriggerId, now: Duration) -> Option<Duration> {
         let Refusal::Until(until) = self.get(trigger)? else { return None };
         until.checked_sub(now).filter(|left| !left.is_zero())

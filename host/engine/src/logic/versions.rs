@@ -19,7 +19,7 @@ pub(crate) struct LoadedVersions {
     loaded: RwLock<BTreeMap<B256, Arc<dyn Callbacks>>>,
     /// When a failure of the active version was last compared with the previous version (monotonic).
     last_compared_at: Mutex<Option<Duration>>,
-    /// Former versions that the cluster has rolled back.
+    /// Previously active versions that the cluster has rolled back.
     pub rolled_back: Mutex<BTreeSet<B256>>,
 }
 
@@ -77,12 +77,12 @@ pub enum LoadFailure {
     Refused(String),
 }
 
-/// The permissions and limits that a bundle requests, as text. The operator reviews them before approving the bundle.
+/// The permissions and limits that a bundle requests, as human-readable text. The operator reviews them before approving the bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asks {
     /// What the plugin may access, and the resources that it may use.
     pub all: Vec<String>,
-    /// The entries of `all` that go beyond what the bundle `before` requests.
+    /// The entries of `all` that exceed what the last approved bundle (`before`) requests.
     pub new: Vec<String>,
     /// The last bundle that the operator approved.
     pub before: B256,
@@ -97,9 +97,10 @@ impl fmt::Display for Asks {
     }
 }
 
-/// A version that runs alongside the active one. It reports what it would sign, but signs nothing.
+/// A shadow: a version of the logic that runs alongside the active one for comparison. It reports what it would sign, but signs nothing.
 #[async_trait]
 pub trait ShadowLogic: Send + Sync + 'static {
+    /// Returns what the version would sign for a task without observations.
     async fn answers(&self, task: &Task) -> Result<Vec<Signable>, CallError>;
 
     /// Returns what the version would sign for a task that may have observations. The engine calls only this method.
@@ -135,8 +136,8 @@ pub trait BundleStore: Send + Sync + 'static {
     /// Validates, compiles and test-runs an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure>;
 
-    /// Loads a stored bundle as a shadow, with a disposable copy of the AVS's key-value store. If `is_new`, it may send only HTTP requests
-    /// without side effects.
+    /// Loads a stored bundle for comparison (see [`ShadowLogic`]), with a disposable copy of the AVS's key-value store. If `is_new` is
+    /// true, the bundle may send only HTTP requests without side effects.
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure>;
 
     /// Whether this node may run a bundle. The bundle that the operator configured is always approved.

@@ -22,8 +22,9 @@ pub struct WasmCallbacks {
     plugin: Plugin,
     service: Service,
     reader: Arc<dyn ChainReader>,
-    /// Calls to `observe` may wait for a slow service, so they are limited to half of an AVS's default slots and memory.
-    observing: Semaphore,
+    /// Calls to `observe` may wait for a slow service, so their concurrency is limited to half of what an AVS's default call slots and
+    /// memory allow.
+    observe_permits: Semaphore,
 }
 
 impl WasmCallbacks {
@@ -33,8 +34,8 @@ impl WasmCallbacks {
         let HostOptions { slots_per_tenant, memory_bytes_per_tenant, .. } = HostOptions::default();
         let slots =
             (memory_bytes_per_tenant / plugin.manifest().limits.memory_bytes.max(1)).min(slots_per_tenant.into());
-        let observing = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
-        Self { plugin, service, reader: Arc::new(Reader(chain)), observing }
+        let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
+        Self { plugin, service, reader: Arc::new(Reader(chain)), observe_permits }
     }
 }
 
@@ -114,8 +115,8 @@ impl ShadowLogic for WasmCallbacks {
     }
 
     /// Observed values differ between calls, so versions are compared on the observations in the task. This version's `observe` runs only
-    /// to check that its `combine` can decode the value. If the task has no observations, because the active version does not observe, that
-    /// value is used instead.
+    /// to check that its `combine` can decode the value. If the task has no observations, because the active version does not export
+    /// `observe`, this version's own observed value is used instead.
     async fn answers_to_observed(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
         let mut own_observations = Vec::new();
         if let Some(observer) = self.observer() {
@@ -143,7 +144,7 @@ impl Observer for WasmCallbacks {
     }
 
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
-        let _slot = self.observing.acquire().await;
+        let _slot = self.observe_permits.acquire().await;
         self.plugin.observe(question, Arc::clone(&self.reader)).await
     }
 
@@ -169,7 +170,7 @@ impl TaskSource for WasmCallbacks {
         manifest.config.is_empty() && manifest.reuse_calls == 0
     }
 
-    /// The filters of the manifest, then those that the plugin adds.
+    /// Returns the event filters in the manifest, followed by those that the plugin adds.
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
         let event = |trigger: &manifest::Trigger| match trigger {
             manifest::Trigger::Event { address, topics } => {
@@ -241,7 +242,7 @@ fn read_error(error: Error) -> ChainReadError {
 }
 
 impl Reader {
-    /// The header of an ancestor of `bound`. The chain finds only canonical blocks by number, so `bound` must be
+    /// Returns the header of an ancestor of `bound`. A lookup by number returns only canonical blocks, so `bound` must be
     /// canonical, too.
     async fn ancestor(&self, number: u64, bound: BlockRef) -> Result<eigenshift_chain::Header, ChainReadError> {
         let found = self.0.header_by_number(number).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?;

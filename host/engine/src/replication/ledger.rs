@@ -1,4 +1,4 @@
-//! Reads and writes the cluster's ledger: reads are local, commands go through the leader.
+//! Reads and writes the cluster's ledger (the Raft state machine): reads are local, commands go through the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -50,12 +50,12 @@ pub struct LedgerClient {
     was_slow: Arc<AtomicBool>,
 }
 
-/// A command id must be higher than all that earlier processes of this node used.
+/// Generates command ids. Each id must be higher than every id that this node used before, even in an earlier process.
 struct CommandIds(AtomicU64);
 
 impl CommandIds {
-    /// The state may not have the last used id yet, so start from the current time, at 1,024 ids per millisecond: no node proposes commands
-    /// that fast.
+    /// The local ledger state may not contain the last used id yet, so start from the current time, at 1,024 ids per millisecond: no node
+    /// proposes commands that fast.
     const fn new(unix_ms: u64) -> Self {
         Self(AtomicU64::new(unix_ms << 10))
     }
@@ -71,7 +71,8 @@ impl CommandIds {
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOW_PROPOSAL_THRESHOLD: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(25);
-/// Retry delay of a node that tries all members, because it hears no leader and half of [`PROPOSE_TIMEOUT`] has passed.
+/// Retry delay while a node sends its command to all members. It does that if it has not heard from a leader and half of
+/// [`PROPOSE_TIMEOUT`] has passed.
 const NO_LEADER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl LedgerClient {
@@ -98,14 +99,14 @@ impl LedgerClient {
         self.replica.changes()
     }
 
-    /// Wakes all subscribers. See [`Replica::nudge`].
-    pub fn nudge(&self) {
-        self.replica.nudge();
+    /// Wakes all subscribers. See [`Replica::notify_watchers`].
+    pub fn notify_watchers(&self) {
+        self.replica.notify_watchers();
     }
 
-    /// Caches that a certificate's signature is valid. See [`Replica::vouch`].
-    pub fn vouch(&self, certificate: &Certificate) {
-        self.replica.vouch(certificate);
+    /// Marks a certificate's signature as already verified. See [`Replica::mark_verified`].
+    pub fn mark_verified(&self, certificate: &Certificate) {
+        self.replica.mark_verified(certificate);
     }
 
     /// Proposes a command and waits until this node has applied it.
@@ -125,7 +126,7 @@ impl LedgerClient {
         proposing.await
     }
 
-    /// Whether a command has had to wait for the leader since the last call.
+    /// Whether any proposal since the last call took longer than [`SLOW_PROPOSAL_THRESHOLD`].
     pub(crate) fn take_was_slow(&self) -> bool {
         self.was_slow.swap(false, Ordering::Relaxed)
     }

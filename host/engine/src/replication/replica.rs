@@ -1,4 +1,4 @@
-//! This node's copy of the ledger.
+//! This node's copy of the ledger, the Raft state machine.
 
 use std::sync::Arc;
 
@@ -35,15 +35,15 @@ impl Replica {
         self.halted.subscribe()
     }
 
-    /// Caches that a certificate's signature is valid, because this node created it. It is then not verified again on apply.
-    pub fn vouch(&self, certificate: &Certificate) {
+    /// Marks the signature of a certificate that this node created as already verified, so that `apply` does not verify it again.
+    pub fn mark_verified(&self, certificate: &Certificate) {
         let results = self.machine.read().vouch(certificate);
         self.machine.write().learn(results);
     }
 
     /// Wakes all subscribers of [`Replica::changes`] although the ledger has not changed. Call this when other state has changed, such as
     /// the loaded bundles.
-    pub fn nudge(&self) {
+    pub fn notify_watchers(&self) {
         self.applied.send_modify(|_| ());
     }
 }
@@ -105,7 +105,7 @@ impl StateMachine for Replica {
     }
 }
 
-/// A member of the ledger, as the Raft group needs it.
+/// Converts a ledger member into a Raft peer.
 pub(crate) fn peer(node: NodeId, member: &Member) -> Peer {
     Peer { node, raft_url: member.join.join.raft_url.clone(), key: *member.key() }
 }

@@ -1,4 +1,4 @@
-//! An HTTP client for the listeners of nodes: JSON in, JSON out.
+//! An HTTP client for a node's public and admin APIs. Requests and replies are JSON.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ const MAX_REPLY_BYTES: usize = 4 * 1024 * 1024;
 /// Longer error codes and messages are truncated.
 const MAX_TEXT_BYTES: usize = 512;
 
-fn shortened(mut text: String) -> String {
+fn truncate_text(mut text: String) -> String {
     let mut end = text.len().min(MAX_TEXT_BYTES);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -103,7 +103,7 @@ impl HttpClient {
     ) -> Result<A, PostError> {
         let url = url(base, path);
         let request = request(&url, Method::POST, headers, body)?;
-        self.within(timeout, url, request).await
+        self.send_with_timeout(timeout, url, request).await
     }
 
     /// Gets JSON of at most 4 MiB from `base` + `path`.
@@ -121,10 +121,10 @@ impl HttpClient {
     ) -> Result<A, PostError> {
         let url = url(base, path);
         let request = request(&url, Method::GET, headers, Bytes::new())?;
-        self.within(timeout, url, request).await
+        self.send_with_timeout(timeout, url, request).await
     }
 
-    async fn within<A: DeserializeOwned>(
+    async fn send_with_timeout<A: DeserializeOwned>(
         &self,
         timeout: Duration,
         url: String,
@@ -156,8 +156,8 @@ impl HttpClient {
             let ErrorBody { code, message } = error_body;
             return Err(PostError::Refused {
                 status: status.as_u16(),
-                code: shortened(code),
-                message: shortened(message),
+                code: truncate_text(code),
+                message: truncate_text(message),
             });
         }
         serde_json::from_slice(&bytes).map_err(|_| PostError::Answer { url: url.to_owned() })

@@ -1,6 +1,6 @@
 //! Requests from one member of a cluster to another, over their mutual TLS connections.
 //!
-//! Bodies are JSON, except for responses, observations and parts of bundles. Requests without arguments ignore the body.
+//! Bodies are JSON, except for task responses, observations and parts of plugin bundles. Requests without arguments ignore the body.
 
 use std::fmt::Display;
 
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 /// Asks the leader to create a task.
 pub(crate) const CREATE_TASK: &str = "trigger";
-/// Asks the leader to move on to the next leader or aggregator.
+/// Asks the leader to rotate to the next leader or aggregator.
 pub(crate) const ROTATE: &str = "rotate";
 /// Asks the leader to add an operator to the cluster.
 pub(crate) const JOIN: &str = "join";
@@ -48,13 +48,13 @@ pub(crate) const OBSERVE: &str = "observe";
 /// Like [`JOIN`] and [`APPROVE_JOIN`], for a join authorization with its proof. Not supported by release 0.1.
 pub(crate) const JOIN_STATEMENT: &str = "join-statement";
 pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
-/// Asks a voter to approve that a task ends without a result. Ledger version 4 only.
+/// Asks a voter to approve that a task ends without a result. Requires ledger version 4.
 pub(crate) const APPROVE_END: &str = "approve-end";
 /// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
 pub(crate) const OPPOSES: &str = "opposes";
 /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
 pub(crate) const CAUSE: &str = "cause";
-/// Asks a voter to approve changes to the question queue. This and the next two need ledger version 4.
+/// Asks a voter to approve changes to the question queue. This request, [`REJECTS`] and [`RETRY`] require ledger version 4.
 pub(crate) const APPROVE_QUEUE: &str = "approve-queue";
 /// Asks whether a member's plugin rejects a trigger as invalid.
 pub(crate) const REJECTS: &str = "rejects";

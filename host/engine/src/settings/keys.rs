@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Proposal;
 
-fn duration(ms: u64) -> Value {
+fn duration_value(ms: u64) -> Value {
     json!(eigenshift_types::duration::text(ms))
 }
 
@@ -17,16 +17,16 @@ pub fn keys(settings: &Settings) -> Vec<(&'static str, Value)> {
         Policy::AfterTask => ("after-task", None),
         Policy::Sticky => ("sticky", None),
         Policy::Every(tasks) => ("every", Some(("rotation-every", json!(tasks)))),
-        Policy::IntervalMs(ms) => ("interval", Some(("rotation-interval", duration(ms)))),
+        Policy::IntervalMs(ms) => ("interval", Some(("rotation-interval", duration_value(ms)))),
     };
     let mut keys = vec![
         ("quorums", json!(settings.quorums.numbers)),
         ("thresholds", json!(settings.quorums.thresholds)),
         ("allow-minority-thresholds", json!(settings.allow_minority_thresholds)),
-        ("window", duration(settings.window_ms)),
+        ("window", duration_value(settings.window_ms)),
         ("window-non-signers", json!(settings.window_non_signers)),
         match settings.expiry {
-            Expiry::Ms(ms) => ("expiry", duration(ms)),
+            Expiry::Ms(ms) => ("expiry", duration_value(ms)),
             Expiry::Blocks(blocks) => ("expiry-blocks", json!(blocks)),
         },
         ("confirmations", settings.confirmations.map_or(json!("finalized"), Value::from)),
@@ -50,7 +50,7 @@ pub fn keys(settings: &Settings) -> Vec<(&'static str, Value)> {
 /// Returns the key `deadline` with its value.
 #[must_use]
 pub fn deadline_key(deadline_ms: u64) -> (&'static str, Value) {
-    ("deadline", if deadline_ms == 0 { json!("expiry") } else { duration(deadline_ms) })
+    ("deadline", if deadline_ms == 0 { json!("expiry") } else { duration_value(deadline_ms) })
 }
 
 /// Returns a line for each value that changes: `thresholds: [67] -> [75]`.

@@ -1,4 +1,4 @@
-//! Changes a cluster's settings, and raises its ledger version.
+//! Changes a cluster's settings, and raises its ledger version (the version of the Raft state machine's rules).
 //!
 //! Each operator approves at most one proposal; the proposer is simply the first to approve. Members exchange a [`SettingsApproval`]: their
 //! release, the proposal that they approve, and their signature. Any approving member commits the change once it has signatures from a
@@ -38,7 +38,7 @@ pub use keys::{deadline_key, keys};
 use rules::UpgradeBlocker;
 pub use rules::{Proposal, SettingsError, deadline_problem};
 
-/// Default cooldown: after a settings change, a node signs no further change for this long.
+/// Default cooldown: after a settings change, a node does not sign another change for this long.
 pub const DEFAULT_COOLDOWN: Duration = Duration::from_secs(600);
 
 /// The release that is assumed for a member that does not support the [`SettingsApproval`] request.
@@ -49,9 +49,9 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for a member's reply. Also the minimum time between two rounds of exchanging approvals, so that one member cannot keep the
 /// others busy.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Enough for an approval that lists 64 publishers.
+/// Maximum size of an approval. Enough for one that lists 64 publishers.
 const MAX_APPROVAL_BYTES: usize = 8 * 1024;
-/// Log and audit trail lines that one member may cause between two settings changes.
+/// Maximum number of log and audit trail lines that one member can cause between two settings changes.
 const MAX_LOG_LINES: u32 = 32;
 
 /// A member's release, and the settings proposal that it approves, if any.
@@ -73,8 +73,8 @@ struct PersistedState {
     approves: Option<Proposal>,
     /// The latest revision whose cooldown has elapsed. A node restart also restarts the cooldown, so a clock change cannot shorten it.
     settled: u64,
-    /// The revision for which the operator withdrew its approval. The node does not automatically approve a ledger upgrade with this
-    /// revision.
+    /// The revision for which the operator withdrew its approval. The node does not automatically approve a ledger upgrade that has this
+    /// revision number.
     declined: u64,
 }
 
@@ -85,7 +85,7 @@ struct BallotState {
     by_member: BTreeMap<NodeId, SettingsApproval>,
     log_line_counts: BTreeMap<NodeId, u32>,
     /// The latest revision, and when this process first saw it (monotonic).
-    seen: (u64, Duration),
+    latest_revision_seen: (u64, Duration),
     /// Why this node does not approve a proposed upgrade automatically.
     upgrade_blocker: Option<String>,
 }
@@ -105,7 +105,7 @@ fn claim(proposal: &Proposal) -> Claim<'static> {
 }
 
 /// The cluster's current settings, including the deadline.
-fn with_deadline(state: &State, settings: &Settings) -> Proposal {
+fn current_settings(state: &State, settings: &Settings) -> Proposal {
     Proposal {
         revision: state.settings_revision,
         settings: settings.clone(),
@@ -140,10 +140,10 @@ impl Ballot {
         if revision <= known.own.settled {
             return Duration::ZERO;
         }
-        if revision > known.seen.0 {
-            known.seen = (revision, now);
+        if revision > known.latest_revision_seen.0 {
+            known.latest_revision_seen = (revision, now);
         }
-        self.cooldown.saturating_sub(now.saturating_sub(known.seen.1))
+        self.cooldown.saturating_sub(now.saturating_sub(known.latest_revision_seen.1))
     }
 
     pub fn approval(&self) -> SettingsApproval {
@@ -187,7 +187,7 @@ impl Ballot {
             tracing::info!(target: "eigenshift::audit", event = "member-release", node = node.0, release = approval.release);
         }
         if let Some(proposal) = approval.approves.filter(|proposal| should_log && approves.as_ref() != Some(proposal))
-            && let Ok(now) = self.ctx.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
+            && let Ok(now) = self.ctx.ledger.read(|state| proposal.check(state).map(|now| current_settings(state, now)))
         {
             let digest = proposal.digest();
             let changes = differences(&now, &proposal).join("; ");
@@ -198,7 +198,7 @@ impl Ballot {
         }
     }
 
-    /// Exchanges approvals with all members, which takes up to a second. Returns the members that replied, and this node.
+    /// Exchanges approvals with all members, which takes up to a second. Returns the ids of this node and of the members that replied.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
         let own = self.ctx.identity.node;
         let approval = self.approval();
@@ -237,7 +237,7 @@ impl Ballot {
             let Ok(now) = proposal.check(state) else { continue };
             let proposed = all.entry(proposal.digest()).or_insert_with_key(|digest| ProposedSettings {
                 digest: *digest,
-                changes: differences(&with_deadline(state, now), proposal),
+                changes: differences(&current_settings(state, now), proposal),
                 approved_by: Vec::new(),
                 voters_missing: state.voters.len() / 2 + 1,
                 waits: known
@@ -309,7 +309,7 @@ impl Ballot {
 
     fn active(&self) -> Option<Proposal> {
         let ledger = &self.ctx.ledger;
-        ledger.read(|state| Some(with_deadline(state, state.settings.as_ref()?)))
+        ledger.read(|state| Some(current_settings(state, state.settings.as_ref()?)))
     }
 
     /// Runs until the AVS stops.
@@ -377,8 +377,8 @@ impl Ballot {
         Some(if cooldown.is_zero() { RESEND_INTERVAL } else { cooldown.min(RESEND_INTERVAL) })
     }
 
-    /// Approves the next ledger version if no member that is up would halt because it does not support that version. Installing a release
-    /// counts as the operator's consent.
+    /// Approves the next ledger version, provided that every member that is up supports it. A member that does not support it would halt.
+    /// Installing a release counts as the operator's consent.
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), UpgradeBlocker> {
         let replied = self.survey().await.into_iter();
         let supports_version = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);

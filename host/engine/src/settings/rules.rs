@@ -1,7 +1,7 @@
 //! Decides which settings changes a node approves.
 //!
-//! The ledger accepts any settings that a majority of voters signed. The limits here hold because honest voters sign nothing else, so they
-//! also apply to clusters of release 0.1.
+//! The ledger (the Raft state machine) accepts any settings that a majority of voters signed. The limits in this module hold because honest
+//! voters do not sign settings that violate them. The limits therefore also apply to clusters of release 0.1.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,7 @@ pub struct Proposal {
     /// One more than the number of changes so far.
     pub revision: u64,
     pub settings: Settings,
-    /// A new deadline for questions; 0 allows one attempt each. None keeps the current deadline.
+    /// How long a question (a contract event that becomes a task) is retried; 0 means a single attempt. None keeps the current deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
 }
@@ -152,7 +152,7 @@ impl Proposal {
         if now == next && deadline_ms == state.queue.deadline_ms {
             return Err(SettingsError::Unchanged);
         }
-        // All other values appear in the diff that operators see.
+        // These settings cannot change. All other settings appear in the diff that operators see.
         let fixed = [
             ("rotation-mode", now.rotation.mode == next.rotation.mode),
             ("curve", now.curve == next.curve),

@@ -1,4 +1,5 @@
-//! Evidence against operators that signed two digests for one task and response key. Anybody can read it over HTTP.
+//! Evidence of equivocation by operators that signed two different digests for one task and response key. Anybody can read it over
+//! HTTP.
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,7 @@ pub struct EvidenceStore {
 }
 
 struct Stored {
-    /// The oldest first.
+    /// Sorted oldest first.
     list: Vec<Evidence>,
     /// Whether the file has the whole list. False after a failed write.
     is_written: bool,
@@ -52,7 +53,7 @@ impl EvidenceStore {
     }
 
     /// Stores a piece of evidence. Returns false if a limit is reached. After a failed write, the next call rewrites the whole list.
-    pub fn keep(&self, evidence: Evidence) -> Result<bool, EvidenceError> {
+    pub fn insert(&self, evidence: Evidence) -> Result<bool, EvidenceError> {
         let mut stored = self.stored.lock();
         if !stored.list.contains(&evidence) {
             let operator_count = stored.list.iter().filter(|known| known.operator == evidence.operator).count();
@@ -113,10 +114,10 @@ mod tests {
         let path = Path::new("/evidence.json");
         let store = EvidenceStore::open(&env, path).unwrap();
         for task in 0..10 {
-            assert_eq!(store.keep(evidence(1, task)).unwrap(), task < 4, "task {task}");
+            assert_eq!(store.insert(evidence(1, task)).unwrap(), task < 4, "task {task}");
         }
-        assert!(store.keep(evidence(2, 1)).unwrap());
-        assert!(store.keep(evidence(2, 1)).unwrap(), "the same again");
+        assert!(store.insert(evidence(2, 1)).unwrap());
+        assert!(store.insert(evidence(2, 1)).unwrap(), "the same again");
         let again = EvidenceStore::open(&env, path).unwrap();
         assert_eq!(again.all(), store.all());
         assert_eq!(again.all().len(), 5);
@@ -132,11 +133,11 @@ mod tests {
         let path = folder.join("evidence.json");
         let store = EvidenceStore::open(&env, &path).unwrap();
         for _ in 0..2 {
-            assert!(matches!(store.keep(evidence(1, 1)), Err(EvidenceError::Disk { .. })));
+            assert!(matches!(store.insert(evidence(1, 1)), Err(EvidenceError::Disk { .. })));
             assert_eq!(store.all(), [evidence(1, 1)]);
         }
         env.disk.create_dir_all(&folder).unwrap();
-        assert!(store.keep(evidence(1, 1)).unwrap());
+        assert!(store.insert(evidence(1, 1)).unwrap());
         assert_eq!(EvidenceStore::open(&env, &path).unwrap().all(), [evidence(1, 1)]);
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct JsonFile {
 }
 
 impl JsonFile {
-    /// Returns none if the file is missing or cannot be read. The AVS must be able to run without it.
+    /// Returns `None` if the file is missing or cannot be read. The AVS must be able to run without it.
     pub async fn read<T: DeserializeOwned>(&self) -> Option<T> {
         let disk = self.env.disk.clone();
         let path = self.path.clone();

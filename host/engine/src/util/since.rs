@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The facts that currently hold, each with the monotonic time at which it began.
+/// The conditions (facts) that currently hold, each with the monotonic time at which it began to hold.
 #[derive(Clone)]
 pub(crate) struct Since<Fact>(BTreeMap<Fact, Duration>);
 
@@ -14,7 +14,7 @@ impl<Fact> Default for Since<Fact> {
 }
 
 impl<Fact: Ord> Since<Fact> {
-    /// Replaces the set of facts. Those that did not hold at the previous call begin at `now`.
+    /// Replaces the set of facts. Facts that did not hold at the previous call get `now` as their start time.
     pub fn see(&mut self, facts: impl IntoIterator<Item = Fact>, now: Duration) {
         let mut before = std::mem::take(&mut self.0);
         self.0 = facts

@@ -21,7 +21,7 @@ impl<P: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Payload fo
 /// A task with the application's request type.
 #[derive(Clone, Debug)]
 pub struct TaskInfo<T> {
-    /// The task's index in the ledger.
+    /// The task's index in the ledger (the Raft state machine).
     pub index: TaskIndex,
     /// The decoded request.
     pub request: T,
@@ -117,8 +117,8 @@ pub type OnSubmitTaskToLeader<T, K> = Box<
     dyn for<'a> Fn(TaskInfo<T>, Vec<K>, &'a GuardedSigner<'a>) -> BoxFuture<'a, Result<(), SignError>> + Send + Sync,
 >;
 
-/// Validates a response, and returns the task, response key and digest that it counts for. Must be deterministic: every node must get the
-/// same result from the same arguments.
+/// Validates a response, and returns the task index, response key and digest under which it is aggregated. Must be deterministic: every
+/// node must get the same result from the same arguments.
 pub type OnLeaderProcessTaskResponse<T, S> =
     Box<dyn Fn(&TaskInfo<T>, OperatorId, &S) -> Result<(TaskIndex, ResponseKey, B256), Rejection> + Send + Sync>;
 
@@ -132,7 +132,7 @@ pub type FetchOperatorUrl =
 
 /// The AVS's logic. `T` is a task's request, `K` the payload of a response, and `S` the whole response.
 pub struct TaskConsensusCallbacks<T, K, S = SignedTaskResponse<K>> {
-    /// Identifies this version of the logic. Operators with different versions do not respond to the same tasks.
+    /// Identifies this version of the logic. An operator responds only to tasks that were created for its own version.
     pub version: String,
     /// Maximum number of response keys per task.
     pub max_keys: usize,
@@ -218,8 +218,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
-        let answers = (self.callbacks.on_task_request)(info(task)?).await?;
-        answers.iter().map(encode).collect()
+        let typed_responses = (self.callbacks.on_task_request)(info(task)?).await?;
+        typed_responses.iter().map(encode).collect()
     }
 
     async fn on_submit_task_to_leader(
@@ -230,9 +230,9 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
     ) -> Result<Vec<Signable>, CallError> {
         let decode =
             |bytes: &Bytes| frame::from_canonical(bytes).map_err(|error| CallError::BadOutput(error.to_string()));
-        let answers = responses.iter().map(decode).collect::<Result<Vec<K>, _>>()?;
+        let typed_responses = responses.iter().map(decode).collect::<Result<Vec<K>, _>>()?;
         let guarded = GuardedSigner { signer, signed: Default::default() };
-        (self.callbacks.on_submit_task_to_leader)(info(task)?, answers, &guarded).await.map_err(
+        (self.callbacks.on_submit_task_to_leader)(info(task)?, typed_responses, &guarded).await.map_err(
             |error| match error {
                 SignError::Call(error) => error,
                 error => CallError::BadOutput(error.to_string()),

@@ -1,4 +1,4 @@
-//! One AVS with native callbacks, on a node of its own.
+//! Runs one AVS with native callbacks on a dedicated node.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ pub struct OperatorRaftConfig {
 pub struct NativeAvs {
     /// Name, chain and service manager.
     pub service: Service,
-    /// The cluster's initial settings. Only the bootstrap node's are used.
+    /// The cluster's initial settings. Only the settings of the bootstrap node are used.
     pub settings: Settings,
 }
 
@@ -128,13 +128,20 @@ pub fn new_avs_consensus_engine<T: Payload, K: Payload, S: SignedResponse<Respon
 impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManager<T, K, S> {
     /// Computes responses from the observations of all operators, instead of with `on_task_request`. Call it once, before the node starts.
     #[must_use]
-    pub fn observing<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
+    pub fn with_observe_callbacks<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
         self.bridge.observer.get_or_init(|| Box::new(callbacks));
         self
     }
 
-    /// Starts the node. With `should_bootstrap_cluster`, it bootstraps the cluster; exactly one node may do that. Without the flag, the
-    /// node resumes in the cluster that its data directory belongs to. A new node has no cluster, and must call
+    /// The previous name of [`Self::with_observe_callbacks`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn observing<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
+        self.with_observe_callbacks(callbacks)
+    }
+
+    /// Starts the node. If `should_bootstrap_cluster` is true, the node bootstraps the cluster; exactly one node may do that. If it is
+    /// false, the node resumes in the cluster that its data directory belongs to. A new node has no cluster, and must call
     /// [`Self::join_existing_operator_cluster`] instead.
     pub async fn initialize_raft_rpc_server(
         &self,
@@ -149,7 +156,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
             let start_block = self.chain.head().await?.block.number;
             Entrance::bootstrap(self.avs.settings.clone(), start_block)
         } else {
-            // A node that already has a cluster ignores these values. Any other node is refused.
+            // A node that already has a cluster ignores these values. For any other node, the start fails.
             Entrance::Join { urls: Vec::new(), registry: self.avs.settings.registry }
         };
         self.start(entrance).await
@@ -200,8 +207,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
     }
 
     async fn add(node: &Node, options: AvsOptions) -> Result<AvsHandle, ManagerError> {
-        let names_no_member = matches!(&options.entrance, Entrance::Join { urls, .. } if urls.is_empty());
-        if names_no_member && node.0.read_record(&options.service.avs).await?.is_none() {
+        let has_no_join_urls = matches!(&options.entrance, Entrance::Join { urls, .. } if urls.is_empty());
+        if has_no_join_urls && node.0.read_record(&options.service.avs).await?.is_none() {
             return Err(ManagerError::Order(
                 "the data directory has no cluster yet; bootstrap one, or call join_existing_operator_cluster",
             ));
@@ -233,8 +240,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }
     }
 
-    /// Creates a task, on this node or through the leader. All operators respond to it. A second call with the same `key` creates no task
-    /// and fails.
+    /// Creates a task, on this node or through the leader. All operators respond to it. `key` is an idempotency key: a second call with the
+    /// same key fails, and does not create a task.
     pub async fn leader_send_task_request_to_followers(
         &self,
         key: &str,
@@ -277,8 +284,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }))
     }
 
-    /// Reports the transaction with which the application submitted a task's result. The task becomes `finalized` when the transaction is
-    /// confirmed. Call this on the task's aggregator, and only if the callbacks set `reports_submissions`.
+    /// Reports the transaction with which the application submitted a task's result. The task's outcome becomes `finalized` when the
+    /// transaction is confirmed. Call this on the task's aggregator, and only if the callbacks set `reports_submissions`.
     pub async fn report_submitted(&self, task: TaskIndex, tx: B256) -> Result<(), ManagerError> {
         Ok(self.handle().await?.report_submitted(task, tx).await?)
     }

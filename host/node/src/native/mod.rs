@@ -1,4 +1,4 @@
-//! Native Rust callbacks instead of a plugin: the library that a Rust team embeds.
+//! Native Rust callbacks instead of a plugin: the API for programs that embed the node.
 //!
 //! [`new_avs_consensus_engine`] takes the callbacks, the listeners and the keys, and returns a
 //! [`TaskConsensusManager`]. Requests and responses are the application's own types. Between operators they are encoded as MessagePack with

@@ -27,7 +27,7 @@ pub type Combine<T, K, O> = Box<dyn Fn(&TaskInfo<T>, &[Observed<O>]) -> Result<V
 
 /// The callbacks that take the place of `on_task_request`. `O` is an observation.
 ///
-/// Pass them to [`TaskConsensusManager::observing`](super::TaskConsensusManager::observing).
+/// Pass them to [`TaskConsensusManager::with_observe_callbacks`](super::TaskConsensusManager::with_observe_callbacks).
 ///
 /// ```
 /// use eigenshift_node::native::{CallError, ObserveCallbacks, median};
@@ -54,7 +54,7 @@ pub struct ObserveCallbacks<T, K, O> {
     pub combine: Combine<T, K, O>,
 }
 
-/// Returns the median, weighted by stake in the first quorum. Returns `None` without observations.
+/// Returns the median, weighted by stake in the first quorum. Returns `None` if there are no observations.
 ///
 /// ```
 /// use eigenshift_node::native::{Observed, median};
@@ -99,7 +99,7 @@ impl<T: Payload, K: Payload, O: Payload> Observer for ObserveCallbacks<T, K, O> 
                 value: frame::from_canonical(value).ok()?,
             })
         };
-        let answers = (self.combine)(&info(task)?, &seen.iter().filter_map(decode).collect::<Vec<_>>())?;
-        answers.iter().map(encode).collect()
+        let responses = (self.combine)(&info(task)?, &seen.iter().filter_map(decode).collect::<Vec<_>>())?;
+        responses.iter().map(encode).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Bounds the guard's size by pruning the records of old tasks. A stored floor (low watermark) ensures that they are never signed again.
+//! Bounds the signing guard's size by pruning the records of old tasks. A stored floor (low watermark) ensures that those tasks are never
+//! signed again.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ const FLOOR_PREFIX: &[u8] = b"\xfffloor";
 /// Maximum number of records of each kind that one call deletes. Limited because pruning blocks signing.
 const MAX_DELETED: usize = 10_000;
 
-/// Tasks of events before `block`, and other tasks with an index below `index`, are under the floor.
+/// A task is below the floor if it was triggered by an event in a block before `block`, or if it has no event and its index is below
+/// `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Floor {
     pub index: TaskIndex,
@@ -23,8 +25,8 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The floor below which the cluster needs no more signatures. None before ledger version 4, where an old event's task may be created
-    /// again.
+    /// The floor below which the cluster needs no more signatures. None before ledger version 4, because on those versions a task may be
+    /// created again for an old event.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         let (events, others): (Vec<_>, Vec<_>) =
@@ -65,7 +67,8 @@ impl Guard {
 
     /// Deletes records below `wanted`, and returns their number. Call it repeatedly until it returns zero.
     ///
-    /// The stored floor rises only to just above the deleted records, so a bogus `wanted` cannot stop the node from signing new tasks.
+    /// The stored floor rises only to just above the deleted records, so a `wanted` floor that is too high cannot stop the node from
+    /// signing new tasks.
     pub fn prune(&self, wanted: Floor) -> Result<usize, GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut deleted = 0;

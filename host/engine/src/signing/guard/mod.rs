@@ -1,8 +1,8 @@
 //! The signing guard (slashing protection): an operator never signs two different digests for one task and response key.
 //!
-//! The guard persists each signed response before it leaves the node. From then on the node sends only that response for its key, and does
-//! not call the plugin again. It responds to only one task per event or timer slot. The file is bound to one node id, because a copy under
-//! another id would not know what the first node has signed since.
+//! The guard persists each signed response before it leaves the node. From then on the node sends only that response for that response key,
+//! and does not call the plugin again. The node responds to only one task per event or timer slot. The file is bound to one node id,
+//! because a copy under another id would not know what the first node has signed since.
 
 mod floor;
 
@@ -33,7 +33,7 @@ const VERSION: u8 = 1;
 const MAX_RECORD_BYTES: usize = 1024 * 1024;
 /// A small cache is enough: each record is written once and seldom read.
 const CACHE_BYTES: usize = 256 * 1024;
-/// Enough for the responses to 16 tasks.
+/// The journal's size. Enough for the responses to 16 tasks.
 const JOURNAL_BYTES: usize = 64 * 1024;
 
 /// Why the guard refuses to sign.
@@ -137,7 +137,7 @@ pub struct GuardedTask {
     ///
     /// After a reorg, the contract may assign the same index to another task, in another block.
     pub event_block: Option<BlockRef>,
-    /// Hash of the task's event or timer slot. None for a request, whose key may be used again later.
+    /// Hash of the task's event or timer slot. None for a manual trigger, whose idempotency key may be reused later.
     pub trigger: Option<B256>,
 }
 
@@ -177,8 +177,8 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Opens the guard of `owner`. Creates the file only if `fresh`: the node has just become a member. After an error
-    /// the node must not sign.
+    /// Opens the guard of `owner`. Creates the file only if `fresh` is true, which means that the node has just become a member. After an
+    /// error the node must not sign.
     pub fn open(env: &Env, path: &Path, owner: Owner, service: Service, fresh: bool) -> Result<Self, GuardError> {
         if !fresh && !exists(env, path)? {
             return Err(GuardError::Missing);
@@ -212,8 +212,8 @@ impl Guard {
         self.database.failure()
     }
 
-    /// Transfers a removed member's guard to the operator's next node on this host, so that the next node cannot contradict what the
-    /// removed one signed. Idempotent.
+    /// Transfers a removed member's guard to the operator's next node on this host, so that the new node cannot sign a response that
+    /// conflicts with one that the removed node signed. Idempotent.
     pub fn pass_on(env: &Env, path: &Path, from: Owner, to: Owner) -> Result<(), GuardError> {
         if !exists(env, path)? {
             return Err(GuardError::Missing);
@@ -413,7 +413,7 @@ fn records<T>(
     Ok(found)
 }
 
-/// Reads the blocks in the keys of the records with a task's index.
+/// Returns the event blocks that are encoded in the database keys of all records under `index_prefix`.
 fn blocks_of(
     table: &impl ReadableTable<&'static [u8], &'static [u8]>,
     index_prefix: &[u8],
