@@ -42,7 +42,7 @@ pub(crate) struct Applier {
     pub(crate) committed: watch::Sender<Option<LogId>>,
     /// Reports the index of the last applied entry.
     pub(crate) applied: watch::Sender<Option<u64>>,
-    /// Becomes true when this node was a member and a committed membership does not contain it.
+    /// Becomes true when a committed membership removes this node.
     pub(crate) removed: Arc<watch::Sender<bool>>,
     pub(crate) voters: watch::Sender<Vec<NodeId>>,
 }
@@ -126,8 +126,8 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         match self.store.save_snapshot(SnapshotFile::new(&self.meta, body.clone())).await {
             Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: body }),
             Err(error) if is_corruption(&error) => Err(error),
-            // An error would stop the group permanently. openraft ignores an empty snapshot: it keeps the log, and requests the next
-            // snapshot as usual.
+            // Return an empty snapshot, because an error would stop the group permanently. openraft ignores an empty snapshot: it keeps the
+            // log, and requests the next snapshot as usual.
             Err(error) => {
                 tracing::error!(
                     "no snapshot was written, so the log grows until the next one: {error}; free some disk space"

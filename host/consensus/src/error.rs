@@ -1,4 +1,4 @@
-//! Why a call failed: one enum for each kind of call.
+//! The crate's errors: one enum for each kind of call.
 
 use std::io;
 use std::net::SocketAddr;
@@ -148,7 +148,7 @@ pub enum AskError {
     /// No reply arrived. The member may have seen the request.
     #[error("no reply from node {node}: {why}")]
     NoAnswer { node: NodeId, why: String },
-    /// The member's transport or its handler refused the request. `code` is one of the transport's codes
+    /// The member's transport or request handler refused the request. `code` is one of the transport's codes
     /// (`wrong-cluster`, `wrong-epoch`, `wrong-receiver`, `wrong-sender`, `stranger`, `removed`, `malformed`, `stopped`,
     /// `not-elected`) or one of the handler's.
     #[error("node {node} refuses the request ({code}): {message}")]

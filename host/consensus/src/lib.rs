@@ -1,14 +1,15 @@
 //! One replicated Raft log per AVS, tolerant of node crashes.
 //!
 //! `eigenshift-engine` and `eigenshift-node` start a [`Group`] with a [`StateMachine`] and propose commands to it.
-//! openraft implements Raft. None of its types appears in this crate's API, on the wire or on disk.
+//! A *host* is one process, which runs one node of each of its groups. openraft implements Raft. None of its types appears in this crate's
+//! API, on the wire or on disk.
 //!
 //! # Layout
 //! - [`Group`]: one AVS's Raft group on this host: proposals, membership, leadership and its transfer.
 //! - [`StateMachine`]: applies the committed entries of a group, on its own thread.
 //! - [`Store`]: `raft.redb` and the snapshots of all groups of a host. One thread writes it.
-//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. A host without a listener dials the voters, and the voters
-//!   send their requests back over these *reversed connections*.
+//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. An *outbound-only* host, which has no listener, dials the
+//!   voters, and the voters send their requests back over these *reversed connections*.
 //! - [`PeerBook`]: the members that a group trusts, with their keys.
 //! - [`error`]: why a call failed.
 //!
@@ -20,7 +21,7 @@
 //!   was committed before.
 //! - A single Byzantine member cannot take over the group. A node follows only a leader that the voters elected. It refuses log entries
 //!   that contradict committed ones, and memberships and snapshots that the members have not approved ([`StateMachine::approved_members`],
-//!   [`StateMachine::approved_digest`]). A leader that sends them loses its followers.
+//!   [`StateMachine::approved_digest`]). Nodes stop following a leader that sends any of these.
 //! - A node serves a request only if the peer's TLS key belongs to the member named as the sender, and the cluster, epoch and group match.
 //! - A member without a listener never becomes a voter. Other hosts keep only its newest reversed connection.
 //! - All input from other hosts has a size limit, which is checked before decoding.

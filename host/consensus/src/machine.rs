@@ -39,7 +39,7 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Returns who belongs to the group, as the members have approved it. With `None`, the leader may change the membership without
+    /// Returns the membership that the members have approved. If this returns `None`, the leader may change the membership without
     /// approval.
     fn approved_members(&self) -> Option<Vec<Peer>>;
 
@@ -81,7 +81,8 @@ type Job = Box<dyn FnOnce(&mut dyn StateMachine) + Send>;
 #[derive(Clone)]
 pub(crate) struct Machine(mpsc::Sender<Job>);
 
-/// A snapshot that ends before the log position it claims. A node of release 0.1 could write one after it had halted.
+/// A snapshot that ends before the log position it claims. A release 0.1 node could write such a snapshot after its state machine had
+/// halted.
 #[derive(Debug, thiserror::Error)]
 #[error("it lacks entries from {first} on; run `eigenshift avs remove NAME --force`, then `eigenshift avs add NAME`")]
 struct MissingEntries {

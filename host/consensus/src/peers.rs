@@ -1,4 +1,4 @@
-//! The peer book: the members that a group trusts, with their keys.
+//! The peer book: a group's trust store, which lists the members with their URLs and keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Whether the member has no listener. Only the hosts that it has dialled can call it.
+    /// Whether the member has no listener. Peers can call it only over connections that it has opened.
     #[must_use]
     pub fn is_outbound_only(&self) -> bool {
         self.raft_url == OUTBOUND_RAFT_URL
@@ -39,7 +39,7 @@ struct Book {
     former: BTreeMap<NodeId, Peer>,
     /// URL overrides from this node's operator. They never enter the log.
     redirects: BTreeMap<NodeId, Arc<str>>,
-    /// New URLs of members that the membership in the log does not have yet.
+    /// New member URLs that are not yet part of the membership in the log.
     moves: BTreeMap<NodeId, Arc<str>>,
 }
 
@@ -81,8 +81,8 @@ impl PeerBook {
         self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect();
     }
 
-    /// Calls these members at their new URLs before the leader has changed the membership. A malicious leader may never commit the new
-    /// URLs, and electing another leader requires reaching these members.
+    /// Makes this node use these members' new URLs before the leader has committed them to the membership. A malicious leader may never
+    /// commit the new URLs, and electing another leader requires reaching these members.
     pub fn anticipate(&self, moved: &[Peer]) {
         self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect();
     }
@@ -114,7 +114,7 @@ impl PeerBook {
         self.0.read().former.values().cloned().collect()
     }
 
-    /// Adds nodes that were removed before this process began, or before this node joined.
+    /// Adds nodes that were removed before this process started, or before this node joined.
     pub(crate) fn remember_former(&self, former: Vec<Peer>) {
         let known = &mut self.0.write().former;
         for peer in former {
@@ -124,7 +124,7 @@ impl PeerBook {
         }
     }
 
-    /// Whether this node was a member and was removed.
+    /// Whether `node` is a former member.
     pub(crate) fn is_former(&self, node: NodeId) -> bool {
         self.0.read().former.contains_key(&node)
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::Peer;
 
-/// A command in the log. Log lines show its length, not its bytes.
+/// A command in the log. Tracing output shows its length, not its bytes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Command(pub(crate) Bytes);
 
@@ -52,7 +52,7 @@ impl From<Peer> for Member {
 }
 
 openraft::declare_raft_types!(
-    /// With openraft's default `LeaderId`, each log id names the leader that wrote the entry. The ledger needs that.
+    /// With openraft's default `LeaderId`, each log id identifies the leader that wrote the entry, which the state machine needs to know.
     pub(crate) Types:
         D = Command,
         R = MachineReply,

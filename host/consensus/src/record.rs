@@ -61,7 +61,7 @@ pub(crate) struct VoteRecord {
 const MAX_TERM_STEP: u64 = 1 << 24;
 
 impl VoteRecord {
-    /// Whether elections can have led from `own_term` to this vote.
+    /// Whether this vote's term is close enough to `own_term` to be the result of real elections.
     pub(crate) const fn is_plausible(self, own_term: u64) -> bool {
         self.term <= own_term.saturating_add(MAX_TERM_STEP)
     }
@@ -142,7 +142,7 @@ impl EntryRecord {
     }
 }
 
-/// A membership and the log entry that contains it.
+/// A membership and the id of the log entry that contains it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredMembershipRecord {
     pub(crate) at: Option<LogIdRecord>,

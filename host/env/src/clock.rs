@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 pub trait Clock: Send + Sync {
-    /// Milliseconds since 1970. This clock can be set back: measure durations with [`Clock::monotonic`].
+    /// Milliseconds since 1970. This clock can jump backwards: measure durations with [`Clock::monotonic`].
     fn unix_ms(&self) -> u64;
 
     /// Time since an arbitrary start. Never goes back.

@@ -38,7 +38,7 @@ pub struct Confinement {
 /// - It cannot start programs or signal other processes.
 /// - The system kills it when the thread that started it ends.
 ///
-/// Call this first, while the process has one thread. If it fails, the process must end.
+/// Call this at startup, while the process still has a single thread. If it fails, the process must exit.
 pub fn confine(to: Confinement) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::thread::set_no_new_privs(true)?;
@@ -56,7 +56,7 @@ pub fn confine(to: Confinement) -> io::Result<()> {
     install_seccomp_filter()
 }
 
-/// Lets the calling thread of a confined process, and the threads that it starts, run only on idle cores.
+/// Restricts the calling thread of a confined process, and the threads that it starts, to cores that are otherwise idle.
 pub fn use_only_idle_cores() {
     crate::real::schedule_when_idle();
 }

@@ -1,11 +1,11 @@
 //! Accept connections, with limits that keep one client from locking out the others.
 //!
-//! If a full listener refused new connections, one host could block it by holding connections open. So a full listener
-//! evicts a connection instead: the owner with the most connections loses the one that has been idle longest. An owner
-//! is the address of an unauthenticated client, or a member that has authenticated with its key.
+//! If a full listener refused new connections, one client could block it by holding connections open. So a full listener evicts a
+//! connection instead. Each connection has an *owner*: the address of an unauthenticated client, or the key of an authenticated member. The
+//! owner with the most connections loses its longest-idle connection.
 //!
-//! Many clients can share one address, for example behind a reverse proxy. They may use all the capacity that nobody
-//! else needs, so such an address needs no exception.
+//! Many clients can share one address, for example behind a reverse proxy. An address may use all capacity that is otherwise unused, so a
+//! shared address needs no special treatment.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ struct Table<O> {
 
 struct Entry<O> {
     owner: O,
-    /// Since when this node has been waiting for the peer. `None` while a request is being served: such a connection is never evicted.
+    /// The monotonic time at which the connection became idle. `None` while a request is being served: such a connection is never evicted.
     idle_since: Option<Duration>,
     /// Size of the last reply. The peer may not have read it yet.
     reply_bytes: usize,
@@ -85,8 +85,8 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
         Arc::new(Self { clock: Arc::clone(&env.clock), max, table })
     }
 
-    /// Admits a new connection, evicting another one if the listener is full. Returns `None` if none can be evicted,
-    /// because all of them are waiting for a reply.
+    /// Admits a new connection, evicting another one if the listener is full. Returns `None` if the listener is full and every connection
+    /// is waiting for a reply, so that none can be evicted.
     #[must_use]
     pub fn take(self: &Arc<Self>, owner: O) -> Option<ConnectionPermit<O>> {
         let mut table = self.table.lock();
@@ -103,7 +103,7 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
 }
 
 impl<O: Copy + Ord> Table<O> {
-    /// Evicts one idle connection: the longest idle one of the owner with the highest total cost. Connections with a
+    /// Evicts the longest-idle connection of the owner whose connections have the highest total `cost`. Connections with a
     /// cost of zero are never evicted.
     fn evict_one(&mut self, cost: impl Fn(u64, &Entry<O>) -> usize) -> bool {
         let mut costs: BTreeMap<O, usize> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! redb databases on the disk of an [`Env`](crate::Env). The caller must hold the lock of the directory.
+//! redb databases on the disk of an [`Env`](crate::Env). The caller must hold the directory lock.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::Env;
 use crate::disk::{Disk, RandomAccess};
 use crate::journal::{self, Journal};
 
-/// The first I/O error that occurred on a file.
+/// Holds the message of the first I/O error on a database's files.
 type Failure = Arc<watch::Sender<Option<String>>>;
 
 #[derive(Debug)]
@@ -171,12 +171,12 @@ impl Journaled {
                 None => journal::read_release_0_1(&file, journal_bytes, round)?,
             };
         } else if last.used && last.number > openings && database.begin_read()?.list_tables()?.next().is_some() {
-            // The database was closed cleanly and is consistent, but it lacks later writes.
+            // The database was closed cleanly and is consistent, but it lacks later writes that the journal has seen.
             return Err(redb::Error::Corrupted("it is older than its journal".to_owned()));
         }
         let opening = last.number.max(openings).saturating_add(1);
-        // Before the journal file changes, checkpoint the database and increment its open counter. Then no crash can leave the journal
-        // ahead of its database: only a restored copy is behind.
+        // Before the journal file changes, checkpoint the database and increment its open counter. A crash then cannot leave the journal's
+        // counter ahead of the database's, so a database that is behind must have been restored from a backup.
         end_journal(&database, |write| {
             records.iter().try_for_each(|record| replay(write, record))?;
             write.open_table(OPENINGS)?.insert((), opening)?;
@@ -207,8 +207,8 @@ impl Journaled {
         self.database.begin_read()
     }
 
-    /// Commits a change, which is durable when this returns. `change` returns the record for [`Replay`]. Without a
-    /// record, the database is checkpointed immediately.
+    /// Commits a change, which is durable when this returns. `change` returns the record for [`Replay`]. If it returns `None`, the database
+    /// is checkpointed immediately.
     pub fn write<E: From<redb::Error>>(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<Option<Vec<u8>>, E>,
@@ -227,7 +227,7 @@ impl Journaled {
 impl Drop for Journaled {
     fn drop(&mut self) {
         if self.failure.borrow().is_none() {
-            // If it fails, the journal still has all changes.
+            // If the checkpoint fails, the journal still has all changes.
             let _ = end_journal(&self.database, |_| Ok(()));
         }
     }
@@ -271,7 +271,7 @@ fn commit(
     Ok(())
 }
 
-/// Applies the `last` changes and checkpoints the database, which then needs no journal.
+/// Runs `last` to make the final changes, then checkpoints the database, which no longer needs the journal afterwards.
 fn end_journal(
     database: &Database,
     last: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
@@ -284,7 +284,7 @@ fn end_journal(
     commit_durably(write)
 }
 
-/// A database that its clones share. Any clone can close it for all of them.
+/// A cloneable handle to a database. Any clone can close the database for all clones.
 pub struct Shared<D = Database> {
     database: Arc<RwLock<Option<D>>>,
     failure: Failure,

@@ -28,7 +28,7 @@ pub async fn race<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     dial: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    let mut untried = interleaved(addresses);
+    let mut untried = interleave_families(addresses);
     let mut attempts = FuturesUnordered::new();
     let mut failures = Vec::new();
     let mut kind = io::ErrorKind::NotFound;
@@ -60,7 +60,7 @@ pub async fn race<T, F: Future<Output = io::Result<T>>>(
 }
 
 /// Alternates between the address families, and otherwise keeps the resolver's order.
-fn interleaved(addresses: Vec<SocketAddr>) -> VecDeque<SocketAddr> {
+fn interleave_families(addresses: Vec<SocketAddr>) -> VecDeque<SocketAddr> {
     let prefers_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (mut preferred, mut others): (VecDeque<_>, VecDeque<_>) =
         addresses.into_iter().partition(|address| address.is_ipv6() == prefers_ipv6);

@@ -32,12 +32,12 @@ pub trait Disk: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Sets a file's time of last use, in milliseconds since 1970. A cache removes the files with the oldest times
-    /// first. A disk that keeps no times does nothing.
+    /// first. Does nothing if the disk does not record timestamps.
     fn touch(&self, _path: &Path, _unix_ms: u64) -> io::Result<()> {
         Ok(())
     }
 
-    /// Returns a file's length and time of last use. `None` if the file does not exist, or if the disk keeps no times.
+    /// Returns a file's length and time of last use. `None` if the file does not exist, or if the disk does not record timestamps.
     fn usage(&self, _path: &Path) -> io::Result<Option<Usage>> {
         Ok(None)
     }
@@ -50,14 +50,14 @@ pub trait Disk: Send + Sync {
     /// Returns the paths in a directory, sorted. A missing directory is empty.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
 
-    /// Takes the exclusive lock of a directory. Returns `None` if somebody else holds it.
+    /// Takes an exclusive lock on a directory. Returns `None` if the lock is already held.
     fn lock(&self, directory: &Path) -> io::Result<Option<Box<dyn Lock>>>;
 
     /// Opens a file for reading and writing at any offset. Creates it if it does not exist.
     fn open(&self, path: &Path) -> io::Result<Box<dyn RandomAccess>>;
 }
 
-/// What [`Disk::write_atomic`] appends to the name of its temporary file.
+/// The file extension that [`Disk::write_atomic`] appends to the name of its temporary file.
 pub(crate) const TEMPORARY: &str = "tmp";
 
 /// Removes the temporary files that a crash during [`Disk::write_atomic`] has left in a directory. No `write_atomic` call may be in

@@ -15,12 +15,12 @@ pub struct FileError {
     why: String,
 }
 
-/// Creates the error for a file.
+/// Creates a [`FileError`] for the file at `path`.
 pub fn file(path: &Path, why: impl Display) -> FileError {
     FileError { path: path.to_owned(), why: why.to_string() }
 }
 
-/// Creates the error for a file that cannot be opened or read, with a fix for the common causes.
+/// Creates the error for a file that cannot be opened or read, with a hint for the common causes.
 #[must_use]
 pub fn unusable(path: &Path, error: &io::Error) -> FileError {
     match error.kind() {
@@ -32,10 +32,10 @@ pub fn unusable(path: &Path, error: &io::Error) -> FileError {
     }
 }
 
-/// Reads at most `max` bytes, and fails on a longer file. Does not ask for the file's size: a device such as
-/// `/dev/zero` has none.
-fn read(open: std::fs::File, path: &Path, max: u64, into: &mut Vec<u8>) -> Result<(), FileError> {
-    open.take(max + 1).read_to_end(into).map_err(|error| unusable(path, &error))?;
+/// Reads at most `max` bytes, and fails on a longer file. Does not rely on the file's reported size, because a device such as `/dev/zero`
+/// has no size.
+fn read(source: std::fs::File, path: &Path, max: u64, into: &mut Vec<u8>) -> Result<(), FileError> {
+    source.take(max + 1).read_to_end(into).map_err(|error| unusable(path, &error))?;
     if into.len() as u64 > max {
         return Err(file(path, format!("the file is too long: at most {max} bytes are allowed")));
     }
@@ -48,13 +48,13 @@ pub fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     Ok(bytes)
 }
 
-/// Reads a text that an editor may have saved as UTF-16, or with a byte order mark.
+/// Reads a text file that an editor may have saved as UTF-16, or with a byte order mark.
 pub fn read_text(path: &Path, max: u64) -> Result<String, FileError> {
     let bytes = read_bounded(path, max)?;
-    decoded(&bytes).ok_or_else(|| file(path, not_utf8(&bytes)))
+    decode_text(&bytes).ok_or_else(|| file(path, not_utf8(&bytes)))
 }
 
-/// Returns an error message with the line of the first invalid UTF-8 and the fix. Quotes none of the content.
+/// Returns an error message with the line number of the first invalid UTF-8 sequence, and a hint. The message never quotes the content.
 #[must_use]
 pub fn not_utf8(bytes: &[u8]) -> String {
     if is_utf16(bytes) {
@@ -64,13 +64,14 @@ pub fn not_utf8(bytes: &[u8]) -> String {
     format!("line {}: the text is not valid UTF-8: save the file as UTF-8", valid.matches('\n').count() + 1)
 }
 
-/// Whether a text is in UTF-16, as Windows PowerShell's `>` writes it. Without a byte order mark, it must begin with ASCII.
+/// Whether the bytes are UTF-16 text, as written by Windows PowerShell's `>`. Text without a byte order mark is detected only if it begins
+/// with ASCII characters.
 #[must_use]
 pub fn is_utf16(bytes: &[u8]) -> bool {
     matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..])
 }
 
-fn decoded(bytes: &[u8]) -> Option<String> {
+fn decode_text(bytes: &[u8]) -> Option<String> {
     let units = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks::<2>();
         let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
@@ -83,7 +84,7 @@ fn decoded(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Removes the byte order mark that some editors put before a text in UTF-8.
+/// Removes the byte order mark that some editors put at the start of a UTF-8 file.
 #[must_use]
 pub fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
@@ -94,7 +95,7 @@ const fn is_world_readable(mode: u32) -> bool {
     mode & 0o004 != 0
 }
 
-/// Returns a warning, with the fix, if a secret's file is world-readable.
+/// Returns a warning that suggests a `chmod` command if a secret's file is world-readable.
 pub fn exposed(path: &Path) -> Option<String> {
     let is_exposed = std::fs::metadata(path).is_ok_and(|metadata| is_world_readable(metadata.permissions().mode()));
     let path = path.display();
@@ -126,8 +127,9 @@ pub fn read_erased(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileErro
 
 /// Writes a new text file that only its owner can read. Adds a line break at the end. Fails if the file exists.
 pub fn create_private(path: &Path, text: &str) -> io::Result<()> {
-    let mut new = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    let written = new.write_all(text.as_bytes()).and_then(|()| new.write_all(b"\n")).and_then(|()| new.sync_all());
+    let mut output = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let written =
+        output.write_all(text.as_bytes()).and_then(|()| output.write_all(b"\n")).and_then(|()| output.sync_all());
     if written.is_err() {
         // A partial file would make the next attempt fail.
         let _ = std::fs::remove_file(path);
@@ -146,17 +148,17 @@ mod tests {
             |unit: fn(u16) -> [u8; 2]| ["\u{feff}", text].concat().encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         let marked = ["\u{feff}", text].concat().into_bytes();
         for bytes in [text.as_bytes().to_vec(), marked, wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
-            assert_eq!(decoded(&bytes).as_deref(), Some(text), "{bytes:?}");
+            assert_eq!(decode_text(&bytes).as_deref(), Some(text), "{bytes:?}");
         }
-        assert_eq!([&b"\xff\xfe1"[..], b"\xff"].map(decoded), [None, None]);
+        assert_eq!([&b"\xff\xfe1"[..], b"\xff"].map(decode_text), [None, None]);
     }
 
     #[test]
     fn a_text_in_another_encoding_is_refused_with_its_line() {
         let latin1 = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(latin1.path(), b"a = 1\nb =\xa02\n").unwrap();
-        let said = read_text(latin1.path(), 100).unwrap_err().to_string();
-        assert!(said.contains(": line 2: "), "{said}");
+        let message = read_text(latin1.path(), 100).unwrap_err().to_string();
+        assert!(message.contains(": line 2: "), "{message}");
     }
 
     #[test]

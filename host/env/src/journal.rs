@@ -1,16 +1,16 @@
 //! A write-ahead journal: a file of records, each of which is durable after one small write.
 //!
-//! The file has a fixed length, because a sync takes longer when the length changes. When it is full, its owner
-//! checkpoints the records and starts a new *round* at the beginning of the file. Each record carries its round number,
-//! which distinguishes it from leftovers of earlier rounds.
+//! The file has a fixed length, because a sync takes longer when the length changes. When it is full, its *owner*, the database that uses
+//! the journal, checkpoints the records and starts a new *round* at the beginning of the file. Each record carries its round number, which
+//! distinguishes it from leftovers of earlier rounds.
 //!
 //! ```text
 //! block 0    "EIGENJNL", version, id, CRC-32 of these; number of the opening, CRC-32 of all before it; flags
 //! block 1-   records, each from the beginning of a block: round, length, CRC-32 of round, offset and record; the record
 //! ```
-//! All numbers are big-endian. The id is the number of the file's first round. The *owner* is the database that uses the journal. An
-//! *opening* lasts from when the owner opens the file until it closes it; openings are numbered. The owner stores the id and the opening's
-//! number too, so that it detects a journal from a different point in time.
+//! All numbers are big-endian. The id is the number of the file's first round. An *opening* is one session, from when the owner opens the
+//! file until it closes the file. Openings are numbered by a counter. The owner also stores the id and this counter, so that it can detect
+//! a journal from a different point in time.
 
 use redb::{StorageBackend, StorageError};
 
@@ -153,7 +153,8 @@ fn header(bytes: &[u8]) -> Option<(u32, u64)> {
     Some((u32::from_be_bytes(*version), u64::from_be_bytes(*id.first_chunk()?)))
 }
 
-/// Returns blocks 0 and 1 of a file with this id, at its `opening`. The owner must have stored that number already.
+/// Returns the initial content of blocks 0 and 1 for a file with this id and opening number. The owner must already have stored the opening
+/// number.
 ///
 /// Block 1 is zeroed: a record from an earlier opening has a random round, which could be mistaken for a later round of this one.
 pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
@@ -172,7 +173,7 @@ pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Opening {
     pub(crate) number: u64,
-    /// Whether the owner has certainly stored this number. Release 0.2 stored the number after writing block 0, so in its files only the
+    /// Whether the owner is known to have stored this number. Release 0.2 stored the number after writing block 0, so in its files only the
     /// presence of a record proves this.
     pub(crate) used: bool,
 }

@@ -7,7 +7,7 @@
 //! - [`Env`]: the handle that callers pass around. [`Env::real`] and [`Env::simulated`] create one.
 //! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its guarantees.
 //! - [`dial`]: open connections. [`http`]: the HTTP client, and tunnels through a [`proxy`].
-//! - [`connections`]: accept connections, with limits that one host cannot use up.
+//! - [`connections`]: accept connections, with limits that keep one client from locking out the others.
 //! - [`confine`]: disable core dumps; sandbox a child process before it reads untrusted input.
 //! - [`memory`]: allocator tuning.
 //! - [`database`]: redb databases on the disk of an [`Env`].
@@ -52,7 +52,7 @@ pub use random::Random;
 pub use threads::{Pool, Threads};
 use tracing::Instrument;
 
-/// The outside world as one node sees it. Cheap to clone.
+/// A node's access to the operating system, real or simulated. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     pub clock: Arc<dyn Clock>,
@@ -64,8 +64,8 @@ pub struct Env {
 }
 
 impl Env {
-    /// Uses the operating system's clock, random source, threads, processes and files, and TCP. Lets the process open as
-    /// many files and connections as the system allows.
+    /// Uses the operating system's clock, random source, threads, processes and files, and TCP. Also raises the process's file descriptor
+    /// limit to the hard limit.
     #[must_use]
     pub fn real() -> Self {
         real::allow_open_files();
@@ -79,7 +79,7 @@ impl Env {
         }
     }
 
-    /// The outside world of a new [`sim::Machine`]: everything is in memory, and there are no programs to run.
+    /// Creates the environment of a new [`sim::Machine`]: everything is in memory, and there are no programs to run.
     #[must_use]
     pub fn simulated(world: &sim::World, machine: u64) -> Self {
         sim::Machine::new(world, machine).env()

@@ -7,8 +7,8 @@ const MMAP_THRESHOLD_BYTES: std::ffi::c_int = 128 << 10;
 /// Pins glibc's `mmap` threshold, so that large allocations never come from the heap.
 ///
 /// A mapped block is resident only where it has been written. But glibc raises the threshold when the process first
-/// frees a large block, and then serves such blocks from the heap, which is already resident. A node reserves buffers
-/// for each AVS and fills few of them. It needs 1.02 MiB per AVS with this call, and 1.15 MiB without.
+/// frees a large block, and then serves such blocks from the heap, which is already resident. A node reserves buffers for each AVS, and
+/// most of them stay unused. It needs 1.02 MiB per AVS with this call, and 1.15 MiB without.
 pub fn pin_mmap_threshold() {
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code, reason = "the call sets a number in the allocator")]

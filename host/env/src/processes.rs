@@ -38,7 +38,7 @@ pub struct Command {
 pub enum Ending {
     /// It exited with this code.
     Code(i32),
-    /// A signal ended it, and [`Processes::run`] did not send that signal.
+    /// It was terminated by a signal that [`Processes::run`] did not send.
     Signal(i32),
     /// Killed: it timed out.
     Late,
@@ -80,8 +80,8 @@ struct ProcessGroup {
 }
 
 impl ProcessGroup {
-    /// Whether the program has ended. This call leaves the program a zombie. So the system does not give its process id
-    /// to another process before [`Self::end`] kills the group.
+    /// Whether the program has exited. This call does not reap it, so that the system cannot reuse its process id before [`Self::end`]
+    /// kills the group.
     fn has_ended(&self) -> io::Result<bool> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         Ok(waitid(WaitId::Pid(Pid::from_child(&self.child)), options)?.is_some())
@@ -136,8 +136,8 @@ fn collect(
     Ok(receiver)
 }
 
-/// Returns the bytes that [`collect`] read, or `None` if the thread still reads after this time.
-fn received(from: &Receiver<Vec<u8>>, within: Duration) -> Option<Vec<u8>> {
+/// Returns the bytes that [`collect`] read, or `None` if the thread has not finished reading within the timeout.
+fn wait_for_output(from: &Receiver<Vec<u8>>, within: Duration) -> Option<Vec<u8>> {
     match from.recv_timeout(within) {
         Ok(bytes) => Some(bytes),
         Err(RecvTimeoutError::Timeout) => None,
@@ -145,7 +145,7 @@ fn received(from: &Receiver<Vec<u8>>, within: Duration) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns why the program must be killed now, if it must.
+/// Returns the reason to kill the program now, or `None` if it may keep running.
 fn kill_reason(end: Instant, cancelled: &AtomicBool) -> Option<Ending> {
     if cancelled.load(Ordering::Acquire) {
         Some(Ending::Cancelled)
@@ -186,8 +186,8 @@ impl Processes for OsProcesses {
             |output: &Option<Vec<u8>>| output.as_ref().is_some_and(|bytes| bytes.len() > command.max_output);
         let killed = loop {
             match &output {
-                None => output = received(&out, POLL_INTERVAL),
-                // The program has closed its output, so it probably ends soon.
+                None => output = wait_for_output(&out, POLL_INTERVAL),
+                // The program has closed its output, so it will probably exit soon.
                 Some(_) => std::thread::sleep(POLL_INTERVAL / 10),
             }
             if exceeds_limit(&output) {
@@ -202,13 +202,13 @@ impl Processes for OsProcesses {
         };
         let ended = group.end()?;
         // The group is dead, so the pipe is closed and the thread can finish reading.
-        let output = output.or_else(|| received(&out, DRAIN_TIMEOUT));
+        let output = output.or_else(|| wait_for_output(&out, DRAIN_TIMEOUT));
         let ending = killed.or(exceeds_limit(&output).then_some(Ending::TooMuchOutput)).unwrap_or(ended);
         let ended_by_itself = matches!(ending, Ending::Code(_) | Ending::Signal(_));
         Ok(Finished {
             ending,
             output: output.filter(|_| ended_by_itself).unwrap_or_default(),
-            errors: received(&errors, DRAIN_TIMEOUT).unwrap_or_default(),
+            errors: wait_for_output(&errors, DRAIN_TIMEOUT).unwrap_or_default(),
         })
     }
 }

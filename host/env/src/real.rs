@@ -1,4 +1,4 @@
-//! The operating system behind the traits of this crate.
+//! Implements this crate's traits with the real operating system.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -35,7 +35,7 @@ pub async fn termination() {
     }
 }
 
-/// From now on, SIGHUP is logged and does not end the process. logrotate and closing terminals send it. Call this inside
+/// Makes the process log SIGHUP instead of exiting. The signal is sent by logrotate, and when a terminal closes. Call this inside
 /// a runtime.
 pub fn ignore_hangups() -> io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
@@ -84,10 +84,10 @@ impl Random for OsRandom {
 #[derive(Debug)]
 pub struct OsThreads;
 
-/// Background threads pause once in each period of this length, at its start. The periods are the same for all
-/// processes of a machine. [`Threads::rest`] says why.
+/// Background threads pause at the start of each interval of this length. The intervals are aligned across all processes of a machine.
+/// [`Threads::rest`] explains why.
 const REST_INTERVAL: Duration = Duration::from_millis(20);
-/// Length of a pause. It is long enough for a busy thread to finish its current piece of work and still pause.
+/// Length of a pause. It is long enough that a busy thread finishes its current piece of work before the pause is over.
 const REST_DURATION: Duration = Duration::from_millis(2);
 
 /// Returns the remaining time of the current pause, or `None` between pauses.
@@ -107,7 +107,7 @@ pub(crate) fn lower_priority(cores: Cores) -> io::Result<()> {
     Ok(())
 }
 
-/// Switches the calling thread to `SCHED_IDLE`: any other thread that wakes up preempts it immediately. With only the lowest normal
+/// Switches the calling thread to `SCHED_IDLE`: any other thread that wakes up preempts it immediately. If it merely had the lowest normal
 /// priority, the calling thread would keep the core until its time slice ends.
 pub(crate) fn schedule_when_idle() {
     let none = libc::sched_param { sched_priority: 0 };
@@ -162,10 +162,10 @@ impl Threads for OsThreads {
 #[derive(Debug)]
 pub struct FileSystem;
 
-struct Locked([File; 2]);
-impl Lock for Locked {}
+struct DirectoryLock([File; 2]);
+impl Lock for DirectoryLock {}
 
-impl Drop for Locked {
+impl Drop for DirectoryLock {
     fn drop(&mut self) {
         // Closing is not enough: a child process that is being spawned shares the descriptors until it calls `exec`.
         for file in &self.0 {
@@ -218,7 +218,8 @@ impl Disk for FileSystem {
     }
 
     fn is_private(&self, directory: &Path) -> io::Result<bool> {
-        // The owner could change the mode. A user who can write to the directory could replace a private file in it.
+        // Check both owner and mode: a different owner could change the mode, and any user with write access to the directory could replace
+        // a private file in it.
         let found = fs::metadata(directory)?;
         Ok(found.uid() == rustix::process::geteuid().as_raw() && found.mode() & 0o077 == 0)
     }
@@ -300,7 +301,7 @@ impl Disk for FileSystem {
         match directory.try_lock() {
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             // Some network file systems cannot lock a directory.
-            Ok(()) | Err(fs::TryLockError::Error(_)) => Ok(Some(Box::new(Locked([file, directory])))),
+            Ok(()) | Err(fs::TryLockError::Error(_)) => Ok(Some(Box::new(DirectoryLock([file, directory])))),
         }
     }
 
@@ -329,7 +330,7 @@ struct BoundListener {
     address: SocketAddr,
 }
 
-fn configured(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+fn configure_stream(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     dial::configure(&stream)?;
     Ok(Box::new(stream))
 }
@@ -347,7 +348,7 @@ impl Listener for BoundListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async {
             let (stream, peer) = self.listener.accept().await?;
-            Ok((configured(stream)?, peer))
+            Ok((configure_stream(stream)?, peer))
         }
         .boxed()
     }
@@ -375,7 +376,7 @@ impl Net for Tcp {
     }
 
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        async move { configured(TcpStream::connect(address).await?) }.boxed()
+        async move { configure_stream(TcpStream::connect(address).await?) }.boxed()
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {

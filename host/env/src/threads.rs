@@ -34,8 +34,8 @@ pub trait Threads: Send + Sync {
         self.spawn(name, body)
     }
 
-    /// Pauses the calling thread if the periodic pause that all background threads share is in progress. A background thread calls this
-    /// after each piece of work, which takes one or two milliseconds.
+    /// All background threads share a periodic pause. If that pause is in progress, this sleeps until it ends. A background thread calls
+    /// this after each piece of work, which takes one or two milliseconds.
     ///
     /// All background threads pause at the same moments, so that the cores are idle now and then. Without the pauses, one process can keep
     /// all cores busy. Some schedulers then starve all other sessions, even if the threads of that process have the lowest priority. The

@@ -35,7 +35,7 @@ pub(crate) enum InvalidCertificate {
 pub struct Cache {
     /// Decoded operator sets by digest.
     pub(crate) operators: BTreeMap<B256, Arc<Operators>>,
-    /// Ids of valid certificates, see [`certificate_id`].
+    /// Ids of the certificates that are known to be valid; see [`certificate_id`].
     pub(crate) verified: BTreeSet<B256>,
 }
 
@@ -54,7 +54,7 @@ impl Cache {
 
     /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
     pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), InvalidSet> {
-        // The cached set has the same content as the new set only if the new set's digest is correct.
+        // Use the cached set only if the new set's digest matches its content. Otherwise the two sets may differ.
         let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
         let decoded = match known {
             Some(known) => Arc::clone(known),

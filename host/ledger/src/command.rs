@@ -45,17 +45,17 @@ pub enum Command {
     },
     /// Adds an operator set: the AVS's operators with their keys and stakes at one block.
     OperatorSet(Box<OperatorSet>),
-    /// Records the intent to send a transaction that creates a task on chain, which this crate calls a *plan*. Committed before the
-    /// transaction is sent.
+    /// Records a signed but unsent transaction that creates a task on chain. This crate calls the record a *plan*. It is committed before
+    /// the transaction is sent.
     PlanTask(Box<PlanTask>),
     /// Removes a planned task, because its transaction was mined or the leader abandoned it.
     ClosePlan {
         trigger: TriggerId,
-        /// Voters with their signatures over [`Claim::Mined`]. Without approvals, the trigger is not used up and may be planned again.
+        /// Voters with their signatures over [`Claim::Mined`]. If the list is empty, the trigger is not consumed and may be planned again.
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// Releases all timer slots that begin after this Unix time, in milliseconds. This is needed because a malicious leader can use up
-    /// future slots.
+    /// Marks all timer slots (periods) that begin after this Unix time, in milliseconds, as unused. This is needed because a malicious
+    /// leader can consume future slots, which would keep the timer from firing.
     FreeTimers {
         after: u64,
     },
@@ -74,16 +74,18 @@ pub enum Command {
         assignment_epoch: u64,
         certificate: Box<Certificate>,
     },
-    /// Records the intent to send a transaction that submits a task's result. Committed before the transaction is sent.
+    /// Records a *transaction intent*: a signed but unsent transaction that submits a task's result. It is committed before the transaction
+    /// is sent.
     Intent(Intent),
-    /// Ends a task. From version 4, this command can end a task only with a result; otherwise see [`Command::EndTask`].
+    /// Ends a task. From ledger version 4, this command can only end a task that has a result. Expiry and failure need
+    /// [`Command::EndTask`].
     Close {
         task: TaskIndex,
         outcome: Outcome,
         /// Required only if tasks expire by block number: the expiry block or a later one. Members check that it is on chain.
         at: Option<BlockRef>,
     },
-    /// Tells all members to load a bundle.
+    /// Proposes a plugin bundle, which tells all members to load it.
     ProposeBundle(Box<ProposeBundle>),
     /// The author has loaded the bundle.
     BundleReady {
@@ -94,8 +96,8 @@ pub enum Command {
         digest: B256,
         why: String,
     },
-    /// Activates a bundle for all new tasks: either a proposed bundle that operators with enough stake have reported ready, or a former
-    /// bundle as a rollback if the active one fails.
+    /// Activates a bundle for all new tasks. It is either a proposed bundle that operators with enough stake have reported ready, or a
+    /// previous bundle, if the active one fails and is rolled back.
     Activate {
         digest: B256,
         /// Voters with their signatures over [`Claim::Activation`].
@@ -113,7 +115,7 @@ pub enum Command {
         key: ResponseKey,
         digest: B256,
     },
-    /// Marks a member that does not respond. It cannot become leader or aggregator until it is up again.
+    /// Marks an unresponsive member as down. It cannot become leader or aggregator until it is up again.
     Down {
         node: NodeId,
     },
@@ -143,8 +145,8 @@ pub enum Command {
         /// Human-readable text, at most 1,024 bytes.
         evidence: String,
     },
-    /// Records the digest of the author's state. The leader proposes this at each checkpoint; other members do so only if a recorded digest
-    /// differs from their own. A member halts if a majority of voters agrees on a different digest.
+    /// Records the digest of the author's state, to detect divergence. The leader proposes this at each checkpoint. Other members propose
+    /// it only if a recorded digest differs from their own. A member halts if a majority of voters agrees on a different digest.
     StateDigest {
         /// Log index after which the author computed the digest.
         index: u64,
@@ -179,7 +181,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the command that ends a task on the cluster's ledger version. It has no approvals yet.
+    /// Returns the command that the cluster's ledger version uses to end a task. The command has no approvals yet.
     #[must_use]
     pub fn ending(state: &State, (task, created_at): TaskId, outcome: Outcome, at: Option<BlockRef>) -> Self {
         if state.version() >= 4 {
@@ -189,10 +191,11 @@ impl Command {
         }
     }
 
-    /// The first ledger version that has this command. On a lower version every node refuses it, because older nodes cannot decode it.
+    /// The first ledger version that has this command. If the cluster runs a lower version, every node refuses the command, because older
+    /// nodes cannot decode it.
     #[must_use]
     pub const fn since(&self) -> u32 {
-        // No wildcards, so that a new command or nested variant does not compile without a version.
+        // The match has no wildcards, so that the compiler demands a version for each new command or nested variant.
         match self {
             Self::Bootstrap(_)
             | Self::AddOperator { .. }
@@ -276,9 +279,10 @@ pub enum HealthIssue {
     Stopping,
     /// The node's chain endpoint does not respond.
     ChainSilent,
-    /// The node's chain endpoint lags behind those of other members. Before version 4, also a wrong clock.
+    /// The node's chain endpoint lags behind those of other members. Before version 4, this variant also reports a wrong clock.
     ChainBehind,
-    /// The sender account has insufficient funds. Before version 4, also any other reason why the node cannot send transactions.
+    /// The sender account has insufficient funds. Before version 4, this variant also reports any other reason why the node cannot send
+    /// transactions.
     NoFunds,
     /// The node has not loaded the active bundle, or its operator has not approved it.
     NoBundle,
@@ -297,7 +301,8 @@ pub enum HealthIssue {
 }
 
 impl HealthIssue {
-    /// Returns the variant that stands for this issue on a ledger version. Nodes of older releases cannot decode the newer variants.
+    /// Returns the variant that represents this issue in the given ledger version. Nodes of older releases cannot decode the newer
+    /// variants.
     #[must_use]
     pub const fn on_version(self, version: u32) -> Self {
         if version >= 4 {
@@ -319,8 +324,8 @@ impl HealthIssue {
         matches!(self, Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses)
     }
 
-    /// Describes an issue that was reported on a ledger version. If the variant has several meanings on that version, the text lists them
-    /// all.
+    /// Describes the issue as it is defined in the given ledger version. If the variant has several meanings in that version, the text
+    /// lists them all.
     #[must_use]
     pub const fn describe(self, version: u32) -> &'static str {
         match self {
@@ -371,8 +376,8 @@ impl fmt::Display for HealthIssue {
     }
 }
 
-/// A test that a proposed bundle must pass on each member before the member reports it ready. The member runs tasks with both the proposed
-/// and the active bundle, and compares the responses.
+/// A shadow test, which a proposed bundle must pass on each member before the member reports the bundle ready. The member runs tasks with
+/// both the proposed and the active bundle, and compares the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shadow {
     /// Number of tasks that the member compares.
@@ -389,7 +394,7 @@ pub struct Publication {
     /// If set, each member first compares the bundle's responses with those of the active bundle, and reports it ready only if the
     /// differences are within the limit.
     pub shadow: Option<Shadow>,
-    /// The publisher's ECDSA signature over [`activation_hash`] or, with a shadow test, over [`shadow_hash`].
+    /// The publisher's ECDSA signature over [`activation_hash`] or, if `shadow` is set, over [`shadow_hash`].
     pub signature: Bytes,
 }
 
@@ -435,7 +440,7 @@ pub struct Bootstrap {
 }
 
 /// The trigger of an on-chain task creation, with what the plugin needs to build the transaction. The ledger does not store the call
-/// itself: a node only sends transactions built by its own plugin.
+/// itself: a node sends only transactions that its own plugin has built.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
     pub id: TriggerId,
@@ -453,7 +458,7 @@ pub struct PlanTask {
     pub tx: B256,
 }
 
-/// A new task. It does not name the aggregator: `apply` computes it from the rotation, so that no leader can choose.
+/// A new task. It does not name the aggregator: `apply` computes it from the rotation, so that the leader cannot choose the aggregator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTask {
     pub trigger: TriggerId,
@@ -462,13 +467,14 @@ pub struct CreateTask {
     pub submits: bool,
 }
 
-/// The intent to send a transaction that submits a task's result.
+/// A transaction intent: the record of a transaction that submits a task's result, committed after the transaction is signed and before it
+/// is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
     pub task: TaskIndex,
     pub assignment_epoch: u64,
     pub sender: Address,
-    /// A replacement has the same nonce. A new attempt after a failed transaction has a higher one.
+    /// The sender's account nonce. A replacement transaction reuses it, and a retry after a failed transaction has a higher nonce.
     pub nonce: u64,
     /// keccak256 of the calldata.
     pub calldata_hash: B256,
@@ -583,7 +589,7 @@ pub enum Claim<'a> {
     },
     /// One of the transactions planned for this trigger was mined.
     Mined(&'a TriggerId),
-    /// The task may end without a result from this cluster: it timed out, or no aggregator could finish it.
+    /// The task may end without a result from this cluster: it timed out, or none of the aggregators could finish it.
     Unanswered(TaskId),
     /// The voter's own chain endpoint and plugin confirm each change.
     Queue(&'a QueueUpdate),

@@ -30,7 +30,7 @@ pub enum Payload {
 /// Why this node must halt the AVS: continuing would make its state diverge from that of the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
-    /// The new cluster settings name a version that this software does not support.
+    /// The new cluster settings select a version that this software does not support.
     #[error(
         "log entry {index} sets {what}, which this version of EigenShift does not support; upgrade this node and start it again"
     )]

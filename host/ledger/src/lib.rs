@@ -6,7 +6,7 @@
 //! # Layout
 //! - [`settings`]: the cluster settings.
 //! - [`command`]: all commands, and the signed form in which they are stored in the Raft log.
-//! - [`state`]: the state and its parts; [`rotation`]: which operator is next; [`window`]: deduplication of command ids.
+//! - [`state`]: the state and its parts; [`rotation`]: which operator leads or aggregates next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
@@ -16,8 +16,8 @@
 //! # Guarantees
 //! - `apply` is deterministic: it depends only on the state and the entry, never on a clock, IO or randomness. Equal logs yield
 //!   byte-identical states. A snapshot plus the rest of the log yields the same state as the whole log.
-//! - A task ends once, and each of its response keys (the subjects that it has a result for) gets at most one certificate, unless a
-//!   majority of voters disputes the receipt or the certificate.
+//! - A task ends once, and each of its response keys (identifiers of its results, not cryptographic keys) gets at most one certificate,
+//!   unless a majority of voters disputes the receipt or the certificate.
 //! - From version 4, no single member can end a task without a result, or close a question. A question's task may have several attempts;
 //!   each ends once.
 //! - Every command is checked: a member signed it, its id is new, and the author is authorized. A refused command changes only the author's

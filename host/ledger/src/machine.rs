@@ -20,7 +20,7 @@ use crate::state::{CHECKPOINT_INTERVAL, State};
 pub enum RestoreError {
     #[error(transparent)]
     Frame(#[from] frame::FrameError),
-    /// The cluster settings in the snapshot name a version that this software does not support.
+    /// The cluster settings in the snapshot select a version that this software does not support.
     #[error("the snapshot has {0}, which this version of EigenShift does not support; upgrade this node")]
     UnknownRules(String),
 }
@@ -64,7 +64,7 @@ impl Machine {
         self.apply_prepared(prepared, entries)
     }
 
-    /// Applies entries as [`Machine::apply`] does, with the result of [`Machine::prepare`] for the same entries.
+    /// Like [`Machine::apply`], but takes the result of an earlier [`Machine::prepare`] call for the same entries.
     pub fn apply_prepared(&mut self, prepared: Cache, entries: &[LedgerEntry]) -> Vec<Reply> {
         self.learn(prepared);
         entries.iter().map(|entry| self.apply_one(entry)).collect()
@@ -76,8 +76,9 @@ impl Machine {
         self.cache.verified.extend(results.verified);
     }
 
-    /// Checks a certificate without verifying its aggregate signature. Only for the node that built the certificate, which has already
-    /// verified each operator's signature.
+    /// Runs all checks on a certificate except that of its aggregate signature. If they pass, returns a cache entry that marks the
+    /// certificate as verified. Only the node that built the certificate may call this, because it has already verified each operator's
+    /// signature.
     #[must_use]
     pub fn vouch(&self, certificate: &Certificate) -> Cache {
         let mut results = Cache::default();

@@ -1,4 +1,4 @@
-//! Tracks open questions, from version 4. A question is a contract event that the plugin turns into a task.
+//! Tracks open questions. This exists from ledger version 4. A question is a contract event that the plugin turns into a task.
 //!
 //! The chain itself serves as the queue. The ledger holds only a *cursor* (the position before which all events are handled), a *mark* (a
 //! short fingerprint) for each handled event after the cursor, and a *waiting list* of questions to retry. An *attempt* is one run of a
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::settings::{Expiry, Settings};
 use crate::state::{State, Task, TriggerId};
 
-/// The deadline of a new cluster that sets neither `deadline` nor `expiry`: one day.
+/// The default for [`Queue::deadline_ms`]: one day. It applies to a new cluster that sets neither `deadline` nor `expiry`.
 pub const DEFAULT_DEADLINE_MS: u64 = 86_400_000;
 pub const MAX_DEADLINE_MS: u64 = 365 * DEFAULT_DEADLINE_MS;
 /// Maximum number of changes in one [`QueueUpdate`].
@@ -140,7 +140,7 @@ impl Closing {
         }
     }
 
-    /// Whether the question stays on chain without an answer.
+    /// Whether the question remains unanswered on chain.
     #[must_use]
     pub const fn gives_up(self) -> bool {
         !matches!(self, Self::Answered | Self::Gone)
@@ -172,12 +172,13 @@ pub struct Closed {
 /// - The task of a waiting question is in [`State::tasks`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// How long after its block a question is retried. With 0, it gets a single attempt. Read it through [`State::deadline_ms`].
+    /// How long the cluster keeps retrying a question, counted from the timestamp of its block. If 0, a question gets a single attempt.
+    /// Read it through [`State::deadline_ms`].
     pub deadline_ms: u64,
     /// A majority of voters has confirmed that every question before this position is closed, has a task, or is waiting. `None` until the
     /// first confirmation.
     pub cursor: Option<Position>,
-    /// Events from the cursor on that have had a task, or are closed.
+    /// One mark for each event at or after the cursor that has had a task, or is closed.
     pub marks: BTreeSet<Mark>,
     pub waiting: BTreeMap<QuestionId, Waiting>,
     /// Counts how often any event was released, that is, allowed to get a task again. When it changes, event scanners must rewind.
@@ -198,7 +199,8 @@ impl Queue {
         self.cursor.is_some_and(|cursor| id.position < cursor)
     }
 
-    /// The waiting question that a task's next attempt would answer. `None` if no attempt has failed, or the task will not be retried.
+    /// The waiting question that a task's next attempt would answer. `None` if the task has no failed attempt, or the task will not be
+    /// retried.
     #[must_use]
     pub fn waiting_for(&self, task: &Task) -> Option<&Waiting> {
         self.waiting.get(&QuestionId::of_task(task)?).filter(|waiting| waiting.task == Some(task.spec.index))
@@ -256,7 +258,7 @@ impl Settings {
 }
 
 impl State {
-    /// How long after its block a question is retried. `None` if it gets a single attempt.
+    /// How long the cluster keeps retrying a question, counted from the timestamp of its block. `None` if a question gets a single attempt.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let is_timed = self.settings.as_ref().is_some_and(|settings| matches!(settings.expiry, Expiry::Ms(_)));
@@ -282,7 +284,7 @@ impl State {
         if is_taken { Intake::Taken } else { Intake::New }
     }
 
-    /// Whether a trigger is used up. `block` is the number of its task's reference block.
+    /// Whether a trigger is already consumed, so that it cannot create another task. `block` is the number of its task's reference block.
     #[must_use]
     pub fn is_used_at(&self, trigger: &TriggerId, block: u64) -> bool {
         match QuestionId::of_trigger(trigger, block).filter(|_| self.version() >= 4) {
@@ -291,7 +293,7 @@ impl State {
         }
     }
 
-    /// The task of a question, if the question is waiting or the task is unsettled.
+    /// The task of a question, if the question is waiting or the task is unsettled (see [`Task::is_unsettled`]).
     #[must_use]
     pub fn task_of(&self, id: &QuestionId) -> Option<&Task> {
         match self.queue.waiting.get(id) {

@@ -1,4 +1,5 @@
-//! Computes which operator is next. Every member derives this from the log, so that the leader cannot choose.
+//! Computes which operator takes the next turn as leader or aggregator. Every member derives this from the log, so that the leader cannot
+//! choose.
 
 use alloy_primitives::{B256, U256, keccak256};
 use eigenshift_types::{NodeId, OperatorId, OperatorSet};
@@ -13,11 +14,12 @@ pub struct Rotation {
     pub last: Option<OperatorId>,
     /// Number of tasks in the current turn.
     pub tasks: u32,
-    /// With rotating leadership: the target of the pending leadership transfer. Several causes coalesce into one transfer.
+    /// The target of the pending leadership transfer, if there is one. Several reasons for a transfer coalesce into a single transfer.
     pub due: Option<NodeId>,
-    /// With rotating aggregators: whether the next task is assigned to the next operator.
+    /// Whether the next task is assigned to the next operator. Used only if aggregators rotate.
     pub advance: bool,
-    /// If the plugin chooses the next leader: the seed of a choice that the leader must still make and propose.
+    /// The seed with which the leader must still ask the plugin for the next leader, and propose its choice. Used only if the order is
+    /// [`Order::Plugin`].
     pub undecided: Option<B256>,
     /// The plugin's last choice. Members recompute it to verify the leader.
     pub choice: Option<Choice>,
@@ -36,7 +38,7 @@ impl Rotation {
 pub struct Choice {
     /// The operators to choose from, ascending.
     pub candidates: Vec<OperatorId>,
-    /// Digest of the bundle that chose.
+    /// Digest of the bundle whose plugin made the choice.
     pub bundle: B256,
     /// Digest of the operator set with the candidates' stakes.
     pub set_digest: B256,
@@ -57,8 +59,9 @@ pub struct RingMember {
     pub stake: U256,
 }
 
-/// Returns the members that can have a turn, ascending by operator id: the healthy members in the operator set. With rotating leadership
-/// they must also be voters. If no member is healthy enough to aggregate, falls back to those that are up and have a listener.
+/// Returns the *ring*: the members that are eligible for a turn, ascending by operator id. These are the healthy members in the operator
+/// set. If leadership rotates, they must also be voters. If aggregators rotate and all members are unhealthy, the ring consists of the
+/// members that are up and not outbound-only.
 #[must_use]
 pub fn ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMember> {
     let healthy = members(state, set, |node| {
@@ -103,7 +106,7 @@ pub fn next(ring: &[RingMember], last: Option<OperatorId>, order: Order, seed: B
         (Order::RoundRobin | Order::Plugin, None) => ring.first().copied(),
         (Order::RoundRobin | Order::Plugin, Some(last)) => after(last),
         (Order::BlockHash, _) => {
-            // Nobody has two turns in a row, unless the ring has only one member.
+            // An operator never gets two consecutive turns, unless the ring has only one member.
             let others: Vec<_> =
                 ring.iter().filter(|member| ring.len() == 1 || Some(member.operator) != last).collect();
             let at: usize = draw(U256::from(others.len())).saturating_to();

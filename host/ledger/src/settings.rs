@@ -7,7 +7,7 @@ use eigenshift_bls::Curve;
 use eigenshift_types::{Quorums, Registry, RegistryKind};
 use serde::{Deserialize, Serialize};
 
-/// When the next operator takes over.
+/// When the rotation moves on to the next operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Policy {
@@ -16,7 +16,7 @@ pub enum Policy {
     Every(u32),
     /// After this number of milliseconds, which the leader measures.
     IntervalMs(u64),
-    /// Only when the current operator is down or has left, or an administrator rotates.
+    /// Only when the current operator is down or has left, or an administrator requests a rotation.
     Sticky,
 }
 
@@ -26,15 +26,15 @@ pub enum Policy {
 pub enum Mode {
     /// Raft leadership. The leader aggregates, and one task is open at a time.
     Leadership,
-    /// The aggregator. Each new task is assigned one, and leadership does not move. Many tasks can be open.
+    /// The aggregator role. Each new task is assigned an aggregator, and Raft leadership does not move. Many tasks can be open.
     Assignment,
 }
 
-/// Which operator is next.
+/// How the rotation selects the next operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
-    /// The one with the next higher operator id; after the highest, the one with the lowest.
+    /// The operator with the next higher id, wrapping around from the highest id to the lowest.
     RoundRobin,
     /// Chosen pseudorandomly, seeded with the hash of the task's reference block.
     BlockHash,
@@ -61,10 +61,11 @@ pub enum Expiry {
     Ms(u64),
 }
 
-/// When the cluster rolls back to the former bundle because members' responses differ under the new one.
+/// The trial period of a newly activated plugin bundle. If members' responses differ too often during it, the cluster rolls back to the
+/// previous bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialSettings {
-    /// Length of the trial, in tasks after the bundle's activation. With 0, differing responses never cause a rollback.
+    /// Length of the trial, in tasks after the bundle's activation. If 0, differing responses never cause a rollback.
     pub tasks: u32,
     /// Number of these tasks in which a member's response must differ before its stake counts against the bundle.
     pub disagreements: u32,
@@ -87,12 +88,12 @@ pub struct Settings {
     /// The aggregator stops waiting when at most this many operators have not signed. Each non-signer costs gas on chain.
     pub window_non_signers: u32,
     pub expiry: Expiry,
-    /// Number of blocks that must follow an event or a receipt before it is confirmed. With 0, inclusion in a block is enough. With `None`,
-    /// the chain must have finalized the block.
+    /// Number of blocks that must follow an event or a receipt before it is confirmed. If 0, inclusion in a block is enough. If `None`, the
+    /// chain must have finalized the block.
     pub confirmations: Option<u64>,
     /// Distance of a task's reference block from the newest block, in blocks.
     pub reference_lag: u64,
-    /// Number of blocks that a new aggregator waits for the former aggregator's transaction before it sends its own.
+    /// Number of blocks that a new aggregator waits for the previous aggregator's transaction before it sends its own.
     pub reassign_grace: u64,
     pub rotation: RotationSettings,
     /// Number of ended tasks that the ledger retains.
@@ -104,7 +105,7 @@ pub struct Settings {
     pub max_request_bytes: u32,
     /// Maximum size of a response's payload.
     pub max_response_bytes: u32,
-    /// Maximum number of response keys per task.
+    /// Maximum number of response keys per task. A response key identifies one of a task's results.
     pub keys_per_task: u32,
     /// Accounts that may sign proposals of new bundles.
     pub publishers: Vec<Address>,
@@ -118,17 +119,17 @@ pub struct Settings {
 /// Bounds the number of disagreements in the state.
 const MAX_TRIAL_TASKS: u32 = 1024;
 
-/// The ledger version of new clusters, unless their settings name an older one.
+/// The ledger version of new clusters, unless their settings select an older version.
 pub const LEDGER_VERSION: u32 = 4;
 
 /// The ledger versions that this software supports. `docs/compatibility.md` says what each one adds.
 pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;
 
-/// The fuel costs of wasmtime 48, and 65,536 host calls of every kind per call.
+/// The supported fuel schedule: the instruction costs of wasmtime 48, and at most 65,536 host calls of every kind per plugin call.
 pub const FUEL_SCHEDULE: &str = "wasmtime-48";
 
 impl Settings {
-    /// Returns the defaults: one quorum (number 0) with a threshold of 67 percent, over BN254.
+    /// Returns the defaults: one quorum (number 0) with a threshold of 67 percent, and BN254 keys.
     #[must_use]
     pub fn new(registry: impl Into<Registry>) -> Self {
         Self {
@@ -156,7 +157,7 @@ impl Settings {
         }
     }
 
-    /// Describes the ledger version or fuel schedule in the settings that this software does not support, if any.
+    /// If this software does not support the settings' ledger version or fuel schedule, returns a description of the unsupported value.
     #[must_use]
     pub fn unknown_rules(&self) -> Option<String> {
         if !LEDGER_VERSIONS.contains(&self.ledger_version) {

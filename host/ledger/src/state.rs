@@ -21,7 +21,8 @@ pub enum TriggerId {
     Timer {
         /// Name of the timer in the configuration.
         name: String,
-        /// Start of the timer's slot, as Unix time in milliseconds. Unlike a slot number, this stays unique when the period changes.
+        /// Start of the timer's slot (the period in which it fired), as Unix time in milliseconds. Unlike a slot number, this stays unique
+        /// when the period changes.
         start: u64,
     },
     Event {
@@ -55,8 +56,8 @@ impl TriggerId {
 pub struct Member {
     /// The operator's signed join authorization.
     pub join: SignedJoin,
-    /// The node signs only tasks created after this log index, because a previous node of its operator may have signed earlier ones. It is
-    /// the index of the join or, in a successor cluster, the value of [`State::last_departure`] at that time.
+    /// The node signs only tasks created after this log index, because a previous node of its operator may have signed earlier ones. This
+    /// is normally the log index of the join. In a successor cluster, it is the value that [`State::last_departure`] had at the join.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
@@ -81,7 +82,7 @@ impl Member {
         &self.join.join.node_key
     }
 
-    /// Whether this member's join authorization names a later block than `other`.
+    /// Whether this member's join authorization refers to a later block than `other`.
     #[must_use]
     pub const fn supersedes(&self, other: &Join) -> bool {
         self.join.join.block.number > other.block.number
@@ -92,9 +93,9 @@ impl Member {
 pub enum Phase {
     /// The aggregator collects responses.
     Open,
-    /// The aggregator has recorded the intent to submit the result.
+    /// The aggregator has recorded a transaction that submits the result; see [`Intent`].
     Submitting,
-    /// The task has ended. No phase follows.
+    /// The task has ended.
     Closed(Outcome),
 }
 
@@ -115,7 +116,7 @@ pub struct Task {
     pub phase: Phase,
     /// The certificates so far. They are dropped only if a majority of voters finds one of them invalid.
     pub certificates: BTreeMap<ResponseKey, Certificate>,
-    /// The transactions that were recorded, before being sent, to submit the result. Oldest first.
+    /// The transactions that submit the result, oldest first. Each is recorded before it is sent.
     pub intents: Vec<Intent>,
     /// Whether a majority reports that the task's receipt is not on chain. The aggregator must then resubmit the result.
     pub disputed: bool,
@@ -219,8 +220,9 @@ pub struct Cluster {
     pub start_block: u64,
 }
 
-/// The first task index and activation number of a cluster with this epoch. A successor never reuses those of its predecessors, which
-/// operators may have signed. `None` if the epoch is too high.
+/// Returns the first task index of a cluster with this epoch, which is also its first activation sequence number. A successor cluster (one
+/// that replaces a cluster that lost its majority) never reuses the numbers of its predecessors, because operators may have signed them.
+/// `None` if the epoch is too high.
 #[must_use]
 pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
     TaskIndex::try_from(epoch.0).ok()?.checked_mul(1 << 24)
@@ -270,9 +272,9 @@ pub struct State {
     /// Where the search for a free index starts when the cluster, not a contract, assigns a task's index. A task advances it by at most
     /// [`MAX_INDEX_STEP`], so that a leader cannot exhaust the indices.
     pub next_index: TaskIndex,
-    /// The cluster assigns no index below this one, because it may belong to an evicted task.
+    /// The cluster never assigns an index below this one, because such an index may belong to an evicted task.
     pub index_floor: TaskIndex,
-    /// Used triggers, oldest first, at most four times `retention`, or 1,024 if that is more. From version 4 on, events are in
+    /// Consumed triggers, oldest first. At most `max(4 * retention, 1024)` are kept. From version 4 on, events are in
     /// `queue` instead.
     pub triggers: VecDeque<TriggerId>,
     /// Block of the last event that created a task. The scan for new events starts there. Not updated from version 4.
@@ -291,7 +293,7 @@ pub struct State {
     pub proposals: BTreeMap<B256, Proposal>,
     /// Members' reports on proposed, active and former bundles, by digest.
     pub bundle_reports: BTreeMap<B256, BundleReports>,
-    /// Members on which the active bundle produced no response, with the reason.
+    /// Members on which the active bundle failed to produce a response, with the reason.
     pub no_answers: BTreeMap<NodeId, String>,
     pub trial: BundleTrial,
     /// The newest complaints: at most 64 combinations of term, kind and task. From version 4 on, 64 for each voter.
@@ -307,9 +309,9 @@ pub struct State {
     /// Empty before version 4.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
-    /// Set only in a successor (a cluster that replaces one that lost its majority): the log index at which a member last left or was
-    /// replaced, or 0. The successor's first tasks may need the stake of operators that join later, because surviving operators that signed
-    /// a question in the predecessor cannot sign it again.
+    /// The log index at which a member last left or was replaced, or 0 if that has not happened. Set only in a successor, which is a
+    /// cluster that replaces one that lost its majority. The successor's first tasks may need the stake of operators that join later,
+    /// because surviving operators that signed a question in the predecessor cannot sign it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_departure: Option<u64>,
 }
@@ -393,13 +395,14 @@ impl State {
         self.members.iter().find(|(_, member)| member.operator() == operator).map(|(id, member)| (*id, member))
     }
 
-    /// Whether a member has no listener. Such a member signs responses, but never leads or aggregates. Always false before version 4.
+    /// Whether a member is outbound-only, that is, accepts no inbound connections. Such a member signs responses, but never leads or
+    /// aggregates. Always false before version 4.
     #[must_use]
     pub fn is_outbound_only(&self, node: NodeId) -> bool {
         self.version() >= 4 && self.members.get(&node).is_some_and(|member| member.join.join.is_outbound_only())
     }
 
-    /// Whether a voter other than `node` has a listener.
+    /// Whether a voter other than `node` accepts inbound connections.
     #[must_use]
     pub fn has_reachable_voter_besides(&self, node: NodeId) -> bool {
         self.voters
@@ -407,8 +410,8 @@ impl State {
             .any(|voter| *voter != node && self.members.contains_key(voter) && !self.is_outbound_only(*voter))
     }
 
-    /// Returns whether a member can lead and aggregate: it is up, it has a listener, and neither the member itself nor a majority of voters
-    /// reports a health issue.
+    /// Returns whether a member can lead and aggregate: it is up, it is not outbound-only, and neither the member itself nor a majority of
+    /// voters reports a health issue.
     #[must_use]
     pub fn is_healthy(&self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
@@ -432,15 +435,15 @@ impl State {
         keccak256(frame::canonical(&(&self.cluster, &self.settings, self.settings_revision, joins, self.bundle)))
     }
 
-    /// Returns a publisher's permission for a bundle that is proposed, active or a former one.
+    /// Returns a publisher's permission for a proposed, active or previously active bundle.
     #[must_use]
     pub fn publication(&self, digest: B256) -> Option<&Publication> {
         let proposed = self.proposals.get(&digest).map(|proposal| &proposal.publication);
         proposed.or_else(|| self.publications.get(&digest))
     }
 
-    /// Returns a free index for a new task whose index the cluster assigns. `wanted` is above the indices of tasks that are proposed but
-    /// not committed yet.
+    /// Returns a free index for a new task whose index the cluster assigns. `wanted` is the caller's preferred index, which should be above
+    /// those of the tasks that it has proposed but that are not committed yet.
     #[must_use]
     pub fn free_index(&self, wanted: TaskIndex) -> TaskIndex {
         let near = self.next_index..self.next_index.saturating_add(MAX_INDEX_STEP / 2);

@@ -11,13 +11,13 @@ const WIDTH: u64 = WORDS as u64 * 64;
 pub enum Seen {
     New,
     Before,
-    /// The command was applied before, and was refused.
+    /// The id was used before, by a command that was refused.
     Refused,
     /// The id is 1,024 or more below the highest used one. The window does not know whether it was used.
     TooOld,
 }
 
-/// The used command ids of one author: the highest, and two bits for each of the last 1,024.
+/// The used command ids of one author: the highest id, and a sliding window with two bits (used, refused) for each of the last 1,024 ids.
 ///
 /// Invariant: bit `i % 64` of word `i / 64` represents the id `highest - i`. No id above `highest` is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -45,7 +45,7 @@ impl FromStr for Amount {
 }
 
 impl fmt::Display for Amount {
-    /// Writes the exact amount, in the largest unit with at most three zeros after the point.
+    /// Writes the exact amount, in the largest unit that needs at most three leading zeros after the decimal point.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = self.0.to_string();
         let fits = |(_, decimals): &(&str, usize)| digits.len() + 3 >= *decimals || self.0.is_zero();

@@ -1,9 +1,9 @@
-//! The bundle that an AVS team ships: a WebAssembly component and its `avs.toml`.
+//! The plugin bundle that an AVS's developers publish: a WebAssembly component and its `avs.toml`.
 
 use alloy_primitives::{B256, Bytes};
 use sha2::{Digest, Sha256};
 
-/// A component and the text of its `avs.toml`. Each task names, by digest, the bundle that must run it.
+/// A component and the text of its `avs.toml`. Each task records the digest of the bundle that must run it.
 ///
 /// Invariant: `digest` is the digest of `component` and `manifest`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -59,7 +59,7 @@ pub fn try_canonical<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Encode
 /// Such a type must not contain a `PathBuf`, a `SystemTime`, a skipped enum variant or a fallible `Serialize` implementation.
 ///
 /// # Panics
-/// If serialization fails. That is a bug, and no bytes may be hashed, signed or written in place of the value.
+/// If serialization fails. That is a bug, and panicking is safer than hashing, signing or writing substitute bytes.
 #[must_use]
 #[allow(clippy::expect_used, reason = "a broken invariant must not become data")]
 pub fn canonical<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
@@ -107,7 +107,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> Res
     Ok(rmp_serde::from_slice(content)?)
 }
 
-/// Decodes the encoding of [`canonical`].
+/// Decodes the output of [`canonical`].
 ///
 /// # Errors
 /// [`FrameError::Content`] if the bytes do not encode a `T`.

@@ -30,17 +30,18 @@ number!(
     NodeId
 );
 number!(
-    /// Counts the recoveries of a cluster, from 0 at bootstrap. Nodes refuse messages of another epoch, so that members
-    /// from before and after a recovery never mix.
+    /// Counts how often a cluster was recovered after losing its majority. It is 0 at the first bootstrap. Nodes refuse messages of another
+    /// epoch, so that members from before and after a recovery never mix.
     Epoch
 );
 number!(
-    /// Number that a node assigns to a command. The ledger applies each number at most once per node, which makes retries idempotent.
+    /// Number that a node assigns to a command. The ledger (the replicated state machine) applies each number at most once per node, which
+    /// makes retries idempotent.
     CommandId
 );
 
-/// EigenLayer's operator id: keccak256 of the operator's BLS key in G1. The hash covers x and y, big-endian, with 32
-/// bytes each over BN254 and 48 bytes each over BLS12-381.
+/// EigenLayer's operator id: keccak256 of the operator's BLS key in G1. The hash covers x and y, big-endian, with 32 bytes each for BN254
+/// and 48 bytes each for BLS12-381.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OperatorId(pub B256);
@@ -137,7 +138,7 @@ impl<'de> Deserialize<'de> for Stake {
     }
 }
 
-/// Why a text or bytes are not a valid identifier.
+/// Why a string or byte sequence is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidId {
     /// The text is not an AVS id.

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BlockRef, ClusterId, NodeId, NodePublicKey, Service};
 
-/// The Raft URL of a member without a listener. The name is reserved (RFC 6761), and is never dialled.
+/// The placeholder Raft URL of an outbound-only member, which accepts no inbound connections. The host name is reserved (RFC 6761), and is
+/// never dialled.
 pub const OUTBOUND_RAFT_URL: &str = "https://outbound.invalid:1";
-/// The public URL of a member without a listener.
+/// The placeholder public API URL of an outbound-only member.
 pub const OUTBOUND_HTTP_URL: &str = "http://outbound.invalid:1";
 
 mod typed {
@@ -30,7 +31,7 @@ mod typed {
     }
 }
 
-/// A join authorization: an operator declares that a node, with its key and URLs, acts for it in a cluster.
+/// A join authorization: an operator declares that the node with this key and these URLs represents the operator in a cluster.
 ///
 /// The EIP-712 domain has the name `EigenShift`, the version `1`, and the AVS's chain id and service manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,11 +45,11 @@ pub struct Join {
     pub operator: Address,
     /// URL of the node's Raft listener: `https://host:port`, or `http://` on loopback for development.
     pub raft_url: String,
-    /// URL of the node's public listener: `http://host:port`.
+    /// URL of the node's public API: `http://host:port`.
     pub http_url: String,
     /// Public key of the node.
     pub node_key: NodePublicKey,
-    /// A recent block. Members refuse an old one, which prevents replay.
+    /// A recent block. Members refuse an authorization whose block is too old, which prevents replay.
     pub block: BlockRef,
     /// The node that issued the challenge; 0 at bootstrap.
     pub issuer: NodeId,
@@ -97,7 +98,8 @@ impl Join {
         bytes
     }
 
-    /// Returns the hash of the challenge. The ledger keeps it, and refuses a second join with the same challenge.
+    /// Returns the hash of the challenge. The ledger (the replicated state machine) stores the hash, and refuses a second join with the
+    /// same challenge.
     #[must_use]
     pub fn challenge_hash(&self) -> B256 {
         keccak256(self.challenge)

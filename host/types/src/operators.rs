@@ -63,7 +63,7 @@ impl Registry {
     }
 }
 
-/// An operator set of EigenLayer, and the contracts that make and check its operator tables.
+/// An operator set of EigenLayer, and the contracts that generate and verify its operator tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRegistry {
     /// `CrossChainRegistry`, on the chain where operators register with EigenLayer.
@@ -92,16 +92,16 @@ pub struct QuorumRecord {
 pub struct OperatorRecord {
     /// keccak256 of `g1`.
     pub id: OperatorId,
-    /// The account that registered the operator's keys and signs its joins.
+    /// The account that registered the operator's keys and signs its join authorizations.
     pub address: Address,
     /// The public key that contracts aggregate into the APK: a point in G1, uncompressed, x and y big-endian. A coordinate
-    /// has 32 bytes over BN254 and 48 over BLS12-381.
+    /// has 32 bytes for BN254 and 48 for BLS12-381.
     pub g1: Bytes,
-    /// The key that verifies signatures over BN254: a point in G2, uncompressed, imaginary parts first (the order of
+    /// The key that verifies BN254 signatures: a point in G2, uncompressed, imaginary parts first (the order of
     /// EIP-197 and of EigenLayer's contracts).
     ///
-    /// Empty over BLS12-381, because `g1` verifies signatures there. Over BN254, empty if the registry does not have
-    /// the key. The operator's stake then counts, but the operator cannot sign.
+    /// Empty for BLS12-381, where `g1` verifies signatures. For BN254, it is empty if the registry does not have the key. The operator's
+    /// stake then counts, but the operator cannot sign.
     pub g2: Bytes,
     /// Stake in each quorum, in the order of [`OperatorSet::quorums`].
     pub stakes: Vec<Stake>,
@@ -112,7 +112,7 @@ pub struct OperatorRecord {
 
 /// The operators that could sign at one block, with their stakes.
 ///
-/// The ledger accepts a set only if:
+/// The ledger (the replicated state machine) accepts a set only if:
 /// - quorums ascend by number and operators by id;
 /// - each operator has one stake per quorum;
 /// - total stakes and aggregate keys match the operators' stakes and keys;

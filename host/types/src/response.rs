@@ -32,7 +32,7 @@ pub struct ResponseEnvelope {
     pub digest: B256,
     /// Extra data from the plugin for the aggregator. The BLS signature does not cover it.
     pub extension: Bytes,
-    /// The operator's BLS signature over `digest`: an uncompressed point, in G1 over BN254 and in G2 over BLS12-381.
+    /// The operator's BLS signature over `digest`: an uncompressed point, in G1 for BN254 and in G2 for BLS12-381.
     pub signature: Bytes,
     /// Signature of the sender's node key over all fields above. Zero if the connection already authenticates the sender.
     pub envelope_signature: NodeSignature,

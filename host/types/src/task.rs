@@ -31,7 +31,7 @@ pub struct TaskSpec {
     pub reference_block: BlockRef,
     /// Timestamp of the reference block, in seconds since 1970.
     pub reference_time: u64,
-    /// Reference timestamp of the operator table that `set_digest` names, in seconds since 1970. None if the registry has
+    /// Reference timestamp of the operator table that `set_digest` identifies, in seconds since 1970. None if the registry has
     /// no tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_time: Option<u32>,
@@ -39,7 +39,7 @@ pub struct TaskSpec {
     pub bundle_digest: B256,
 }
 
-/// Returns the digest that operators sign for a digest of the AVS's logic. `table_time` is that of the task, see
+/// Returns the digest that operators sign, given the `digest` that the AVS's logic computed. `table_time` is the task's
 /// [`TaskSpec::table_time`].
 ///
 /// EigenLayer's verifier for operator tables expects the table's timestamp in the signed digest. Other contracts expect the logic's digest
@@ -50,7 +50,7 @@ pub fn signed_digest(table_time: Option<u32>, digest: B256) -> B256 {
 }
 
 /// How a task ended. The outcome changes only if a majority cannot find the transaction's receipt on chain. The result is then resubmitted,
-/// and the outcome names the new transaction.
+/// and the outcome records the new transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -61,7 +61,7 @@ pub enum Outcome {
         /// The block that holds the transaction.
         block: BlockRef,
     },
-    /// Every expected key is certified. The AVS submits no transaction.
+    /// Every expected response key is certified, and the AVS does not submit results on chain.
     Done,
     /// The task was open for longer than the cluster's settings allow.
     Expired,
@@ -121,7 +121,7 @@ impl Bitmap {
 pub struct Certificate {
     /// The task that the certificate is for.
     pub task: TaskIndex,
-    /// What the responses are about, for example one price source.
+    /// The response key: the subject of the result, for example one price source.
     pub key: ResponseKey,
     /// The certified result, in the AVS's own encoding.
     pub payload: Bytes,
@@ -129,8 +129,9 @@ pub struct Certificate {
     pub digest: B256,
     /// The operators that signed, as positions in the task's operator set.
     pub signers: Bitmap,
-    /// The signers' aggregate signature, as an uncompressed point: in G1 over BN254, in G2 over BLS12-381. A signature is
-    /// added once for each quorum of the task in which its signer has stake; with an operator table, each signature is added only once.
+    /// The signers' aggregate signature, as an uncompressed point: in G1 for BN254, in G2 for BLS12-381. A signature is
+    /// added once for each quorum of the task in which its signer has stake; if the registry uses operator tables, each signature is added
+    /// only once.
     pub signature: Bytes,
 }
 

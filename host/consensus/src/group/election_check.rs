@@ -1,5 +1,5 @@
-//! Verifies with the voters that a node claiming to lead was elected, and shuns a leader that misbehaves: this node temporarily refuses to
-//! follow it or vote for it.
+//! Verifies with the voters that a node claiming to be leader was really elected. Also *shuns* a leader that misbehaves, which means that
+//! this node temporarily refuses to follow it or vote for it.
 //!
 //! A node follows the leader that it voted for. It follows another leader in two cases:
 //! - A majority of voters has voted for that leader.
@@ -36,7 +36,7 @@ pub(crate) struct ElectionCheck {
     pub(super) voters: watch::Receiver<Vec<NodeId>>,
     /// Term and node of the last leader that the voters confirmed.
     pub(super) confirmed: Mutex<Option<(u64, u64)>>,
-    /// The leaders that this node refuses to follow, and until when (monotonic).
+    /// The leaders that this node refuses to follow, each with the monotonic time at which the ban ends.
     pub(super) shunned: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
@@ -46,7 +46,7 @@ impl ElectionCheck {
         self.raft.server_metrics().borrow_watched().vote.into()
     }
 
-    /// Whether this node leads, or has recently accepted a message from a leader.
+    /// Whether this node is the leader, or has recently accepted a message from a leader.
     pub(crate) fn hears_leader(&self) -> bool {
         let leads = self.raft.metrics().borrow_watched().state.is_leader();
         leads || self.heartbeater.has_heard_within(self.client.timing.election_max)
@@ -98,7 +98,7 @@ impl ElectionCheck {
         }
         let has_voted_for = |reply| match reply {
             CallReply::LastVote(vote) if (vote.term, vote.node) == leader => Some(true),
-            // Only a member that follows another leader contradicts the claim. One that follows nobody may have just joined.
+            // Only a member that follows another leader contradicts the claim. A member without a leader may have just joined.
             CallReply::LastVote(vote) if vote.committed => Some(false),
             _ => None,
         };
@@ -134,8 +134,8 @@ impl ElectionCheck {
         true
     }
 
-    /// Asks the voters to confirm a leader's claim. `classify` returns whether a reply confirms it, contradicts it, or neither. The leader
-    /// counts as one confirmation.
+    /// Asks the voters to confirm a leader's claim. `classify` returns `Some(true)` if a reply confirms the claim, `Some(false)` if it
+    /// contradicts the claim, and `None` otherwise. The leader counts as one confirmation.
     pub(crate) async fn voters_confirm(
         &self,
         leader: NodeId,
@@ -150,7 +150,7 @@ impl ElectionCheck {
         let may_vote = |peer: &Peer| if knows_voters { voters.contains(&peer.node) } else { !peer.is_outbound_only() };
         let electorate: Vec<Peer> = members.into_iter().filter(may_vote).collect();
         let electorate_size = electorate.len();
-        let lane = if knows_voters { Lane::Control } else { Lane::Census };
+        let lane = if knows_voters { Lane::Control } else { Lane::Discovery };
         let mut votes = usize::from(!knows_voters || voters.contains(&leader));
         let others = electorate.into_iter().filter(|peer| peer.node != leader && peer.node != own);
         let mut requests: FuturesUnordered<_> =

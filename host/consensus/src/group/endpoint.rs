@@ -29,7 +29,7 @@ use crate::transport::rpc::{
 /// Handles the requests of [`crate::Group::ask`]. The arguments are the authenticated sender, and the request's kind and body.
 pub type AskHandler = Arc<dyn Fn(NodeId, String, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> + Send + Sync>;
 
-/// How long a vote request from a transfer's target waits for the old leader's transfer message.
+/// When the target of a leadership transfer requests a vote, this node waits this long for the old leader's transfer message.
 const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a granted [`Call::PreVote`] stays valid. During this time, this node votes for that candidate despite the leader's lease.
@@ -59,7 +59,7 @@ pub(crate) struct Endpoint {
     log: LogCheck,
     pub(crate) ask_handler: RwLock<Option<AskHandler>>,
     incoming_snapshot: Mutex<Option<PartialSnapshot>>,
-    /// Cloned by each append in progress, so that the reference count shows whether there are any.
+    /// Each append holds a clone while it runs, so that the reference count shows whether any append is in progress.
     appends_in_progress: Arc<()>,
     /// The last member that was granted a pre-vote, and when (monotonic).
     last_pre_vote: Mutex<Option<(NodeId, Duration)>>,
@@ -87,7 +87,7 @@ fn vote_reply(response: VoteResponse<Types>) -> CallReply {
     }
 }
 
-/// Checks that a correct leader could have sent these entries.
+/// Checks that an honest leader could have sent these entries.
 fn check_entries(call: &AppendCall) -> Result<(), Refusal> {
     let leader = (call.vote.term, call.vote.node);
     let mut last = call.prev;
@@ -210,8 +210,8 @@ impl Endpoint {
         }
     }
 
-    /// Refuses a vote that does not name its sender, comes from a leader that this node has stopped following, or has an implausibly high
-    /// term.
+    /// Refuses a vote that names a node other than its sender, comes from a leader that this node has stopped following, or has an
+    /// implausibly high term.
     fn check_vote(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
         if vote.node != from.0 {
             return Err(Refusal::new(code::WRONG_SENDER, "the vote names another node"));
@@ -223,7 +223,7 @@ impl Endpoint {
         if vote.is_plausible(own_term) { Ok(()) } else { Err(malformed("the term is far above that of this node")) }
     }
 
-    /// Refuses a node that claims to lead and was not elected.
+    /// Refuses a node that claims to be leader but was not elected.
     async fn check_leader(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
         self.check_vote(from, vote)?;
         if self.elections.is_elected(vote).await {
@@ -338,8 +338,8 @@ impl Endpoint {
         refusal
     }
 
-    /// The leader's last committed entry, capped at the end of this message and resolved against this node's log. A Byzantine leader could
-    /// name an entry that never existed.
+    /// Returns the id of the entry at the leader's commit index, capped at the last entry of this message. The id is looked up in the
+    /// message or in this node's log, because a Byzantine leader could report a committed id that never existed.
     async fn committed(&self, call: &AppendCall) -> Result<Option<LogIdRecord>, Refusal> {
         let Some(last) = call.entries.last().map(|entry| entry.id).or(call.prev) else { return Ok(None) };
         let Some(index) = call.commit.map(|commit| commit.index.min(last.index)) else { return Ok(None) };

@@ -9,10 +9,10 @@ use openraft::ServerState;
 use super::Group;
 use super::membership::progress;
 
-/// What this node does in its group.
+/// This node's Raft role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The node has no vote, or is not a member yet.
+    /// The node is not a voter, or is not a member yet.
     Learner,
     Follower,
     Candidate,
@@ -37,7 +37,7 @@ pub struct Health {
 pub struct PeerHealth {
     /// False for a learner.
     pub voter: bool,
-    /// Time since the member last replied to this leader. `None` if it never did, or if this node does not lead.
+    /// Time since the member last replied to this leader. `None` if it has never replied, or if this node is not the leader.
     pub silent_for: Option<Duration>,
 }
 

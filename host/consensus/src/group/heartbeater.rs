@@ -26,7 +26,7 @@ impl Heartbeater {
         Self { raft, env, interval, heard: Mutex::default() }
     }
 
-    /// Records that the leader is alive.
+    /// Records that this node has just accepted a message from its leader.
     pub(crate) fn heard(&self) {
         *self.heard.lock() = Some(self.env.clock.monotonic());
     }

@@ -15,31 +15,31 @@ use crate::applier::Raft;
 use crate::raft::{LeaderId, LogId, Metrics};
 use crate::record::VoteRecord;
 
-/// Who leads, as far as this node knows.
+/// The current leader, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
     /// The leader of that term. `None` until this node knows it.
     pub leader: Option<NodeId>,
-    /// Whether this node leads, a quorum has confirmed it, and everything committed earlier is applied here. The leader starts its work
-    /// only then, or it could act on stale state.
+    /// Whether this node is the leader, a quorum has confirmed its leadership, and it has applied all previously committed entries. The
+    /// leader must not start its work earlier, because it could act on stale state.
     ///
     /// This can stay true for up to [`Timing::election_max`](crate::Timing) after the other members have stopped following this node. So
     /// before an action that must not happen twice, append a log entry or call [`crate::Group::confirm_leadership`].
     pub ready: bool,
 }
 
-/// Confirms with a quorum that this node leads, and waits until everything committed by then is applied here.
+/// Confirms with a quorum that this node is the leader, and waits until this node has applied all entries committed by then.
 pub(super) async fn confirm(raft: &Raft) -> bool {
     raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok()
 }
 
-/// Ends this node's term as leader. openraft has no API for this: a leader steps down only on a vote with a higher term. Returns false if
-/// the group has stopped.
+/// Ends this node's term as leader. openraft has no API for this: a leader steps down only when it sees a vote with a higher term, so this
+/// function sends one to the local node. Returns false if the group has stopped.
 pub(super) async fn step_down(raft: &Raft) -> bool {
     let metrics = raft.metrics().borrow_watched().clone();
     if !metrics.state.is_leader() {
-        // Raising the term above the next leader's would keep this node from following it.
+        // If this node raised its term above that of the next leader, it could not follow that leader.
         return true;
     }
     let own = LeaderId { term: metrics.current_term, node_id: metrics.id };
@@ -52,7 +52,7 @@ pub(super) async fn step_down(raft: &Raft) -> bool {
     raft.vote(request).await.is_ok()
 }
 
-/// Time since a quorum last acknowledged this leader, or `None` if none ever did. Zero for a sole voter.
+/// Time since a quorum last acknowledged this leader, or `None` if no quorum ever has. Zero for a sole voter.
 fn quorum_silence(metrics: &Metrics) -> Option<Duration> {
     if metrics.membership_config.voter_ids().all(|voter| voter == metrics.id) {
         return Some(Duration::ZERO);
@@ -67,7 +67,7 @@ pub(super) struct LeadershipWatcher {
     pub(super) raft: Raft,
     pub(super) env: Env,
     pub(super) node: NodeId,
-    /// Delay between two attempts to confirm that this node leads.
+    /// Delay between two attempts to confirm this node's leadership.
     pub(super) retry_delay: Duration,
     /// Timeout of one attempt.
     pub(super) timeout: Duration,
@@ -174,7 +174,7 @@ impl LeadershipWatcher {
         Leadership { term: metrics.vote.leader_id.term, leader: metrics.current_leader.map(NodeId), ready: false }
     }
 
-    /// Makes one attempt to confirm that this node leads. Sleeps for `retry_delay` after a failure.
+    /// Makes one attempt to confirm this node's leadership. Sleeps for `retry_delay` after a failure.
     fn confirm(&self) -> Confirmation {
         let raft = self.raft.clone();
         let env = self.env.clone();

@@ -1,8 +1,9 @@
 //! Validates what a leader sends before this node appends it to its log.
 //!
 //! Raft trusts its leader. A Byzantine leader could contradict committed entries, make itself the only voter, or replace the whole state.
-//! So a node checks committed entries against its own log, membership changes against the approved members, and a snapshot's approved state
-//! against that of the other voters. The approved state is the part of the state that a leader cannot change alone.
+//! The *approved state* is the part of the state that a leader cannot change alone, such as the list of members. A node checks incoming
+//! entries against its own committed entries, and membership changes against the approved members. It accepts a snapshot only if the other
+//! voters have the same approved state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,8 +57,8 @@ enum UnapprovedChange {
 }
 
 /// Fails if the change from `before` to `next` contains something that the members have not approved. Otherwise returns the demoted voters
-/// that still belong to the group and have a listener. The caller must check that these are down, because a leader may not demote a live
-/// voter.
+/// that still belong to the group and are not outbound-only. The caller must check that these voters are down, because a leader may not
+/// demote a live voter.
 fn demoted_voters(
     before: &MembershipRecord,
     next: &MembershipRecord,
@@ -108,7 +109,8 @@ impl LogCheck {
         }
         let contradiction = move |state: &openraft::RaftState<Types>| {
             let known = |id: &LogIdRecord| state.log_ids.get(id.index).map(LogIdRecord::from);
-            // An entry with a lower index cannot come from a later leader. This holds even if this node has purged it.
+            // An entry at or before the commit index cannot come from a later leader than the last committed entry does. This check works
+            // even if this node has purged the entry.
             let contradicts = |id: &LogIdRecord| *id > committed || known(id).is_some_and(|known| known != *id);
             claimed.into_iter().find(contradicts).map(|id| (id, known(&id).unwrap_or(committed)))
         };
@@ -224,7 +226,7 @@ impl LogCheck {
         let probes =
             nodes.iter().filter_map(|node| Some((*node, members.nodes.get(node)?))).map(|(node, member)| async move {
                 let reply = client.call(NodeId(node), member, Lane::Control, Call::Probe, PROBE_TIMEOUT).await;
-                // A refusal counts as down: that node has stopped the group, or does not belong to it.
+                // A node that refuses the probe counts as down: it has stopped the group, or does not belong to it.
                 reply.is_ok().then_some(node)
             });
         join_all(probes).await.into_iter().flatten().next()

@@ -61,7 +61,7 @@ impl Group {
         self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Promotes a learner to voter. It must be alive, have a listener, and be nearly caught up.
+    /// Promotes a learner to voter. It must be alive and nearly caught up, and must not be outbound-only.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
         if metrics.membership_config.get_node(&node.0).is_none() {
@@ -98,7 +98,7 @@ impl Group {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Replaces the URL of a member. Its key stays.
+    /// Replaces the URL of a member. Its key must not change.
     pub async fn move_member(&self, peer: Peer) -> Result<(), MembershipError> {
         check_url(&peer)?;
         let (_changing, metrics) = self.begin_change().await?;
@@ -129,7 +129,7 @@ impl Group {
         let client = Arc::clone(&self.0.client);
         self.0.env.spawn(async move {
             // This fails if the node is down. It then learns of its removal when it calls a member.
-            let _ = client.call(node, &member, Lane::Host, Call::Goodbye, GOODBYE_TIMEOUT).await;
+            let _ = client.call(node, &member, Lane::Application, Call::Goodbye, GOODBYE_TIMEOUT).await;
         });
         Ok(())
     }
@@ -142,7 +142,8 @@ impl Group {
         waited.unwrap_or_else(|_| self.metrics())
     }
 
-    /// Finishes a change of voters that an earlier leader began. Does nothing if there is none, or on a follower.
+    /// Completes a joint consensus that an earlier leader began. Does nothing if there is no such change, or if this node is not the
+    /// leader.
     pub async fn finish_change(&self) -> Result<(), MembershipError> {
         if is_half_done(&self.metrics()) { self.begin_change().await.map(drop) } else { Ok(()) }
     }
@@ -159,14 +160,14 @@ impl Group {
             self.change(second_step, RemovedVoter::StaysLearner, &metrics).await?;
             metrics = self.settled_metrics().await;
         }
-        // The wait may have ended before the earlier change did.
+        // The wait may have timed out while the earlier change was still in progress.
         if !is_settled(&metrics) {
             return Err(MembershipError::ChangeInFlight);
         }
         Ok((change_guard, metrics))
     }
 
-    /// Proposes a change to the members in `metrics`.
+    /// Proposes a membership change, on condition that the membership is still the one in `metrics`.
     async fn change(
         &self,
         changes: ChangeMembers<u64, Member>,
@@ -185,7 +186,7 @@ impl Group {
         }
     }
 
-    /// Whether the other voters can continue without this node: a majority of them replies now.
+    /// Whether the other voters can continue without this node, that is, whether a majority of them replies to a probe.
     pub async fn is_dispensable(&self) -> bool {
         let this = self.node().0;
         let others: BTreeSet<u64> =
@@ -194,7 +195,7 @@ impl Group {
         replies.into_iter().filter(|replies| *replies).count() * 2 > others.len()
     }
 
-    /// Whether a member replies now. Its last heartbeat may date from just before it died, so this also sends a probe.
+    /// Whether a member is currently responsive. Its last heartbeat reply may date from just before it crashed, so this also sends a probe.
     pub(super) async fn is_alive(&self, node: NodeId) -> bool {
         self.wait_heartbeat(node).await && self.replies_to_probe(node).await
     }

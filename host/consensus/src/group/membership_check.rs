@@ -1,11 +1,11 @@
 //! Asks the other members for the current membership when this node's own view may be stale.
 //!
-//! Three things can go wrong. A removed node may never receive the log entry that removes it. A node that was offline during a membership
+//! That happens in three cases. A removed node may never receive the log entry that removes it. A node that was offline during a membership
 //! change may not know the new leader's key, and then refuses its calls. And a new member does not know who was removed before it joined,
 //! so it cannot tell those nodes about their removal.
 //!
-//! A majority of the other voters decides. No single member can make a node leave the cluster or trust an unknown peer. Voters that have
-//! themselves left the cluster do not count.
+//! This node acts only on what a majority of the other voters reports. No single member can make a node leave the cluster or trust an
+//! unknown peer. Voters that have themselves left the cluster do not count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl MembershipCheck {
             peer.node != own && if voters.is_empty() { !peer.is_outbound_only() } else { voters.contains(&peer.node) }
         });
         let mut poll = Poll { asked: others.len(), ..Poll::default() };
-        let lane = if voters.is_empty() { Lane::Census } else { Lane::Host };
+        let lane = if voters.is_empty() { Lane::Discovery } else { Lane::Application };
         let replies = join_all(others.into_iter().map(|peer| async move {
             self.client.call(peer.node, &peer.into(), lane, Call::Probe, PROBE_TIMEOUT).await
         }));
@@ -100,7 +100,7 @@ impl MembershipCheck {
         poll
     }
 
-    /// Acts on the majority reply. Returns false if there is none.
+    /// Acts on the reply that a majority gave. Returns false if no reply has a majority.
     fn decide(&self, poll: Poll) -> bool {
         let is_majority = |votes: usize| votes * 2 > poll.asked;
         if is_majority(poll.removed) {
@@ -108,7 +108,8 @@ impl MembershipCheck {
             self.removed.send_replace(true);
             return true;
         }
-        // Former members need no majority: listing one only allows it to connect, and it verifies its removal with the other members.
+        // A report of a former member needs no majority: it only allows that node to connect, and the node verifies its removal with the
+        // other members.
         self.book.remember_former(poll.former);
         let agreed = poll.members.iter().find(|(_, votes)| is_majority(**votes));
         if let Some(((as_of, members), _)) = agreed {

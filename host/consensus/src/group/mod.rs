@@ -47,7 +47,7 @@ use network::{GroupClient, INSTALL_TIMEOUT, Network};
 pub(crate) use propose::Proposer;
 pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
 
-/// Maximum number of entries per append. It is lower for groups that keep few entries behind a snapshot.
+/// Maximum number of entries per append. The effective limit is lower if [`GroupOptions::keep_logs`] is small.
 const MAX_APPEND_ENTRIES: u64 = 256;
 
 /// Raft timeouts. All members of a group must use the same values.
@@ -55,9 +55,10 @@ const MAX_APPEND_ENTRIES: u64 = 256;
 pub struct Timing {
     /// Time between two heartbeats of the leader.
     pub heartbeat: Duration,
-    /// A follower that hears no leader for a random time between `election_min` and `election_max` starts an election.
+    /// A follower that receives no message from a leader for a random time between `election_min` and `election_max` starts an election.
     pub election_min: Duration,
-    /// Also the leader's lease: a leader without a quorum acknowledgement for this long accepts no proposals.
+    /// Upper bound of the election timeout. It is also the leader's lease: a leader without a quorum acknowledgement for this long accepts
+    /// no proposals.
     pub election_max: Duration,
 }
 
@@ -80,14 +81,14 @@ pub struct GroupOptions {
     pub epoch: Epoch,
     /// This node's id.
     pub node: NodeId,
-    /// Whether the node may have voted before. The group then does not start without its log.
+    /// Whether the node may have voted before. If true, the group refuses to start when its log is missing.
     pub has_voted: bool,
     pub timing: Timing,
     /// The group takes a snapshot after this many entries.
     pub snapshot_every: u64,
     /// How many entries before a snapshot stay in the log, for members that lag slightly.
     pub keep_logs: u64,
-    /// The trusted members. A node that joins fills it from the reply to its join request.
+    /// The trusted members. A joining node fills this list from the reply to its join request.
     pub peers: PeerBook,
 }
 
@@ -166,7 +167,7 @@ fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
         max_payload_entries: max_entries,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),
-        // This is more than one message carries, so that a follower still finds its next entries after a snapshot.
+        // Keep more entries than one append carries, so that the entries that a follower needs next survive a snapshot.
         max_in_snapshot_log_to_keep: options.keep_logs,
         purge_batch_size: (options.snapshot_every / 4).clamp(1, 256),
         install_snapshot_timeout: millis(INSTALL_TIMEOUT),
@@ -181,7 +182,7 @@ async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>, mut stop: watch::
     loop {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => return,
-            () = client.old_snapshot.notified() => {}
+            () = client.snapshot_refused.notified() => {}
         }
         if raft.trigger().snapshot().await.is_err() {
             return;
@@ -193,7 +194,7 @@ async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>, mut stop: watch::
 impl Group {
     /// Starts the group: restores its newest snapshot and applies the entries that are known to be committed.
     ///
-    /// A new group has no members: call [`Group::bootstrap`] here, or [`Group::add_learner`] on the leader.
+    /// A new group has no members: call [`Group::bootstrap`] on this node, or [`Group::add_learner`] on the leader.
     pub async fn start<M: StateMachine>(
         options: GroupOptions,
         store: &Store,
@@ -235,7 +236,7 @@ impl Group {
             committed,
             transfer_target: watch::Sender::new(None),
             recheck_members: Arc::clone(&recheck_members),
-            old_snapshot: Notify::new(),
+            snapshot_refused: Notify::new(),
             claims: parking_lot::Mutex::default(),
             metrics: std::sync::OnceLock::new(),
             env: env.clone(),
@@ -336,17 +337,17 @@ impl Group {
         match self.0.raft.initialize(BTreeMap::from([(peer.node.0, Member::from(peer))])).await {
             Ok(()) => Ok(()),
             Err(openraft::errors::RaftError::Fatal(fatal)) => Err(stopped(&fatal)),
-            // openraft also refuses members without this node, which the check above excludes.
+            // openraft also refuses a membership that lacks this node, but the check above rules that out.
             Err(openraft::errors::RaftError::APIError(_)) => Err(Error::AlreadyInitialized),
         }
     }
 
-    /// Proposes a command and waits until it is applied here. Only the leader can do this.
+    /// Proposes a command and waits until this node has applied it. Only the leader can do this.
     pub async fn propose(&self, command: Bytes) -> Result<Applied, ProposeError> {
         self.0.proposer.propose(command).await
     }
 
-    /// Proposes a command here if this node leads, and otherwise sends it to the leader.
+    /// Proposes a command locally if this node is the leader, and otherwise forwards it to the leader.
     pub async fn propose_at_leader(&self, command: Bytes) -> Result<Applied, ProposeError> {
         let leader = match self.propose(command.clone()).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) if leader != self.0.node => leader,
@@ -382,7 +383,7 @@ impl Group {
     async fn propose_at(&self, leader: NodeId, command: Bytes) -> Result<Applied, ProposeError> {
         let member = self.member(leader).ok_or(ProposeError::NotLeader { leader: None })?;
         let call = Call::Propose(command.clone());
-        match self.0.client.call(leader, &member, Lane::Host, call, self.0.timeout).await {
+        match self.0.client.call(leader, &member, Lane::Application, call, self.0.timeout).await {
             Ok(CallReply::Propose(ProposeReply::Applied { index, reply })) => Ok(Applied { index, reply }),
             Ok(CallReply::Propose(ProposeReply::NotLeader { leader })) => Err(ProposeError::NotLeader { leader }),
             Ok(CallReply::Propose(ProposeReply::Stopped)) => Err(ProposeError::Stopped),
@@ -394,7 +395,7 @@ impl Group {
         }
     }
 
-    /// Finds a member in the log, or in the peer book while the log does not contain it.
+    /// Looks up a member in the log's current membership, and falls back to the [`PeerBook`].
     fn member(&self, node: NodeId) -> Option<Member> {
         let in_log = self.metrics().membership_config.get_node(&node.0).cloned();
         in_log.or_else(|| self.0.endpoint.book.get(node).map(Into::into))
@@ -407,7 +408,7 @@ impl Group {
         }
         let member = self.member(to).ok_or(AskError::Unknown(to))?;
         let call = Call::Ask { kind: kind.to_owned(), body };
-        match self.0.client.call(to, &member, Lane::Host, call, timeout).await {
+        match self.0.client.call(to, &member, Lane::Application, call, timeout).await {
             Ok(CallReply::Ask(reply)) => Ok(reply),
             Ok(_) => Err(AskError::NoAnswer { node: to, why: "the reply does not belong to the request".into() }),
             Err(CallError::Unreachable(why)) => Err(AskError::Unreachable { node: to, why }),
@@ -431,8 +432,8 @@ impl Group {
         self.0.leadership.clone()
     }
 
-    /// Asks a quorum whether this node still leads. If this returns true, the node led when the call began, and
-    /// everything that was committed by then is applied here.
+    /// Asks a quorum whether this node is still the leader. If this returns true, the node was the leader when the call began, and has
+    /// applied all entries that were committed by then.
     pub async fn confirm_leadership(&self) -> bool {
         self.0.env.timeout(self.0.timeout, leadership::confirm(&self.0.raft)).await.unwrap_or(false)
     }
@@ -450,13 +451,13 @@ impl Group {
     }
 
     /// Whether this node was removed from the cluster. Becomes true when the log or a majority of the other voters says so, and never
-    /// resets. To return, the host joins with a new node id.
+    /// resets. To rejoin, the host must join with a new node id.
     #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.0.removed.clone()
     }
 
-    /// The reason, if the group stopped because of an error: the store failed, or the state machine panicked or refused
+    /// Holds the error message if the group has stopped because of an error: the store failed, or the state machine panicked or refused
     /// a snapshot. The host must start the group again.
     #[must_use]
     pub fn stopped(&self) -> watch::Receiver<Option<String>> {
@@ -470,7 +471,7 @@ impl Group {
         is_heard && self.0.leadership.borrow().leader == Some(leader)
     }
 
-    /// Whether this node leads, or has accepted a message from any leader within `election_max`.
+    /// Whether this node is the leader, or has accepted a message from any leader within `election_max`.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
         self.0.endpoint.elections.hears_leader()

@@ -43,11 +43,11 @@ pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(55);
 /// Maximum number of pipelined appends per member.
 const MAX_APPENDS_IN_FLIGHT: usize = 4;
 
-/// While a majority follows this node: how long a member must keep claiming a higher term before this node adopts it. Also the minimum time
-/// between two adoptions.
+/// If a majority follows this node, a member must keep claiming a higher term for this long before this node adopts that term. This is also
+/// the minimum time between two adoptions.
 const TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(60);
-/// While no majority follows this node: the minimum time between two adoptions of one member's higher term. Each adoption disrupts one
-/// election round.
+/// If this node is not followed by a majority, it adopts a higher term from the same member at most once in this interval. Each adoption
+/// disrupts one election round.
 const ISOLATED_TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Calls other members on behalf of one group.
@@ -65,22 +65,23 @@ pub(crate) struct GroupClient {
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
     /// Notified when a member refuses this node's snapshot, because the snapshot predates a change that the members have approved.
-    pub(crate) old_snapshot: Notify,
+    pub(crate) snapshot_refused: Notify,
     /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
-    /// Set when the Raft group runs.
+    /// Set once openraft has started.
     pub(crate) metrics: OnceLock<MetricsWatch>,
     pub(crate) env: Env,
 }
 
 impl GroupClient {
-    /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote for no node in that term.
+    /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote in that term for node 0, which does not exist,
+    /// or `None` if the rate limit applies.
     ///
     /// A member with a higher term refuses all messages from this node, so this node must adopt the term eventually. But adopting a term
     /// makes a leader step down, so without a limit, a Byzantine member could depose every leader.
     ///
     /// The reply does not determine this node's next leader. That leader is verified when it first calls.
-    fn higher_term(&self, from: NodeId, term: u64) -> Option<VoteRecord> {
+    fn adopt_higher_term(&self, from: NodeId, term: u64) -> Option<VoteRecord> {
         let now = self.env.clock.monotonic();
         let is_followed = self.metrics.get().is_some_and(|metrics| {
             let acked = metrics.borrow_watched().last_quorum_acked;
@@ -123,7 +124,7 @@ impl GroupClient {
         if let Err(CallError::Refused(refusal)) = &reply {
             match refusal.code.as_str() {
                 code::REMOVED => self.recheck_members.notify_one(),
-                code::NOT_APPROVED if lane == Lane::Snapshot => self.old_snapshot.notify_one(),
+                code::NOT_APPROVED if lane == Lane::Snapshot => self.snapshot_refused.notify_one(),
                 _ => {}
             }
         }
@@ -204,21 +205,22 @@ impl MemberLink {
         if (reply.term, reply.node) <= (own.term, own.node) {
             return Ok(reply.into());
         }
-        // Within a term, votes are ordered by node id. A vote for no node (id 0) is therefore above `own` only in a later term.
+        // Within a term, votes are ordered by node id. A vote for the nonexistent node 0 is therefore above `own` only in a later term.
         let term = reply.term.max(own.term.saturating_add(1));
-        let adopted = if reply.is_plausible(own.term) { self.client.higher_term(self.target, term) } else { None };
+        let adopted =
+            if reply.is_plausible(own.term) { self.client.adopt_higher_term(self.target, term) } else { None };
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
     /// Returns what this node learns from a reply to a [`Call::PreVote`] that carried the vote `own`. openraft adopts the result if it is
-    /// higher than this node's last vote. The result is therefore a vote for no node, which elects nobody and lets this node follow that
-    /// term's leader.
+    /// higher than this node's last vote. The result is therefore a vote for the nonexistent node 0, which elects nobody and lets this node
+    /// follow that term's leader.
     fn term_in_reply(&self, reply: VoteRecord, own: VoteRecord, granted: bool) -> RpcResult<Vote> {
         if granted || reply.term < own.term {
             return Ok(VoteRecord { term: 0, node: 0, committed: false }.into());
         }
         let term = reply.is_plausible(own.term).then_some(reply.term);
-        let adopted = term.and_then(|term| self.client.higher_term(self.target, term));
+        let adopted = term.and_then(|term| self.client.adopt_higher_term(self.target, term));
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
@@ -228,7 +230,7 @@ impl MemberLink {
             return Err(wrong_reply());
         };
         if is_election && vote.term == own.term && vote.node > own.node {
-            // A rival candidate in the same term is no reason to withdraw.
+            // Ignore the reply: this node remains a candidate despite a rival in the same term.
             return Err(wrong_reply());
         }
         let vote = if is_election { self.vote_in_reply(vote, own)? } else { self.term_in_reply(vote, own, granted)? };
@@ -275,8 +277,8 @@ impl MemberLink {
         let prev = rpc.prev_log_id.map(Into::into);
         let entries: Vec<EntryRecord> = rpc.entries.iter().map(Into::into).collect();
         let call = AppendCall { vote: rpc.vote.into(), prev, entries, commit: rpc.leader_commit.map(Into::into) };
-        // openraft searches for the member's last matching entry, and attaches entries to each probe. A new member has none, so most of the
-        // log would be sent several times. Probe without entries first.
+        // openraft searches for the member's last matching entry, and attaches entries to each probe. A new member has no matching entry,
+        // so most of the log would be sent several times. Probe without entries first.
         if self.is_probing.load(Ordering::Relaxed) && prev.is_some() && !call.entries.is_empty() {
             let probe = AppendCall { entries: Vec::new(), ..call };
             let reply = self.append_call(probe, option).await?;
@@ -324,7 +326,7 @@ impl MemberLink {
     /// entries and the commit index.
     async fn await_commit(&self, rpc: &mut AppendEntriesRequest<Types>) {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return };
-        // A membership change may make the learner a voter, whose acknowledgement the commit then needs.
+        // A membership change may make the learner a voter, and the commit would then need its acknowledgement.
         let changes_members = rpc.entries.iter().any(|entry| matches!(entry.payload, LogPayload::Membership(_)));
         if rpc.leader_commit >= Some(last) || changes_members || self.is_voter() {
             return;
@@ -381,7 +383,7 @@ impl RaftNetworkV2<Types> for MemberLink {
             let mut rpc = input.next().await?;
             link.await_commit(&mut rpc).await;
             let content = Some((last_entry(&rpc), rpc.leader_commit));
-            // The previous message carried the same information, and its reply is handled first.
+            // A duplicate is not sent: the previous message carried the same information, and its reply is handled first.
             let is_duplicate = content == sent;
             Some(((rpc, is_duplicate), (input, content)))
         });
@@ -397,7 +399,7 @@ impl RaftNetworkV2<Types> for MemberLink {
                 Ok(Err(StreamAppendError::Conflict(_))) if !is_first => Err(reordered_error()),
                 reply => reply,
             };
-            // Without these entries, the member cannot accept the later ones.
+            // End the stream unless the member accepted all entries, because it could not accept the later ones.
             Some((reply, is_fully_accepted.then_some((replies, false))))
         });
         std::future::ready(Ok(replies.boxed())).boxed()

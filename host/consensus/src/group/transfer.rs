@@ -33,8 +33,8 @@ pub(crate) const NO: &[u8] = b"false";
 impl Group {
     /// Transfers leadership to another voter, which must be alive and have the whole log. Proposals are paused meanwhile.
     ///
-    /// After the error `Elsewhere`, another node leads. After `TimedOut`, this node has started an election, and may lead again. All other
-    /// errors occur before the transfer is requested.
+    /// [`TransferError::Elsewhere`] means that a different node was elected. After [`TransferError::TimedOut`], this node has started an
+    /// election, and may become leader again. All other errors occur before the transfer is requested.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), TransferError> {
         // This also completes a change of voters that an earlier leader began. Otherwise a leader that only wants to step down would be
         // stuck, because it starts no membership change that would complete the earlier one.
@@ -68,15 +68,15 @@ impl Group {
         election.await.unwrap_or(Err(TransferError::Stopped))
     }
 
-    /// Whether a voter reports that it reaches enough others to be elected. Defaults to true without a reply, because release 0.1 does not
-    /// support this request.
+    /// Whether a voter reports that it can reach enough other voters to be elected. Returns true if the voter does not reply, because
+    /// release 0.1 does not support this request.
     pub async fn can_win(&self, to: NodeId) -> bool {
         let timeout = self.0.timing.election_max * 2;
         let reply = self.ask(to, REACHES_VOTERS, Bytes::new(), timeout).await;
         !reply.is_ok_and(|reply| reply.as_ref() == NO)
     }
 
-    /// Returns the other voters that recently replied to this leader, most recent first.
+    /// Returns the candidates for a leadership transfer: the other voters that recently replied to this leader, most recent first.
     #[must_use]
     pub fn successors(&self) -> Vec<NodeId> {
         let max_silence = self.0.timing.election_max * 2;
@@ -90,7 +90,7 @@ impl Group {
         others.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// Tries [`Group::transfer_leadership`] with each of [`Group::successors`]. Returns true if this node no longer leads.
+    /// Tries [`Group::transfer_leadership`] with each of [`Group::successors`]. Returns true if this node is no longer the leader.
     pub async fn transfer_to_successor(&self) -> bool {
         for to in self.successors() {
             if !self.can_win(to).await {

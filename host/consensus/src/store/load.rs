@@ -51,7 +51,7 @@ pub(super) fn decode_entry(bytes: &[u8], index: u64) -> Result<LogEntry, Corrupt
     record.into_entry().map_err(|source| CorruptEntry::Content { index, source })
 }
 
-/// Reads a group's records. Checks every entry, so that the host learns about a corrupt log at the start.
+/// Reads a group's records. Checks every entry, so that the host detects a corrupt log at startup.
 pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, LogView), Error> {
     let corrupt = |what: String| Error::Corrupt { group: group.clone(), what };
     let transaction = db.begin_read().map_err(redb::Error::from)?;

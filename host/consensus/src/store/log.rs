@@ -92,7 +92,7 @@ impl LogView {
     }
 }
 
-/// Sets one of the keys in [`key`].
+/// Returns the change that stores `record` under one of the metadata keys in [`key`].
 fn set<T: Serialize + ?Sized>(key: &'static str, record: &T) -> Change {
     Change::SetMeta(key.into(), frame::encode(DISK_VERSION, record).into())
 }
@@ -156,7 +156,7 @@ impl GroupStore {
         std::mem::take(&mut self.view.lock().former)
     }
 
-    /// Stores the removed members. They are persisted with the next awaited write.
+    /// Stores the removed members. They are persisted together with the next write that a caller waits for.
     pub(crate) async fn save_former_members(&self, former: &[Peer]) -> io::Result<()> {
         self.enqueue(set(key::FORMER, former), None).await
     }

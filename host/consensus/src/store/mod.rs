@@ -71,7 +71,7 @@ struct StoreInner {
     snapshots: PathBuf,
     pool: Pool,
     open_groups: watch::Sender<BTreeSet<AvsId>>,
-    /// Groups that were opened on this store before. The writer may still have changes from that time.
+    /// Groups that were opened on this store before. The writer's queue may still contain their changes.
     known_groups: Mutex<BTreeSet<AvsId>>,
     poisoned: watch::Sender<Option<String>>,
     closed: watch::Receiver<bool>,
@@ -113,8 +113,8 @@ impl Store {
         })))
     }
 
-    /// The reason, once the store can no longer be written. The host must then exit: after a failed fsync, only a restart reveals what is
-    /// on disk.
+    /// Holds the error message once the store can no longer be written. The host must then exit: after a failed fsync, only a restart
+    /// reveals what is on disk.
     #[must_use]
     pub fn poisoned(&self) -> watch::Receiver<Option<String>> {
         self.0.poisoned.subscribe()
@@ -174,7 +174,7 @@ fn create_tables(db: &Journaled) -> Result<(), redb::Error> {
     })
 }
 
-/// Marks a group as open until it is dropped. A group is open only once at a time.
+/// Marks a group as open until it is dropped. A group cannot be opened twice at the same time.
 struct GroupLock {
     group: AvsId,
     store: Store,

@@ -13,7 +13,7 @@ use crate::record::{DISK_VERSION, Invalid, LogIdRecord, StoredMembershipRecord};
 
 /// The largest snapshot of a state machine.
 pub const MAX_SNAPSHOT_BYTES: usize = 64 << 20;
-/// A file also contains the membership and the log id.
+/// Larger than [`MAX_SNAPSHOT_BYTES`], because a snapshot file also contains the membership and the log id.
 const MAX_FILE_BYTES: usize = MAX_SNAPSHOT_BYTES + (1 << 20);
 
 /// The content of a snapshot file.
@@ -58,7 +58,7 @@ fn files(store: &Store, group: &AvsId) -> io::Result<Vec<(u64, PathBuf)>> {
 
 fn newest(store: &Store, group: &AvsId) -> io::Result<Option<SnapshotFile>> {
     while let Some((_, path)) = files(store, group)?.into_iter().next() {
-        // If the file is gone, another thread has saved a newer one since. Then list again.
+        // If the file is gone, another thread has replaced it with a newer snapshot, so list the files again.
         let Some(bytes) = store.0.env.disk.read(&path, MAX_FILE_BYTES as u64)? else { continue };
         let decoded = frame::decode(DISK_VERSION, &bytes, MAX_FILE_BYTES);
         return decoded

@@ -57,12 +57,12 @@ impl Write {
 }
 
 /// Dropped when the writer's thread ends. Reports that the store is closed, and after a panic that it is poisoned.
-struct ReportEnd<'a> {
+struct ExitGuard<'a> {
     poisoned: &'a watch::Sender<Option<String>>,
     closed: &'a watch::Sender<bool>,
 }
 
-impl Drop for ReportEnd<'_> {
+impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.poisoned.send_replace(Some("the writer's thread panicked".into()));
@@ -74,7 +74,7 @@ impl Drop for ReportEnd<'_> {
 #[derive(Default)]
 struct Pending {
     groups: BTreeMap<Arc<str>, VecDeque<Write>>,
-    /// The number of writes with an `on_written`.
+    /// Number of writes that a caller waits for, that is, writes with an `on_written` callback.
     awaited: usize,
 }
 
@@ -111,9 +111,9 @@ pub(super) async fn run(
 ) {
     let poisoned = &poisoned;
     let closed = &closed;
-    // Rust drops local variables in reverse order. So `db` is a local variable below: the database is closed before
-    // `_report_end` reports it.
-    let _report_end = ReportEnd { poisoned, closed };
+    // Rust drops local variables in reverse order. `db` is rebound after `_exit_guard`, so that the database is closed before `_exit_guard`
+    // reports the store as closed.
+    let _exit_guard = ExitGuard { poisoned, closed };
     let db = db;
     let mut pending = Pending::default();
     loop {

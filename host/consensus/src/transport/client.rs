@@ -1,4 +1,4 @@
-//! Connections to other hosts. They are opened on demand and shared by all groups.
+//! Connections to peers. They are opened on demand and shared by all groups.
 //!
 //! Pings check each connection, even when it is idle. An unresponsive connection is closed, and the next call opens a new one.
 
@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
 use super::error::ConnectionError;
-use super::reverse::Reversed;
+use super::reverse::ReversedConnections;
 use super::rpc::{CallReply, CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION};
 use super::tls::{self, Credentials};
 use crate::raft::Member;
@@ -29,15 +29,15 @@ use crate::raft::Member;
 /// Timeout for the TCP, TLS and HTTP/2 handshakes together. Most callers give up earlier. The client still finishes connecting, so that the
 /// next call over a slow network finds an open connection.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// If the other host disappears without closing the connection, the connection ends after this interval plus [`PING_TIMEOUT`].
+/// If the peer disappears without closing the connection, the connection ends after this interval plus [`PING_TIMEOUT`].
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a connection for [`Lane::Census`] stays open.
-const CENSUS_CONNECTION_TTL: Duration = Duration::from_secs(5);
-/// How long a heartbeat is held back, so that it can be batched with other groups' heartbeats to the same host.
+/// How long a connection for [`Lane::Discovery`] stays open.
+const DISCOVERY_CONNECTION_TTL: Duration = Duration::from_secs(5);
+/// How long a heartbeat is held back, so that it can be batched with other groups' heartbeats to the same peer.
 const HEARTBEAT_BATCH_DELAY: Duration = Duration::from_millis(2);
-/// With this many connections, the client removes the closed ones before it opens another.
-const MAX_CONNECTIONS: usize = 256;
+/// Once the pool has this many entries, the client prunes closed connections before it opens a new one.
+const PRUNE_THRESHOLD: usize = 256;
 
 /// A class of traffic. Each lane has its own connection, so that a snapshot or a large append does not delay a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,20 +47,21 @@ pub(crate) enum Lane {
     Log,
     Snapshot,
     /// Proposals, and requests of [`crate::Group::ask`].
-    Host,
-    /// Short-lived connections for a new node's queries to all members. Otherwise a large group would keep a full mesh open.
-    Census,
+    Application,
+    /// Queries that a new node sends to all members while it does not know the voters. These connections are short-lived, because a large
+    /// group would otherwise keep a full mesh open.
+    Discovery,
 }
 
 /// Why a call returned no [`CallReply`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    /// The other host has not seen the request.
+    /// The peer has not seen the request.
     #[error("unreachable: {0}")]
     Unreachable(String),
     #[error("no reply within {0:?}")]
     Timeout(Duration),
-    /// The other host may have seen the request.
+    /// The peer may have seen the request.
     #[error("the connection broke: {0}")]
     Broken(String),
     #[error("refused ({}): {}", .0.code, .0.message)]
@@ -99,14 +100,21 @@ pub(super) struct Client {
     /// `None` in insecure mode.
     credentials: Option<Arc<Credentials>>,
     connections: Arc<Mutex<BTreeMap<Destination, Connection>>>,
-    /// The next heartbeats to each host.
+    /// The pending heartbeat batch for each peer.
     batches: Arc<Mutex<BTreeMap<Destination, Batch>>>,
-    pub(super) reversed: Arc<Reversed>,
+    /// Connections that outbound-only peers have opened to this host.
+    pub(super) reversed_connections: Arc<ReversedConnections>,
 }
 
 impl Client {
     pub(super) fn new(env: Env, credentials: Option<Arc<Credentials>>) -> Self {
-        Self { env, credentials, connections: Arc::default(), batches: Arc::default(), reversed: Arc::default() }
+        Self {
+            env,
+            credentials,
+            connections: Arc::default(),
+            batches: Arc::default(),
+            reversed_connections: Arc::default(),
+        }
     }
 
     pub(super) async fn call(
@@ -148,7 +156,7 @@ impl Client {
         };
         match replies.await {
             Ok(replies) => Ok(replies.get(&heartbeat.group).cloned()),
-            // Hosts of earlier versions do not accept batches.
+            // Peers that run older releases do not accept batches.
             Err(CallError::Broken(_)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -196,9 +204,9 @@ impl Client {
 
     /// Returns a connection that is ready for requests.
     async fn ready_connection(&self, to: &Member, lane: Lane) -> Result<Sender, CallError> {
-        // Prefer a reversed connection, whatever the URL: a host that has just become outbound-only must stay reachable until that change
+        // Prefer a reversed connection, whatever the URL: a peer that has just become outbound-only must stay reachable until that change
         // is committed.
-        if let Some(sender) = self.reversed.sender(&to.key) {
+        if let Some(sender) = self.reversed_connections.sender(&to.key) {
             return Ok(sender);
         }
         if to.is_outbound_only() {
@@ -227,11 +235,11 @@ impl Client {
         match connections.get(&destination) {
             Some(connection) if is_usable(connection) => connection.clone(),
             _ => {
-                if connections.len() >= MAX_CONNECTIONS {
+                if connections.len() >= PRUNE_THRESHOLD {
                     connections.retain(|_, connection| is_usable(connection));
                 }
                 let connection = self.open(to.clone());
-                if lane == Lane::Census {
+                if lane == Lane::Discovery {
                     self.close_soon(destination.clone());
                 }
                 connections.insert(destination, connection.clone());
@@ -240,10 +248,10 @@ impl Client {
         }
     }
 
-    /// Closes a connection after [`CENSUS_CONNECTION_TTL`]. Requests in flight keep it open.
+    /// Closes a connection after [`DISCOVERY_CONNECTION_TTL`]. Requests in flight keep it open.
     fn close_soon(&self, destination: Destination) {
         let connections = Arc::downgrade(&self.connections);
-        let closing = self.env.clock.sleep(CENSUS_CONNECTION_TTL);
+        let closing = self.env.clock.sleep(DISCOVERY_CONNECTION_TTL);
         self.env.spawn(async move {
             closing.await;
             if let Some(connections) = connections.upgrade() {
@@ -302,7 +310,7 @@ pub(super) async fn dial(
 /// Drives a connection until it ends.
 type Driver = BoxFuture<'static, Result<(), ConnectionError>>;
 
-/// Becomes the HTTP/2 client on a stream.
+/// Performs the HTTP/2 client handshake on a stream.
 pub(super) async fn handshake(stream: Box<dyn Stream>) -> Result<(Sender, Driver), ConnectionError> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
@@ -335,22 +343,22 @@ mod tests {
     use crate::record::VoteRecord;
     use crate::transport::rpc::{AppendCall, AppendReply, Call};
 
-    /// Listens like a host of an earlier version: it knows only [`PATH`]. Also returns the requests that it receives.
-    async fn earlier_version() -> (Member, Arc<Mutex<Vec<(String, usize)>>>) {
+    /// Starts a mock peer of an older release, which serves only [`PATH`]. Also returns a record of the requests that it receives.
+    async fn start_older_peer() -> (Member, Arc<Mutex<Vec<(String, usize)>>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).into();
-        let asked = Arc::new(Mutex::new(Vec::new()));
-        let seen = Arc::clone(&asked);
+        let received_requests = Arc::new(Mutex::new(Vec::new()));
+        let request_log = Arc::clone(&received_requests);
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-                let seen = Arc::clone(&seen);
+                let request_log = Arc::clone(&request_log);
                 async move {
                     let path = request.uri().path().to_owned();
                     let body = request.into_body().collect().await.unwrap().to_bytes();
                     let many: Result<Vec<Request>, _> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES);
                     let status = if path == PATH { 200 } else { 404 };
-                    seen.lock().push((path, many.map_or(1, |many| many.len())));
+                    request_log.lock().push((path, many.map_or(1, |many| many.len())));
                     let reply: CallResult = Ok(CallReply::Append(AppendReply::Success));
                     let body = Full::new(Bytes::from(frame::encode(WIRE_VERSION, &reply)));
                     Ok::<_, Infallible>(hyper::Response::builder().status(status).body(body).unwrap())
@@ -358,7 +366,7 @@ mod tests {
             });
             server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
         });
-        (Member { url, key: NodeKey::from_seed(&[2; 32]).public() }, asked)
+        (Member { url, key: NodeKey::from_seed(&[2; 32]).public() }, received_requests)
     }
 
     #[tokio::test(start_paused = true)]
@@ -369,17 +377,17 @@ mod tests {
         let client = Client::new(Env::simulated(&world, 1), None);
         let timeout = PING_INTERVAL + PING_TIMEOUT + Duration::from_secs(1);
         for _ in 0..2 {
-            client.ready_connection(&to, Lane::Host).await.unwrap();
+            client.ready_connection(&to, Lane::Application).await.unwrap();
             let (mut stalled, _) = tokio::time::timeout(timeout, listener.accept()).await.unwrap().unwrap();
             let closed = tokio::time::timeout(timeout, stalled.read_to_end(&mut Vec::new())).await.is_ok();
-            assert!(closed, "a connection that replies to no ping stays open");
+            assert!(closed, "the connection should close when the peer does not reply to pings");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     #[tokio::test]
     async fn heartbeats_are_batched_but_sent_individually_to_older_releases() {
-        let (to, asked) = earlier_version().await;
+        let (to, received_requests) = start_older_peer().await;
         let client = Client::new(Env::real(), None);
         let vote = VoteRecord { term: 1, node: 1, committed: true };
         let heartbeat = |group: &str| Request {
@@ -397,6 +405,6 @@ mod tests {
         assert_eq!(first.unwrap(), CallReply::Append(AppendReply::Success));
         assert_eq!(second.unwrap(), CallReply::Append(AppendReply::Success));
         let alone = (PATH.to_owned(), 1);
-        assert_eq!(*asked.lock(), [(HEARTBEATS_PATH.to_owned(), 2), alone.clone(), alone]);
+        assert_eq!(*received_requests.lock(), [(HEARTBEATS_PATH.to_owned(), 2), alone.clone(), alone]);
     }
 }

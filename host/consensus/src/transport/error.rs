@@ -1,4 +1,4 @@
-//! Why a connection to another host could not be opened, or has ended.
+//! Why a connection to a peer could not be opened, or has ended.
 
 use std::io;
 use std::sync::Arc;

@@ -46,7 +46,7 @@ pub struct TransportOptions<'a> {
     pub security: Security<'a>,
 }
 
-/// A host's connections to other hosts, for all its groups. Clones share it. It stops at [`Transport::stop`], or when
+/// A host's connections to its peers, for all its groups. Clones share it. It stops at [`Transport::stop`], or when
 /// the last clone is dropped. Every running group has a clone.
 #[derive(Clone)]
 pub struct Transport(Arc<TransportInner>);
@@ -76,7 +76,7 @@ pub(crate) trait Handler: Send + Sync {
     /// Reports that the group's list of members may be out of date.
     fn recheck_members(&self);
     fn hears_leader(&self) -> bool;
-    /// Returns the members that may have to call this node.
+    /// Returns the members that may need to call this node. An outbound-only node keeps a reversed connection open to each of them.
     fn callers(&self) -> Vec<Member>;
     /// Handles a call from an authenticated member.
     fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult>;
@@ -103,12 +103,12 @@ impl Routes {
         is_known
     }
 
-    /// The hosts that may have to call this one, each with the URLs under which the groups know it.
+    /// Returns the peers that may need to call this host, each with all URLs that the groups have for it.
     fn callers(&self) -> BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> {
         let mut hosts: BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> = BTreeMap::new();
         for endpoint in self.groups.read().values() {
             if !endpoint.hears_leader() {
-                // The leader may have joined while this host was offline, and has no way to call it.
+                // The leader may have joined while this host was offline, and cannot call this host until this host dials it.
                 endpoint.recheck_members();
             }
             for member in endpoint.callers() {
@@ -147,7 +147,7 @@ impl Routes {
 }
 
 impl Transport {
-    /// Starts to listen for other hosts.
+    /// Starts listening for connections from peers.
     pub async fn start(options: TransportOptions<'_>, env: &Env) -> Result<Self, Error> {
         let credentials = match options.security {
             Security::Tls(key) => Some(Arc::new(Credentials::new(key)?)),
@@ -167,8 +167,8 @@ impl Transport {
         let (stop, stopped) = watch::channel(false);
         let secure = credentials.is_some();
         let client = Client::new(env.clone(), credentials);
-        let reversed = Arc::clone(&client.reversed);
-        let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), acceptor, stopped, reversed));
+        let reversed_connections = Arc::clone(&client.reversed_connections);
+        let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), acceptor, stopped, reversed_connections));
         let listening = Mutex::new(Some(env.spawn(server.run(listener))));
         Ok(Self(Arc::new(TransportInner { address, secure, client, routes, stop, listening })))
     }
@@ -191,14 +191,14 @@ impl Transport {
         self.0.address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)))
     }
 
-    /// The URL for [`crate::Peer::raft_url`] if other hosts can reach [`Transport::local_addr`].
+    /// The URL for [`crate::Peer::raft_url`] if peers can reach [`Transport::local_addr`].
     #[must_use]
     pub fn local_url(&self) -> String {
         let Some(address) = self.0.address else { return OUTBOUND_RAFT_URL.to_owned() };
         format!("{}://{address}", if self.0.secure { "https" } else { "http" })
     }
 
-    /// Stops listening, closes the connections that other hosts opened, and makes no more calls.
+    /// Stops listening, closes the connections that peers opened, and makes no more calls.
     pub fn stop(&self) {
         self.0.stop.send_replace(true);
     }

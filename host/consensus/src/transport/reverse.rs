@@ -25,19 +25,20 @@ use crate::raft::Member;
 /// How often a host without a listener tries to reopen missing connections.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 
-struct Accepted {
+struct AcceptedConnection {
     sender: Sender,
     /// Dropping this closes the connection.
     _keep_open: oneshot::Sender<()>,
 }
 
-/// The reversed connections that other hosts have opened to this one.
+/// The reversed connections that outbound-only peers have opened to this host.
 ///
-/// Invariant: there is at most one for each key. The newest wins, because a host dials again only when it has lost the older one.
+/// Invariant: there is at most one for each key. The newest wins, because a peer dials again only after it has lost its previous
+/// connection.
 #[derive(Default)]
-pub(super) struct Reversed(Mutex<BTreeMap<NodePublicKey, Accepted>>);
+pub(super) struct ReversedConnections(Mutex<BTreeMap<NodePublicKey, AcceptedConnection>>);
 
-impl Reversed {
+impl ReversedConnections {
     pub(super) fn sender(&self, key: &NodePublicKey) -> Option<Sender> {
         self.0.lock().get(key).map(|accepted| accepted.sender.clone()).filter(|sender| !sender.is_closed())
     }
@@ -46,7 +47,7 @@ impl Reversed {
     pub(super) async fn keep(&self, key: NodePublicKey, stream: Box<dyn Stream>) -> Result<(), ConnectionError> {
         let (sender, connection) = client::handshake(stream).await?;
         let (keep_open, replaced) = oneshot::channel();
-        self.insert(key, Accepted { sender, _keep_open: keep_open });
+        self.insert(key, AcceptedConnection { sender, _keep_open: keep_open });
         tokio::select! {
             biased;
             _ = replaced => Err(ConnectionError::Replaced),
@@ -54,14 +55,14 @@ impl Reversed {
         }
     }
 
-    fn insert(&self, key: NodePublicKey, accepted: Accepted) {
+    fn insert(&self, key: NodePublicKey, accepted: AcceptedConnection) {
         let mut all = self.0.lock();
         all.retain(|_, known| !known.sender.is_closed());
         all.insert(key, accepted);
     }
 }
 
-/// Keeps a reversed connection open to each host that may have to call this one.
+/// Keeps a reversed connection open to each peer that may need to call this host.
 pub(super) struct Dialer {
     pub(super) env: Env,
     pub(super) routes: Arc<Routes>,
@@ -99,7 +100,8 @@ impl Dialer {
         }
     }
 
-    /// Groups may know a host under different URLs. That host keeps only one connection from this one, so the URLs are tried in turn.
+    /// Different groups may have different URLs for the same peer. The peer keeps only one connection from this host, so the URLs are tried
+    /// sequentially.
     async fn serve(self: Arc<Self>, key: NodePublicKey, urls: BTreeSet<Arc<str>>) {
         for url in urls {
             let member = Member { url, key };
@@ -117,7 +119,8 @@ impl Dialer {
 
     async fn open(&self, member: &Member) -> Result<Box<dyn Stream>, ConnectionError> {
         let stream = client::dial(&self.env, Some(self.credentials.as_ref()), member, tls::REVERSED).await?;
-        // An HTTP/2 server begins its pings only after the other side's preface, and would wait for that without a timeout.
+        // Wait for the peer's HTTP/2 preface here, where a timeout applies. The HTTP/2 server starts its pings only after the preface, and
+        // would wait for it indefinitely.
         let mut stream = BufReader::new(stream);
         stream.fill_buf().await?;
         Ok(Box::new(stream))
@@ -132,7 +135,7 @@ mod tests {
     use super::*;
 
     /// Returns the dialling side, once the connection is in use.
-    async fn connect(reversed: &Arc<Reversed>, key: NodePublicKey) -> DuplexStream {
+    async fn connect(reversed: &Arc<ReversedConnections>, key: NodePublicKey) -> DuplexStream {
         let (near, mut far) = tokio::io::duplex(4096);
         let reversed = Arc::clone(reversed);
         tokio::spawn(async move { reversed.keep(key, Box::new(near)).await });
@@ -147,7 +150,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_newest_connection_per_key_stays_open() {
-        let reversed = Arc::new(Reversed::default());
+        let reversed = Arc::new(ReversedConnections::default());
         let [flooding, honest] = [1, 2].map(|seed| NodeKey::from_seed(&[seed; 32]).public());
         let mut of_honest = connect(&reversed, honest).await;
         let mut older = Vec::new();
@@ -164,7 +167,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_idle_connection_is_closed_after_a_ping_timeout() {
-        let reversed = Arc::new(Reversed::default());
+        let reversed = Arc::new(ReversedConnections::default());
         let key = NodeKey::from_seed(&[1; 32]).public();
         let mut far = connect(&reversed, key).await;
         tokio::time::sleep(Duration::from_secs(6)).await;

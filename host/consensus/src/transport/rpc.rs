@@ -31,7 +31,7 @@ pub(crate) mod code {
     pub(crate) const STOPPED: &str = "stopped";
     pub(crate) const NOT_ELECTED: &str = "not-elected";
     pub(crate) const NO_HANDLER: &str = "no-handler";
-    /// The node must apply its log first.
+    /// The receiver has not yet applied enough of its log to check the request.
     pub(crate) const BEHIND: &str = "behind";
     /// A change of members, or a snapshot, that the members have not approved.
     pub(crate) const NOT_APPROVED: &str = "not-approved";
@@ -60,7 +60,7 @@ pub(crate) enum Call {
         last: Option<LogIdRecord>,
     },
     Snapshot(SnapshotChunk),
-    /// A member sends a command to the leader.
+    /// Forwards a member's command to the leader.
     Propose(Bytes),
     /// A request of [`crate::Group::ask`].
     Ask {
@@ -142,7 +142,7 @@ pub(crate) enum CallReply {
         /// Index of the last entry that the receiver has applied.
         applied: Option<u64>,
         digest: B256,
-        /// The last committed members of the Raft group.
+        /// The Raft group's last committed membership.
         members: StoredMembershipRecord,
     },
 }

@@ -1,4 +1,4 @@
-//! Accepts connections and requests from other hosts, within limits.
+//! Accepts connections and requests from peers, and enforces limits on their number, size and duration.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use super::error::ConnectionError;
-use super::reverse::Reversed;
+use super::reverse::ReversedConnections;
 use super::rpc::{CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION, code};
 use super::{Routes, client, tls};
 
@@ -88,9 +88,9 @@ pub(super) struct Server {
     /// `None` in insecure mode.
     tls: Option<TlsAcceptor>,
     stop: watch::Receiver<bool>,
-    /// The connections of other hosts, by key. Without TLS, no host has a key.
+    /// The peers' connections, by node key. In insecure mode, the key is always `None`.
     hosts: Arc<ConnectionLimiter<Option<NodePublicKey>>>,
-    reversed: Arc<Reversed>,
+    reversed_connections: Arc<ReversedConnections>,
 }
 
 impl Server {
@@ -99,10 +99,10 @@ impl Server {
         routes: Arc<Routes>,
         tls: Option<TlsAcceptor>,
         stop: watch::Receiver<bool>,
-        reversed: Arc<Reversed>,
+        reversed_connections: Arc<ReversedConnections>,
     ) -> Self {
         let hosts = ConnectionLimiter::new(&env, MAX_CONNECTIONS);
-        Self { env, routes, tls, stop, hosts, reversed }
+        Self { env, routes, tls, stop, hosts, reversed_connections }
     }
 
     /// Runs until the transport stops. Then it closes the listener and every connection.
@@ -139,7 +139,7 @@ impl Server {
         drop(handshake_permit);
         let serving = async move {
             match key {
-                Some(key) if is_reversed => self.reversed.keep(key, stream).await,
+                Some(key) if is_reversed => self.reversed_connections.keep(key, stream).await,
                 _ => self.serve_http(stream, key, DIRECT).await,
             }
         };

@@ -53,12 +53,12 @@ impl Credentials {
         Ok(Self { provider, certificate, key: PrivateKeyDer::Pkcs8(pkcs8) })
     }
 
-    /// Returns the configuration of a listener. A host may connect if `admits` returns true for its key.
+    /// Returns the configuration of a listener. A peer may connect if `is_trusted` returns true for its key.
     pub(super) fn server(
         &self,
-        admits: Arc<dyn Fn(&NodePublicKey) -> bool + Send + Sync>,
+        is_trusted: Arc<dyn Fn(&NodePublicKey) -> bool + Send + Sync>,
     ) -> Result<Arc<ServerConfig>, Error> {
-        let verifier = Arc::new(KeyVerifier { provider: Arc::clone(&self.provider), admits });
+        let verifier = Arc::new(KeyVerifier { provider: Arc::clone(&self.provider), is_trusted });
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
@@ -66,16 +66,16 @@ impl Credentials {
             .with_single_cert(vec![self.certificate.clone()], self.key.clone_key())
             .map_err(tls)?;
         config.alpn_protocols = vec![DIRECT.to_vec(), REVERSED.to_vec()];
-        // Each connection must prove the key again, so sessions are not resumed.
+        // The peer must prove possession of its key on every connection, so sessions are not resumed.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Arc::new(config))
     }
 
-    /// Returns the configuration for a connection to the host with the key `expected`.
+    /// Returns the configuration for a connection to the peer with the key `expected`.
     pub(super) fn client(&self, expected: NodePublicKey, protocol: &[u8]) -> Result<Arc<ClientConfig>, Error> {
-        let admits = Arc::new(move |key: &NodePublicKey| *key == expected);
-        let verifier = Arc::new(KeyVerifier { provider: Arc::clone(&self.provider), admits });
+        let is_trusted = Arc::new(move |key: &NodePublicKey| *key == expected);
+        let verifier = Arc::new(KeyVerifier { provider: Arc::clone(&self.provider), is_trusted });
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
@@ -97,10 +97,10 @@ pub(super) fn server_name() -> Result<ServerName<'static>, Error> {
     ServerName::try_from(NAME).map_err(|error| Error::Tls(error.to_string()))
 }
 
-/// Checks only the key of a certificate. rustls checks that the other host has the private key.
+/// Checks only the key of a certificate. rustls checks that the peer has the private key.
 struct KeyVerifier {
     provider: Arc<CryptoProvider>,
-    admits: Arc<dyn Fn(&NodePublicKey) -> bool + Send + Sync>,
+    is_trusted: Arc<dyn Fn(&NodePublicKey) -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for KeyVerifier {
@@ -112,7 +112,7 @@ impl fmt::Debug for KeyVerifier {
 impl KeyVerifier {
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), rustls::Error> {
         match key_of(certificate) {
-            Some(key) if (self.admits)(&key) => Ok(()),
+            Some(key) if (self.is_trusted)(&key) => Ok(()),
             _ => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
     }

@@ -24,7 +24,8 @@ use super::HttpError;
 use super::proxy::Proxies;
 use crate::{Env, Stream};
 
-/// If a request gets another connection first, hyper keeps connecting in the background. This timeout bounds that work.
+/// If a pooled connection becomes free while a new one is being opened, hyper finishes opening the new one in the background. This timeout
+/// bounds that work.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const HTTP_2: &[u8] = b"h2";
 
@@ -130,7 +131,7 @@ impl Service<Uri> for Connector {
 /// Adapts a connection to hyper's I/O traits.
 pub(super) struct Io {
     stream: TokioIo<Box<dyn Stream>>,
-    /// Requests go to a proxy, with their absolute URL.
+    /// Whether the connection leads to a proxy, so that requests must carry an absolute URL.
     is_proxy: bool,
     is_http_2: bool,
 }

@@ -1,4 +1,4 @@
-//! The HTTP client for endpoints, signers and members' public listeners.
+//! The HTTP client for chain RPC endpoints, remote signers and other members' public APIs.
 //!
 //! It keeps connections open between requests, and never follows a redirect, which could point into the node's own network. It has no
 //! timeout of its own. When a caller abandons a slow request, all connections to that server are replaced: a load balancer can stall them
@@ -26,13 +26,13 @@ use self::proxy::Proxies;
 use crate::Env;
 use crate::dial::KEEPALIVE_INTERVAL;
 
-/// A request that is abandoned after this long counts as stalled. An earlier drop is an ordinary cancellation.
+/// A request that is abandoned after this long counts as stalled. A request that is dropped sooner counts as an ordinary cancellation.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_IDLE_PER_SERVER: usize = 32;
 /// Members choose their URLs, so the number of servers needs a bound.
 const MAX_SERVERS: usize = 1024;
 
-/// No variant contains a URL's path or credentials.
+/// Why an HTTP request failed. Errors never contain a URL's path or credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpError {
@@ -94,7 +94,7 @@ impl Drop for InFlight<'_> {
 }
 
 impl Client {
-    /// Without `tls`, only `http://` URLs work.
+    /// If `tls` is `None`, only `http://` URLs work.
     #[must_use]
     pub fn new(env: &Env, tls: Option<Tls>, proxies: Proxies) -> Self {
         Self { connector: Connector { env: env.clone(), tls, proxies: Arc::new(proxies) }, pools: Arc::default() }

@@ -1,4 +1,4 @@
-//! HTTP proxies: which connections use one, and tunnels through it.
+//! HTTP proxies: selects the proxy for a URL, and opens `CONNECT` tunnels.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ pub const VARIABLES: [&str; 3] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"];
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// No variant repeats the URL, which may hold a password.
+/// Why a proxy URL is invalid. Errors never contain the URL, because it may include a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidProxy {
     #[error("only http:// proxies are supported; https requests pass through them in a tunnel")]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::{Dice, World, digest};
 use crate::disk::{Disk, Lock, RandomAccess, Usage, longer_than};
 
-/// Disks write a sector whole or not at all.
+/// Disks write each sector atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone)]
@@ -37,7 +37,7 @@ impl Change {
         }
     }
 
-    /// What is left of the change after a power cut.
+    /// Returns the part of the change that survives a power cut, if any.
     fn survives(&self, dice: &Dice) -> Option<Self> {
         match (self, dice.below(8)) {
             (_, 0..4) => Some(self.clone()),
@@ -76,7 +76,7 @@ impl File {
     }
 }
 
-/// What is wrong with a disk.
+/// A fault that can be injected into a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DiskFault {
     /// No file can grow.
@@ -90,7 +90,7 @@ pub enum DiskFault {
 #[derive(Default)]
 struct State {
     files: BTreeMap<PathBuf, File>,
-    /// Removed files. The directory was not synced since, so a crash can bring them back.
+    /// Removed files whose directory has not been synced yet. They can reappear after a crash.
     removed: Vec<(PathBuf, File)>,
     locks: BTreeSet<PathBuf>,
     fault: Option<DiskFault>,
@@ -151,7 +151,7 @@ impl SimDisk {
         self.state.lock().power_fails_at = None;
     }
 
-    /// Permanently loses all files in a folder.
+    /// Simulates the permanent loss of all files in a folder.
     pub fn lose(&self, folder: &Path) {
         let mut state = self.state.lock();
         state.files.retain(|path, _| !path.starts_with(folder));

@@ -33,7 +33,7 @@ use crate::{Clock, Env, Random, processes};
 pub use disk::SimDisk;
 use net::Life;
 
-/// Draws random numbers from a seed. Clones draw from the same sequence.
+/// A seeded random number generator. Clones draw from the same sequence.
 #[derive(Clone, Debug)]
 pub struct Dice(Arc<Mutex<StdRng>>);
 
@@ -49,7 +49,7 @@ impl Dice {
         self.0.lock().random_range(0..end.max(1))
     }
 
-    /// True once in `times` draws on average.
+    /// Returns true with probability `1 / times`.
     #[must_use]
     pub fn once_in(&self, times: u64) -> bool {
         self.below(times) == 0
@@ -68,7 +68,7 @@ impl Random for Dice {
     }
 }
 
-/// Degrades a machine that still works.
+/// Latency and message loss that degrade a machine without stopping it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Slowness {
     /// Extra latency of each message to or from the machine.
@@ -86,9 +86,9 @@ pub struct World(Arc<WorldInner>);
 struct WorldInner {
     seed: u64,
     start: Instant,
-    /// Source of random delays. With `None`, only messages take time.
+    /// Source of random delays. If `None`, only network messages take time.
     delays: Option<Dice>,
-    /// How long a message takes without `delays`.
+    /// Latency of a message if `delays` is `None`.
     one_way: Duration,
     fingerprint: Mutex<DefaultHasher>,
     net: Mutex<net::State>,
@@ -149,7 +149,7 @@ impl World {
         };
     }
 
-    /// Makes a machine slow. Do this before a node starts on it.
+    /// Degrades a machine's network and disk. Call this before a node starts on it.
     pub fn slow_down(&self, machine: u64, slowness: Slowness) {
         self.0.slow.lock().insert(machine, slowness);
     }
@@ -193,7 +193,7 @@ fn digest(bytes: &[u8]) -> u64 {
 pub struct SimClock {
     world: World,
     machine: u64,
-    /// Milliseconds by which the wall clock is wrong.
+    /// Skew of the wall clock, in milliseconds.
     error_ms: Arc<AtomicI64>,
 }
 
@@ -249,7 +249,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Machines of a world have different numbers. The numbers from 1 to 254 have the addresses 127.0.0.1 to 127.0.0.254.
+    /// Creates a machine. `number` must be unique within the world. Machines 1 to 254 get the addresses 127.0.0.1 to 127.0.0.254.
     #[must_use]
     pub fn new(world: &World, number: u64) -> Self {
         let seed = world.0.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(number);
@@ -268,7 +268,7 @@ impl Machine {
         self.ip
     }
 
-    /// The outside world for a process that runs on this machine now.
+    /// Returns the environment for a process that starts on this machine now.
     #[must_use]
     pub fn env(&self) -> Env {
         Env {

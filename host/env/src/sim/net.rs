@@ -1,4 +1,4 @@
-//! Connections between simulated machines: slow, cut in one direction, or broken.
+//! Connections between simulated machines. They can be delayed, partitioned in one direction, or reset.
 //!
 //! As with TCP, bytes arrive once and in order, or the connection breaks. A lost packet therefore shows up as a delay.
 //! A message is duplicated or reordered when a connection breaks after it arrived, and the sender retries on a new one.
@@ -25,7 +25,7 @@ use crate::{Listener, Net, Stream};
 
 /// A writer waits once this many bytes are in flight.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Connections that wait to be accepted, for each listener.
+/// Maximum number of connections that wait to be accepted, per listener.
 const BACKLOG: usize = 128;
 /// The first port that a listener on port 0 gets.
 const FIRST_PORT: u16 = 49_152;
@@ -50,7 +50,7 @@ struct Listening {
 #[derive(Default)]
 pub(super) struct State {
     listeners: BTreeMap<SocketAddr, Listening>,
-    /// Links that carry nothing, as (sender, receiver).
+    /// Partitioned links, which deliver nothing, as (sender, receiver).
     cut: BTreeSet<(u64, u64)>,
     /// Machines that refuse all new connections.
     firewalled: BTreeSet<u64>,
@@ -84,7 +84,7 @@ impl Pipe {
         }
     }
 
-    fn break_up(&mut self) {
+    fn reset(&mut self) {
         self.broken = true;
         self.wake();
     }
@@ -107,7 +107,7 @@ impl World {
         self.0.net.lock().loss = loss;
     }
 
-    /// Breaks all connections between two machines, after any part of what was sent has arrived.
+    /// Resets all connections between two machines. Only part of the data already sent may have arrived.
     pub fn break_connections(&self, one: u64, other: u64) {
         self.note(("connections break", one, other));
         self.break_pipes(|pipe| {
@@ -130,12 +130,12 @@ impl World {
         for pipe in pipes {
             let mut pipe = pipe.lock();
             if wanted(&pipe) {
-                pipe.break_up();
+                pipe.reset();
             }
         }
     }
 
-    /// Finds who listens at `target`, for a caller on `from`.
+    /// Returns the listener at `target`, if a caller on machine `from` can connect to it.
     fn listener(&self, from: Life, target: SocketAddr) -> io::Result<Listening> {
         let state = self.0.net.lock();
         if state.ended.contains(&from) {
@@ -299,7 +299,7 @@ impl Drop for End {
         output.ended = true;
         output.wake();
         drop(output);
-        self.input.lock().break_up();
+        self.input.lock().reset();
     }
 }
 

@@ -17,13 +17,13 @@ use super::World;
 use crate::threads::Job;
 use crate::{Pool, Threads};
 
-/// If its work takes no time, a pool runs it on the caller's thread.
+/// Simulated threads. If jobs have no simulated latency, a pool runs them on the caller's thread.
 pub(super) struct SimThreads {
     pub world: World,
     pub machine: u64,
 }
 
-/// Waits as long as a thread takes to wake up and to wait for the disk: mostly up to two milliseconds, sometimes longer.
+/// Simulates a thread's scheduling latency, which is usually at most two milliseconds, plus the `disk` latency.
 fn wake_up(world: &World, machine: u64, disk: Duration) -> BoxFuture<'static, ()> {
     let lateness = world.0.delays.as_ref().map_or(Duration::ZERO, |dice| {
         let max = if dice.once_in(50) { 40_000 } else { 2_000 };

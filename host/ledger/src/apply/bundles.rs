@@ -22,8 +22,8 @@ pub const MAX_COMPONENT_BYTES: u32 = 64 << 20;
 /// Largest manifest of a proposed bundle, in bytes.
 pub const MAX_MANIFEST_BYTES: u32 = 256 << 10;
 
-/// Percentage points added to each quorum's threshold, capped at 100, to get the share of stake whose operators must report a proposed
-/// bundle ready before it is activated.
+/// A proposed bundle is activated only after operators with enough stake have reported it ready. The required stake is each quorum's
+/// threshold plus this many percentage points, capped at 100 percent.
 const READY_MARGIN_PERCENT: u8 = 10;
 
 fn invalid(why: &'static str) -> Refusal {
@@ -72,7 +72,7 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
     Ok(ACCEPTED)
 }
 
-/// Drops the reports and publications of bundles that can no longer be activated.
+/// Drops the readiness reports and publications (publishers' signed permissions) of bundles that can no longer be activated.
 fn forget_unused(state: &mut State) {
     let State { bundle_reports, proposals, publications, former_bundles, bundle, .. } = state;
     let was_active = |digest: &B256| digest == bundle || former_bundles.contains(digest);
@@ -80,7 +80,8 @@ fn forget_unused(state: &mut State) {
     publications.retain(|digest, _| was_active(digest));
 }
 
-/// Records whether a member will run a bundle. `refused` is the member's reason if it will not.
+/// Records whether a member will run a bundle. `refused` is `None` if the bundle is ready, and otherwise holds the member's reason for
+/// refusing it.
 pub(super) fn report(
     state: &mut State,
     context: Context,
@@ -148,7 +149,7 @@ pub(super) fn activate(
         state.former_bundles.push_front(former);
     }
     state.activations += 1;
-    // Proposals are signed for one activation number, so none is valid for the next activation.
+    // A publisher's signature covers the activation's sequence number, so the remaining proposals are no longer valid.
     state.proposals.clear();
     state.no_answers.clear();
     state.trial = BundleTrial::default();
@@ -207,8 +208,8 @@ pub(super) fn disagreement(
     Ok(ACCEPTED)
 }
 
-/// Returns, for each member, the tasks of the active bundle in which its response differed from the certified result. If nothing was
-/// certified, the response with the most weight is the reference. `weigh` returns a member's weight.
+/// Returns, for each member, the tasks of the active bundle in which its response differed from the certified result. If a task has no
+/// certified result, responses are compared with the response that has the most weight. `weigh` returns a member's weight.
 pub fn dissents(state: &State, weigh: impl Fn(&NodeId) -> U256) -> BTreeMap<NodeId, BTreeSet<TaskIndex>> {
     let mut dissents = state.trial.dissents.clone();
     for ((task, _), responses) in &state.trial.uncertified {

@@ -10,9 +10,9 @@ use crate::command::ComplaintKind;
 use crate::reply::{Refusal, Reply};
 use crate::state::{Complaints, Phase, State, Task};
 
-/// Limit for the whole cluster up to version 3, and per voter from version 4.
+/// Maximum number of stored complaints: for the whole cluster up to ledger version 3, and per voter from version 4.
 const MAX_COMPLAINTS: usize = 64;
-/// Limit on one member's complaints that no other member supports. Applies up to version 3.
+/// Maximum number of complaints that a member can have without support from another member. Applies up to version 3.
 const MAX_UNSUPPORTED_COMPLAINTS: usize = 8;
 
 pub(super) fn complain(
@@ -105,7 +105,8 @@ fn enforce_quota(state: &mut State, author: NodeId) {
     });
 }
 
-/// Whether a majority of voters (of members, up to version 3) has made this complaint about a task, across all terms.
+/// Whether a majority of voters has made this complaint about a task, counted across all Raft terms. Up to version 3, a majority of all
+/// members is required instead.
 fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
     let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();

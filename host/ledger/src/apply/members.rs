@@ -16,7 +16,7 @@ const MAX_CHALLENGES: usize = 4096;
 const MAX_URL_BYTES: usize = 512;
 const MAX_MEMBERS: usize = 1024;
 
-/// Id of the bootstrap node. A later member's id is the log index of its join, which is always higher.
+/// Id of the bootstrap node. Every later member's id is the log index of its join, which is always greater than 1.
 const BOOTSTRAP_NODE: NodeId = NodeId(1);
 
 /// Whether a URL consists only of scheme, host and port. A path or query would let its author control other members' requests.
@@ -38,7 +38,7 @@ fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a join that makes `node` outbound-only if no other voter could then lead.
+/// Refuses a join that makes `node` outbound-only if that would leave the cluster without a voter that can be leader.
 fn check_voter_remains(state: &State, node: NodeId, join: &SignedJoin) -> Result<(), Refusal> {
     if state.version() >= 4 && join.join.is_outbound_only() && !state.has_reachable_voter_besides(node) {
         return Err(Refusal::InvalidJoin { why: "the last voter with a listener cannot become outbound-only" });
@@ -46,7 +46,7 @@ fn check_voter_remains(state: &State, node: NodeId, join: &SignedJoin) -> Result
     Ok(())
 }
 
-/// Halts this node if the cluster's new settings name a version that this software does not support.
+/// Halts this node if the cluster's new settings select a version that this software does not support.
 fn check_versions(context: Context, settings: &Settings) -> Result<(), Halt> {
     settings.unknown_rules().map_or(Ok(()), |what| Err(Halt::UnknownRules { index: context.index, what }))
 }

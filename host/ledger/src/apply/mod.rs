@@ -30,8 +30,8 @@ const ACCEPTED: Reply = Reply::Accepted(Accepted::Plain);
 /// Limit for human-readable text, such as a reason.
 const MAX_TEXT_BYTES: usize = 1024;
 
-/// Above this size, the ledger accepts only small commands that start no new work, such as those that end tasks. The snapshot limit is 64
-/// MiB.
+/// If the state exceeds this size, the ledger accepts only small commands that do not start new work, such as those that end tasks. The
+/// snapshot limit is 64 MiB.
 const FULL_STATE_BYTES: u64 = 56 << 20;
 const SMALL_COMMAND_BYTES: usize = 4096;
 
@@ -213,7 +213,7 @@ fn check_text(text: &str, what: &'static str) -> Result<(), Refusal> {
     if text.len() <= MAX_TEXT_BYTES { Ok(()) } else { Err(Refusal::TooLarge { what }) }
 }
 
-/// Returns the settings and the cluster. The bootstrap creates both, and all other commands are refused before it.
+/// Returns the settings and the cluster. Refuses the command if the cluster has not been bootstrapped, because neither exists before then.
 fn agreed(state: &State) -> Result<(&Settings, &Cluster), Refusal> {
     state.settings.as_ref().zip(state.cluster.as_ref()).ok_or(Refusal::Bootstrapped)
 }
@@ -267,10 +267,11 @@ fn operator_of(state: &State, node: NodeId) -> Option<OperatorId> {
     Some(set.by_address(state.members.get(&node)?.operator())?.id)
 }
 
-/// Ends the current turn. The next turn goes to the operator after the leader. `seed` feeds the random draw or the plugin's choice.
+/// Ends the current operator's turn in the rotation. The next turn goes to the operator that follows the leader in the rotation order.
+/// `seed` is the input to the random draw or to the plugin's choice.
 ///
-/// When aggregators rotate, the operator is chosen when the next task is created. With `Order::Plugin`, the leader calls the plugin and
-/// proposes the plugin's choice.
+/// If aggregators rotate, the operator is chosen when the next task is created. If the order is `Order::Plugin`, the leader calls the
+/// plugin and proposes the plugin's choice.
 fn end_turn(state: &mut State, seed: B256) {
     let Some(settings) = &state.settings else { return };
     let policy = settings.rotation;

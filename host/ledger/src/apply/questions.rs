@@ -15,8 +15,8 @@ use crate::reply::{Refusal, Reply};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, push_bounded};
 
-/// Limits on what the tasks of waiting questions may retain: half of the maximum number of operator sets, and a quarter of the maximum
-/// snapshot size.
+/// The tasks of waiting questions stay in the state. These two limits bound what they occupy: half of the maximum number of operator sets,
+/// and a quarter of the maximum snapshot size.
 const MAX_WAITING_SETS: usize = 32;
 const MAX_WAITING_BYTES: usize = 16 << 20;
 const MAX_CLOSED: usize = 256;
@@ -59,8 +59,8 @@ pub(super) fn release(state: &mut State, id: &QuestionId) {
     state.queue.releases = state.queue.releases.saturating_add(1);
 }
 
-/// Releases the question of a task that the voters rejected. Events before the cursor are never rescanned, so such a question moves to the
-/// waiting list.
+/// Releases the question of a task that the voters rejected. If the cursor has already passed its event, the question moves to the waiting
+/// list, because such events are never rescanned.
 pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
     let Some(id) = question_of(state, index) else { return };
     let time = state.tasks.get(&index).map_or(0, |task| task.spec.reference_time);

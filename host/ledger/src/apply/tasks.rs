@@ -55,7 +55,8 @@ fn drop_unused_set(state: &mut State, digest: Option<B256>) {
     }
 }
 
-/// The question for a trigger, if the queue tracks it. `block` is the number of the task's reference block.
+/// Returns the question id of a trigger, or `None` if the queue does not track the trigger. `block` is the number of the task's reference
+/// block.
 fn question(state: &State, trigger: &TriggerId, block: u64) -> Option<QuestionId> {
     QuestionId::of_trigger(trigger, block).filter(|_| state.version() >= 4)
 }
@@ -102,7 +103,7 @@ pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Resul
     if size > settings.max_request_bytes as usize {
         return Err(Refusal::TooLarge { what: "the trigger" });
     }
-    // An existing plan (a task that is being created on chain) may get another transaction: a fee bump, or a new leader's transaction.
+    // A plan is a task that is being created on chain. An existing plan may get another transaction: a fee bump, or one from a new leader.
     let known = state.plans.get(&plan.cause.id);
     if known.is_none() {
         check_trigger(state, &plan.cause.id, plan.cause.block.number)?;
@@ -303,8 +304,8 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
         (before, now) if before == now => {
             Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
         }
-        // The contract assigned the new task an index that the cluster has already given to a timer or request task. From version 4, even a
-        // certified task loses the index, because a leader can copy a certificate from any task.
+        // The contract assigned the new task an index that the cluster has already given to a task from a timer or a manual trigger. From
+        // version 4, even a certified task loses the index, because a leader can copy a certificate from any task.
         (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
             Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
         }
@@ -610,8 +611,8 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     }
 }
 
-/// Reopens a task and drops its certificates, because a majority of voters finds its result wrong. The task is assigned to the next
-/// aggregator.
+/// Reopens a task and drops its certificates, because a majority of voters reports that its result is wrong. The task is assigned to the
+/// next aggregator.
 pub(super) fn reopen(state: &mut State, index: TaskIndex) {
     let Some(task) = state.tasks.get(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. })) {
@@ -669,7 +670,7 @@ fn forget_oldest_task(state: &mut State) -> bool {
     true
 }
 
-/// With rotating leadership, ends the leader's turn once the turn has reached the number of tasks that the rotation policy sets.
+/// If leadership rotates, ends the leader's turn once the turn has reached the number of tasks that the rotation policy sets.
 fn rotate_after_task(state: &mut State, seed: B256) {
     let Some(rotation) = state.settings.as_ref().map(|settings| settings.rotation) else { return };
     if rotation.mode == Mode::Assignment {

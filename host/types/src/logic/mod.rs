@@ -31,7 +31,7 @@ pub struct Task {
     pub reference_time: u64,
 }
 
-/// A task that has no index yet. Operators observe it before the leader proposes it.
+/// A task that has no index yet. Operators call the logic's `observe` function for it before the leader proposes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     /// The request, in the AVS's own encoding.
@@ -60,7 +60,8 @@ pub struct Observation {
 pub struct ObserveSettings {
     /// Maximum size of one operator's value: 1 to 4,096 bytes. Default: 256.
     pub max_bytes: u32,
-    /// How long the leader waits for more observations once the observers have enough stake: 0 to 10 s. Default: 300 ms.
+    /// How long the leader waits for more observations once the operators that have sent one reach the stake threshold: 0 to 10 s. Default:
+    /// 300 ms.
     pub wait: Duration,
 }
 
@@ -70,7 +71,7 @@ impl Default for ObserveSettings {
     }
 }
 
-/// Human-readable metadata of a plugin. Each text is limited to 1 KiB, with control characters escaped.
+/// Human-readable metadata of a plugin. Each string is limited to 1 KiB, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Descriptor {
     /// Name of the AVS's logic.
@@ -105,7 +106,8 @@ pub struct PeerResponse {
     pub extension: Bytes,
 }
 
-/// The aggregator combines the signatures of all responses with the same aggregate key.
+/// Groups responses for aggregation: the aggregator combines the signatures of all responses with the same `AggregateKey`. It is not a
+/// cryptographic key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AggregateKey {
     /// The task that the logic found in the response. The caller compares it with the expected task.
@@ -148,7 +150,7 @@ pub enum Trigger {
     },
     /// A contract emitted an event that one of the filters matches.
     Event(EventLog),
-    /// An administrator sent these bytes.
+    /// A manual trigger: an administrator sent these bytes.
     Request(Bytes),
 }
 
@@ -171,7 +173,7 @@ pub enum TriggerPlan {
     /// Send this transaction, which creates the task on chain. The contract's event then creates the task in the
     /// cluster.
     Transact(Transaction),
-    /// Create no task, for this reason.
+    /// Do not create a task. The string gives the reason.
     Ignore(String),
 }
 
@@ -197,7 +199,7 @@ pub enum SubmissionDecision {
     Submit(Transaction),
     /// Wait for more certificates.
     NotYet,
-    /// No further certificate can complete the result, for this reason.
+    /// The result cannot be completed, even with more certificates. The string gives the reason.
     Fail(String),
 }
 

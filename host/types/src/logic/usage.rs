@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-/// Resources that plugins have used and hold.
+/// Resources that plugins have used so far, and that they currently hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Totals since the AVS was started on this node. They never decrease.
     pub totals: UsageTotals,
-    /// Failed calls by [`CallError::code`](super::CallError::code), without errors that the plugin itself returned.
+    /// Failed calls by [`CallError::code`](super::CallError::code), excluding errors that the plugin itself returned.
     pub failures: BTreeMap<&'static str, u64>,
     /// Calls currently running.
     pub calls_running: usize,
