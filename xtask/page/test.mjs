@@ -63,7 +63,7 @@ async function pretend(browser, url, answers) {
 /** What the page says about an open task, and about a node whose only AVS has failed. */
 async function reasons(browser, url) {
   const responses = [{ key: "0x61", payload: "0x01", size: 300, digest: "0x22" }];
-  const refused = "the contract refuses the answer: TooEarly()";
+  const refused = "the contract refuses the result: TooEarly()";
   const answers = { 1: { signed: { responses: [], refused: null } }, 2: { signed: { responses, refused } } };
   const path = "/v1/avs/price-oracle/tasks/7";
   const words = [7, 0x656362, 5, 6, 1].map((number) => number.toString(16).padStart(64, "0"));

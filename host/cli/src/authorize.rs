@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use eigenshift_engine::Urls;
 use eigenshift_env::Env;
-use eigenshift_env::files::{file, read_text, unusable};
+use eigenshift_env::files::{file_error, file_io_error, read_text};
 use eigenshift_node::NodeError;
 use eigenshift_node::statement::Draft;
 use eigenshift_types::{Bytes, Join, SignedJoin};
@@ -100,21 +100,23 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
         "challenge": message("challenge"),
     });
     let read = serde_json::from_value(json!([join, document.get("signature")]));
-    Ok(read.map_err(|_| file(path, "`eigenshift operator authorize` did not write this file: name another one"))?)
+    Ok(read
+        .map_err(|_| file_error(path, "`eigenshift operator authorize` did not write this file: name another one"))?)
 }
 
 fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliError> {
-    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature))).map_err(|error| unusable(path, &error))?)
+    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature)))
+        .map_err(|error| file_io_error(path, &error))?)
 }
 
 fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, CliError> {
     let operator = authorization.join.operator;
     if authorization.join.service != avs.service() || Some(operator) != avs.operator {
         let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator authorize`";
-        return Err(file(path, why).into());
+        return Err(file_error(path, why).into());
     }
     if !authorization.is_authentic() {
-        return Err(file(
+        return Err(file_error(
             path,
             format!("the signature is not that of {operator} for this file: sign it as typed data, with that account"),
         )

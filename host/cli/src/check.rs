@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Subcommand;
 use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, exposed, file};
+use eigenshift_env::files::{FileError, file_error, world_readable_warning};
 use eigenshift_plugin::inspect::{Interface, inspect};
 use eigenshift_plugin::{Import, LoadError, Manifest, files};
 use eigenshift_types::{AvsId, OperatorId};
@@ -166,7 +166,7 @@ fn load_error(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
 }
 
 fn read_manifest(path: &Path) -> Result<Manifest, FileError> {
-    Manifest::parse_new(&files::manifest(path)?).map_err(|error| file(path, error.without_file()))
+    Manifest::parse_new(&files::manifest(path)?).map_err(|error| file_error(path, error.without_file()))
 }
 
 /// Reads each file separately, so that one error does not hide another.
@@ -196,7 +196,7 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     // Warnings do not prevent a node from starting.
     let mut warnings = BTreeSet::new();
     for (index, (avs, files)) in config.avss.iter().zip(read_all_avs_files(&config)).enumerate() {
-        warnings.extend(avs.secret_files().into_iter().filter_map(exposed));
+        warnings.extend(avs.secret_files().into_iter().filter_map(world_readable_warning));
         warnings.extend(public_publisher_warning(avs).map(|why| format!("{}: {why}", avs.id)));
         let plugin_warnings =
             files.iter().flat_map(|files| [idle_timers_warning(avs, files), events_only_warning(avs, files)]).flatten();

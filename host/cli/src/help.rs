@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, CommandFactory};
 use clap_complete::{Shell, generate_to};
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 
 use crate::{Cli, CliError};
 
@@ -22,5 +22,5 @@ pub fn write(args: &HelpFilesArgs) -> Result<(), CliError> {
         }
         clap_mangen::generate_to(Cli::command(), folder)
     };
-    write().map_err(|error| file(folder, error).into())
+    write().map_err(|error| file_error(folder, error).into())
 }

@@ -10,7 +10,7 @@ use eigenshift_devkit::author::project::Project;
 use eigenshift_devkit::author::{self, AuthorCommand};
 use eigenshift_engine::logic::versions::Asks;
 use eigenshift_engine::status::{AvsStatus, BundlesStatus, ProposedStatus, ShadowStatus};
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_ledger::command::{Shadow, activation_hash, shadow_hash};
 use eigenshift_plugin::{Manifest, files};
 use eigenshift_types::{AvsId, B256, Bytes};
@@ -196,9 +196,10 @@ async fn deploy(args: DeployArgs) -> Result<(), CliError> {
     let manifest = args.manifest.unwrap_or_else(|| Project::at(&args.component).manifest);
     let bundle = files::bundle(&args.component, &manifest)?;
     if let Some(why) = files::structural_error(bundle.component()) {
-        return Err(file(&args.component, why).into());
+        return Err(file_error(&args.component, why).into());
     }
-    let manifest = Manifest::parse_new(bundle.manifest()).map_err(|error| file(&manifest, error.without_file()))?;
+    let manifest =
+        Manifest::parse_new(bundle.manifest()).map_err(|error| file_error(&manifest, error.without_file()))?;
     let (node, avs) = args.avs.connect()?;
     let status = avs_status(&node, &avs).await?;
     let shadow = args.shadow.map(|tasks| Shadow { tasks, differences: args.differences });

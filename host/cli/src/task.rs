@@ -182,7 +182,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
 /// A plugin may expect different bytes than its schema declares.
 pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
     let raw = text.parse().ok().filter(|_| text.starts_with("0x") && verify_checksums("address", text).is_ok());
-    let encoded = schema.input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
+    let encoded = schema.encode_input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
     Ok((encoded.clone(), raw.filter(|raw| *raw != encoded)))
 }
 
@@ -269,7 +269,7 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
             None => Env::real().clock.sleep(POLL_INTERVAL).await,
             Some(Outcome::Finalized { .. } | Outcome::Done) => {
                 for Certificate { key, payload, .. } in &certificates {
-                    say(&format!("{key}  {}", schema.response(payload)));
+                    say(&format!("{key}  {}", schema.format_response(payload)));
                 }
                 return Ok(());
             }
@@ -305,7 +305,7 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
         let stakes: Vec<String> =
             stakes.map(|(stake, quorum)| format!("{} of {} in quorum {quorum}", stake.signed, stake.total)).collect();
         let key = &certificate.key;
-        let result = schema.response(&certificate.payload);
+        let result = schema.format_response(&certificate.payload);
         say(&format!("{key}  {result}"));
         say(&format!("  verified: the digest {} is signed by a stake of {}", certificate.digest, stakes.join(", ")));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Error as ChainError};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::Env;
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_ledger::{Settings, State, Task};
 use eigenshift_node::local::loopback;
 use eigenshift_node::{AvsOptions, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
@@ -92,7 +92,7 @@ impl LocalCluster {
     /// A cluster without operators.
     pub fn new(env: Env, chain: Arc<dyn Chain>) -> Result<Self, Error> {
         let directory = tempfile::Builder::new().prefix("eigenshift-").tempdir();
-        let directory = directory.map_err(|error| file(&std::env::temp_dir(), error))?;
+        let directory = directory.map_err(|error| file_error(&std::env::temp_dir(), error))?;
         Ok(Self { env, chain, operators: Vec::new(), directory })
     }
 

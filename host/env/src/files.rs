@@ -16,42 +16,44 @@ pub struct FileError {
 }
 
 /// Creates a [`FileError`] for the file at `path`.
-pub fn file(path: &Path, why: impl Display) -> FileError {
+pub fn file_error(path: &Path, why: impl Display) -> FileError {
     FileError { path: path.to_owned(), why: why.to_string() }
 }
 
 /// Creates the error for a file that cannot be opened or read, with a hint for the common causes.
 #[must_use]
-pub fn unusable(path: &Path, error: &io::Error) -> FileError {
+pub fn file_io_error(path: &Path, error: &io::Error) -> FileError {
     match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory => file(path, "there is no such file or folder: check the path"),
-        ErrorKind::IsADirectory => file(path, "this is a folder: specify a file"),
-        ErrorKind::AlreadyExists => file(path, "this file already exists: choose another name"),
-        ErrorKind::PermissionDenied => file(path, "permission denied: check its owner and permissions"),
-        _ => file(path, error),
+        ErrorKind::NotFound | ErrorKind::NotADirectory => {
+            file_error(path, "there is no such file or folder: check the path")
+        }
+        ErrorKind::IsADirectory => file_error(path, "this is a folder: specify a file"),
+        ErrorKind::AlreadyExists => file_error(path, "this file already exists: choose another name"),
+        ErrorKind::PermissionDenied => file_error(path, "permission denied: check its owner and permissions"),
+        _ => file_error(path, error),
     }
 }
 
 /// Reads at most `max` bytes, and fails on a longer file. Does not rely on the file's reported size, because a device such as `/dev/zero`
 /// has no size.
 fn read(source: std::fs::File, path: &Path, max: u64, into: &mut Vec<u8>) -> Result<(), FileError> {
-    source.take(max + 1).read_to_end(into).map_err(|error| unusable(path, &error))?;
+    source.take(max + 1).read_to_end(into).map_err(|error| file_io_error(path, &error))?;
     if into.len() as u64 > max {
-        return Err(file(path, format!("the file is too long: at most {max} bytes are allowed")));
+        return Err(file_error(path, format!("the file is too long: at most {max} bytes are allowed")));
     }
     Ok(())
 }
 
 pub fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
-    read(std::fs::File::open(path).map_err(|error| unusable(path, &error))?, path, max, &mut bytes)?;
+    read(std::fs::File::open(path).map_err(|error| file_io_error(path, &error))?, path, max, &mut bytes)?;
     Ok(bytes)
 }
 
 /// Reads a text file that an editor may have saved as UTF-16, or with a byte order mark.
 pub fn read_text(path: &Path, max: u64) -> Result<String, FileError> {
     let bytes = read_bounded(path, max)?;
-    decode_text(&bytes).ok_or_else(|| file(path, not_utf8(&bytes)))
+    decode_text(&bytes).ok_or_else(|| file_error(path, not_utf8(&bytes)))
 }
 
 /// Returns an error message with the line number of the first invalid UTF-8 sequence, and a hint. The message never quotes the content.
@@ -96,32 +98,32 @@ const fn is_world_readable(mode: u32) -> bool {
 }
 
 /// Returns a warning that suggests a `chmod` command if a secret's file is world-readable.
-pub fn exposed(path: &Path) -> Option<String> {
+pub fn world_readable_warning(path: &Path) -> Option<String> {
     let is_exposed = std::fs::metadata(path).is_ok_and(|metadata| is_world_readable(metadata.permissions().mode()));
     let path = path.display();
     is_exposed.then(|| format!("every user of this machine can read the secret in {path}: chmod 600 {path}"))
 }
 
 /// Logs a warning if a secret's file is world-readable.
-pub fn warn_if_open(path: &Path) {
-    if let Some(warning) = exposed(path) {
+pub fn warn_if_world_readable(path: &Path) {
+    if let Some(warning) = world_readable_warning(path) {
         tracing::warn!("{warning}");
     }
 }
 
 /// Reads a secret. Logs a warning if the file is world-readable.
 pub fn read_private(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    warn_if_open(path);
-    read_erased(path, max)
+    warn_if_world_readable(path);
+    read_zeroizing(path, max)
 }
 
 /// Reads a file into memory that is zeroised on drop.
-pub fn read_erased(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileError> {
+pub fn read_zeroizing(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileError> {
     // The vector must not reallocate: the old buffer would keep a copy of the secret. `read_to_end` needs some spare
     // capacity to detect the end of the file.
     let capacity = usize::try_from(max).unwrap_or(0).saturating_add(64);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-    read(std::fs::File::open(path).map_err(|error| unusable(path, &error))?, path, max, &mut bytes)?;
+    read(std::fs::File::open(path).map_err(|error| file_io_error(path, &error))?, path, max, &mut bytes)?;
     Ok(bytes)
 }
 

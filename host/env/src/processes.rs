@@ -41,7 +41,7 @@ pub enum Ending {
     /// It was terminated by a signal that [`Processes::run`] did not send.
     Signal(i32),
     /// Killed: it timed out.
-    Late,
+    TimedOut,
     /// Killed: it wrote more than [`Command::max_output`].
     TooMuchOutput,
     /// Killed: the caller set [`Command::cancelled`].
@@ -150,7 +150,7 @@ fn kill_reason(end: Instant, cancelled: &AtomicBool) -> Option<Ending> {
     if cancelled.load(Ordering::Acquire) {
         Some(Ending::Cancelled)
     } else if Instant::now() >= end {
-        Some(Ending::Late)
+        Some(Ending::TimedOut)
     } else {
         None
     }

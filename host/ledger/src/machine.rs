@@ -70,7 +70,7 @@ impl Machine {
         entries.iter().map(|entry| self.apply_one(entry)).collect()
     }
 
-    /// Adds precomputed results to the cache, such as those of [`Machine::vouch`].
+    /// Adds precomputed results to the cache, such as those of [`Machine::check_own_certificate`].
     pub fn learn(&mut self, results: Cache) {
         self.cache.operators.extend(results.operators);
         self.cache.verified.extend(results.verified);
@@ -80,7 +80,7 @@ impl Machine {
     /// certificate as verified. Only the node that built the certificate may call this, because it has already verified each operator's
     /// signature.
     #[must_use]
-    pub fn vouch(&self, certificate: &Certificate) -> Cache {
+    pub fn check_own_certificate(&self, certificate: &Certificate) -> Cache {
         let mut results = Cache::default();
         let Some(task) = self.state.live_task(certificate.task) else { return results };
         let known = self.cache.operators.get(&task.spec.set_digest).cloned();

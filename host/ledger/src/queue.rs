@@ -142,7 +142,7 @@ impl Closing {
 
     /// Whether the question remains unanswered on chain.
     #[must_use]
-    pub const fn gives_up(self) -> bool {
+    pub const fn leaves_unanswered(self) -> bool {
         !matches!(self, Self::Answered | Self::Gone)
     }
 }

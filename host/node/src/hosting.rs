@@ -352,7 +352,10 @@ impl Inner {
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {
             let other_claim = other.claim.lock();
-            if other_claim.as_ref().is_some_and(|other_claim| other_claim.key == claim.key && !(other_claim.shared && claim.shared)) {
+            if other_claim
+                .as_ref()
+                .is_some_and(|other_claim| other_claim.key == claim.key && !(other_claim.shared && claim.shared))
+            {
                 return Err(NodeError::SharedKey { other: other.avs.clone() });
             }
         }

@@ -88,7 +88,8 @@ pub fn node_key(env: &Env, directory: &Path) -> Result<NodeKey, NodeError> {
     let path = directory.join("node.key");
     let stored = env.disk.read(&path, 64).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
     if let Some(bytes) = stored {
-        let seed: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| corrupt_file_error(&path, &"expected 32 bytes"))?;
+        let seed: &[u8; 32] =
+            bytes.as_slice().try_into().map_err(|_| corrupt_file_error(&path, &"expected 32 bytes"))?;
         return Ok(NodeKey::from_seed(seed));
     }
     let seed = Zeroizing::new(env.random_32());

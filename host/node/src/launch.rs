@@ -452,8 +452,15 @@ impl Inner {
     }
 
     /// Stops the AVS on this node when its cluster removes the node, or when its Raft group stops.
-    pub fn watch(self: &Arc<Self>, slot: &Arc<Slot>, record: Record, resources: &AvsResources, ended: CancellationToken) {
-        let (Some(group), Some(replica), Some(handle)) = (&resources.group, &resources.replica, &resources.handle) else {
+    pub fn watch(
+        self: &Arc<Self>,
+        slot: &Arc<Slot>,
+        record: Record,
+        resources: &AvsResources,
+        ended: CancellationToken,
+    ) {
+        let (Some(group), Some(replica), Some(handle)) = (&resources.group, &resources.replica, &resources.handle)
+        else {
             return;
         };
         let mut removed = group.removed();

@@ -263,7 +263,9 @@ impl Applicant<'_> {
                 .map_err(|error| join_rejection_error(self.urls, error))?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
-            http.post(url, &path, &signed, REPLY_TIMEOUT).await.map_err(|error| join_rejection_error(self.urls, error))?
+            http.post(url, &path, &signed, REPLY_TIMEOUT)
+                .await
+                .map_err(|error| join_rejection_error(self.urls, error))?
         };
         let peers = self.trusted_peers(url, &challenge, &joined, registry).await?;
         Ok(Record { peers, ..self.record(challenge.cluster_id, challenge.epoch, joined.node) })

@@ -272,8 +272,9 @@ impl Node {
             Some(address) if !admin::may_listen(address) => return Err(NodeError::AdminOffLoopback(address)),
             Some(address) => {
                 let token = identity::admin_token(&env, &directory)?;
-                let token = Token::new(token.to_string())
-                    .ok_or_else(|| corrupt_file_error(&directory.join("admin.token"), &"it is shorter than 32 characters"))?;
+                let token = Token::new(token.to_string()).ok_or_else(|| {
+                    corrupt_file_error(&directory.join("admin.token"), &"it is shorter than 32 characters")
+                })?;
                 Some((listen(address).await?, token))
             }
             None => None,

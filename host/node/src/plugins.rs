@@ -228,7 +228,8 @@ impl BundleFiles {
             }
         }
         if !are_recorded {
-            self.blocking(|env, directory| env.disk.write_atomic(&directory.join(APPROVALS_RECORDED_FILE), &[])).await?;
+            self.blocking(|env, directory| env.disk.write_atomic(&directory.join(APPROVALS_RECORDED_FILE), &[]))
+                .await?;
         }
         Ok(())
     }

@@ -119,12 +119,14 @@ impl Inner {
         let cluster = challenge.cluster_id;
         let epoch = challenge.epoch;
         if request.cluster_id.is_some_and(|wanted| wanted != cluster) {
-            return Err(recovery_error(&format_args!("{url} is in cluster {cluster}; ask its operator for the right id")));
+            return Err(recovery_error(&format_args!(
+                "{url} is in cluster {cluster}; ask its operator for the right id"
+            )));
         }
         handle.check_successor(epoch).await.map_err(|error| recovery_error(&error))?;
         let registry = handle.read(|state| state.settings.as_ref().map(|settings| settings.registry));
-        let registry =
-            registry.ok_or_else(|| recovery_error(&"this node has no ledger yet; join the successor like a new operator"))?;
+        let registry = registry
+            .ok_or_else(|| recovery_error(&"this node has no ledger yet; join the successor like a new operator"))?;
         Ok((
             RecoveryPlan { predecessor, role: Role::Join { url, cluster, registry } },
             Recovering { epoch, open: None },

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eigenshift_env::files::{FileError, file, read_bounded};
+use eigenshift_env::files::{FileError, file_error, read_bounded};
 use eigenshift_types::Bundle;
 
 use crate::manifest::MAX_MANIFEST_BYTES;
@@ -27,7 +27,7 @@ pub fn structural_error(component: &[u8]) -> Option<&'static str> {
 /// Returns the text of an `avs.toml` byte for byte, because the bundle's digest covers it.
 pub fn manifest(path: &Path) -> Result<String, FileError> {
     let bytes = read_bounded(path, MAX_MANIFEST_BYTES as u64)?;
-    String::from_utf8(bytes).map_err(|_| file(path, "the text is not valid UTF-8: save the file as UTF-8"))
+    String::from_utf8(bytes).map_err(|_| file_error(path, "the text is not valid UTF-8: save the file as UTF-8"))
 }
 
 pub fn bundle(component: &Path, manifest: &Path) -> Result<Bundle, FileError> {

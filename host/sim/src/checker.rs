@@ -250,7 +250,7 @@ impl Checker {
             fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
         }
         let mut known = self.closed.lock();
-        for Closed { id, why, .. } in state.queue.closed.iter().filter(|closed| closed.why.gives_up()) {
+        for Closed { id, why, .. } in state.queue.closed.iter().filter(|closed| closed.why.leaves_unanswered()) {
             let Some(question) = record.unanswered().find(|question| QuestionId::of_event(&question.event) == *id)
             else {
                 continue;

@@ -8,7 +8,7 @@ use eigenshift_aggregation::table::{Tree, leaf, operator_info};
 use eigenshift_bls::bn254::SecretKey;
 use eigenshift_chain::Chain;
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::registry::members::SetContracts;
+use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::table::{self, SetTable};
 use eigenshift_types::{Stake, TableRegistry, certificate_digest};
 
@@ -139,7 +139,7 @@ impl Source {
         self.core.deposit(operator, tokens).await;
         let account = operator.wallet.address();
         let head = operator.chain.head().await.unwrap().block.hash;
-        let contracts = SetContracts::find(operator.chain, set, head).await.unwrap();
+        let contracts = OperatorSetContracts::find(operator.chain, set, head).await.unwrap();
         operator.run(&contracts.become_operator("")).await.unwrap();
         operator.run(&contracts.register_key(account, key).await.unwrap()).await.unwrap();
         operator.run(&contracts.allocate(account, 10).await.unwrap()).await.unwrap();

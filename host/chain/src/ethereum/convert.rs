@@ -51,7 +51,10 @@ pub(super) fn is_revert(payload: &ErrorPayload) -> bool {
 
 fn refused(payload: &ErrorPayload) -> Error {
     if is_busy(payload.code) {
-        return Error::Unavailable(crate::error::sanitize_message(&format!("code {}: {}", payload.code, payload.message)));
+        return Error::Unavailable(crate::error::sanitize_message(&format!(
+            "code {}: {}",
+            payload.code, payload.message
+        )));
     }
     Error::refused(payload.code, &payload.message)
 }

@@ -63,7 +63,9 @@ pub(super) fn proof(parts: &ContractParts) -> Result<Bytes, Error> {
         let sigma = Bytes::copy_from_slice(&sigma.encode_eip2537());
         Ok(abi::SignatureParams { nonSignerPubkeys: keys, sigma }.abi_encode())
     });
-    encoded.map(Into::into).map_err(|error| Error::InvalidInput(format!("invalid curve point in a certificate: {error}")))
+    encoded
+        .map(Into::into)
+        .map_err(|error| Error::InvalidInput(format!("invalid curve point in a certificate: {error}")))
 }
 
 pub(super) fn register_calldata(proof: &Signature, key: &PublicKey) -> Bytes {

@@ -54,7 +54,9 @@ pub(super) fn proof(parts: &ContractParts) -> Result<Bytes, Error> {
         let key = abi::G2Point::abi_decode(&parts.signers_aggregate_key)?;
         Ok(abi::SignatureParams { nonSignerPubkeys: keys, apkG2: key, sigma: g1(&parts.signature)? }.abi_encode())
     });
-    encoded.map(Into::into).map_err(|error| Error::InvalidInput(format!("invalid curve point in a certificate: {error}")))
+    encoded
+        .map(Into::into)
+        .map_err(|error| Error::InvalidInput(format!("invalid curve point in a certificate: {error}")))
 }
 
 pub(super) fn register_calldata(proof: &G1, g1: &G1, g2: &G2) -> Bytes {

@@ -54,7 +54,7 @@ const NORMAL: U256 = U256::ZERO;
 
 /// An account's registration status with EigenLayer and with an AVS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Enrolment {
+pub struct RegistrationStatus {
     /// Whether the account is an operator of EigenLayer.
     pub is_operator: bool,
     /// Whether the operator is registered with the AVS.
@@ -63,11 +63,11 @@ pub struct Enrolment {
     pub key: Option<OperatorId>,
     /// The operator's socket: a URL or other text that it has published in the registry.
     pub socket: String,
-    pub quorums: Vec<QuorumEnrolment>,
+    pub quorums: Vec<QuorumStatus>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QuorumEnrolment {
+pub struct QuorumStatus {
     pub number: u8,
     pub is_member: bool,
     /// The operator's stake that would count if it registered now.
@@ -112,7 +112,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Reads an operator's registration status.
-    pub async fn enrolment(&self, operator: Address, quorums: &[u8]) -> Result<Enrolment, Error> {
+    pub async fn registration_status(&self, operator: Address, quorums: &[u8]) -> Result<RegistrationStatus, Error> {
         let key_id = self.query(self.address, abi::getOperatorIdCall { operator }).await?;
         let bitmap = U256::from(self.query(self.address, abi::getCurrentQuorumBitmapCall { id: key_id }).await?);
         let mut entries = Vec::with_capacity(quorums.len());
@@ -120,14 +120,14 @@ impl<'a> Coordinator<'a> {
             let quorum = *number;
             let stake = self.query(self.stakes, abi::weightOfOperatorForQuorumCall { quorum, operator }).await?;
             let minimum = self.query(self.stakes, abi::minimumStakeForQuorumCall { quorum }).await?;
-            entries.push(QuorumEnrolment {
+            entries.push(QuorumStatus {
                 number: quorum,
                 is_member: bitmap.bit(quorum.into()),
                 stake: stake.to(),
                 minimum_stake: minimum.to(),
             });
         }
-        Ok(Enrolment {
+        Ok(RegistrationStatus {
             is_operator: self.query(self.delegation, abi::isOperatorCall { operator }).await?,
             is_registered: self.query(self.address, abi::getOperatorStatusCall { operator }).await? == REGISTERED,
             key: Some(OperatorId(key_id)).filter(|key| !key.0.is_zero()),

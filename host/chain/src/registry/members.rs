@@ -15,7 +15,7 @@ use crate::{Chain, Error, TransactionRequest};
 
 /// An operator's on-chain registration status for an operator set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Enrolment {
+pub struct RegistrationStatus {
     /// Whether the account is an operator of EigenLayer.
     pub is_operator: bool,
     /// The id (hash) of the BLS public key that the operator has registered for the set.
@@ -43,7 +43,7 @@ pub struct Allocation {
 }
 
 /// The EigenLayer contracts on the source chain that manage an operator set.
-pub struct SetContracts<'a> {
+pub struct OperatorSetContracts<'a> {
     source: &'a dyn Chain,
     operator_set: TableRegistry,
     key_registrar: Address,
@@ -52,7 +52,7 @@ pub struct SetContracts<'a> {
     at: B256,
 }
 
-impl<'a> SetContracts<'a> {
+impl<'a> OperatorSetContracts<'a> {
     /// Finds the contracts. All reads of the source chain see the state after its block `at`.
     pub async fn find(source: &'a dyn Chain, set: TableRegistry, at: B256) -> Result<Self, Error> {
         let key_registrar = read(source, set.registry, &abi::keyRegistrarCall {}, at).await?;
@@ -76,7 +76,7 @@ impl<'a> SetContracts<'a> {
     }
 
     /// Reads an operator's registration status. `chain` is the AVS's chain, where the certificate verifier contract is deployed.
-    pub async fn enrolment(&self, chain: &dyn Chain, operator: Address) -> Result<Enrolment, Error> {
+    pub async fn registration_status(&self, chain: &dyn Chain, operator: Address) -> Result<RegistrationStatus, Error> {
         let table = table::newest(chain, &self.operator_set, chain.head().await?.block.hash).await?;
         let is_in_table = match &table {
             None => Some(false),
@@ -86,9 +86,10 @@ impl<'a> SetContracts<'a> {
                 Err(error) => return Err(error),
             },
         };
-        let calculator = self.query(self.operator_set.registry, abi::getOperatorTableCalculatorCall { set: self.abi_set() }).await?;
+        let calculator =
+            self.query(self.operator_set.registry, abi::getOperatorTableCalculatorCall { set: self.abi_set() }).await?;
         let weights = self.query(calculator, abi::getOperatorWeightsCall { set: self.abi_set(), operator }).await?;
-        Ok(Enrolment {
+        Ok(RegistrationStatus {
             is_operator: self.query(self.delegation, core::isOperatorCall { operator }).await?,
             key: self.registered_key(operator).await?,
             allocations: self.allocations(operator).await?,
@@ -151,7 +152,8 @@ impl<'a> SetContracts<'a> {
         let strategies = self.strategies().await?;
         let max_magnitudes_call = abi::getMaxMagnitudesCall { operator, strategies: strategies.clone() };
         let part = |whole: u64| whole / 100 * u64::from(percent.min(100));
-        let magnitudes = self.query(self.allocation_manager, max_magnitudes_call).await?.into_iter().map(part).collect();
+        let magnitudes =
+            self.query(self.allocation_manager, max_magnitudes_call).await?.into_iter().map(part).collect();
         let params = abi::AllocateParams { set: self.abi_set(), strategies, newMagnitudes: magnitudes };
         let call = abi::modifyAllocationsCall { operator, params: vec![params] };
         Ok(TransactionRequest::call(self.allocation_manager, call.abi_encode()))
@@ -160,14 +162,19 @@ impl<'a> SetContracts<'a> {
     /// The transaction with which an operator joins the set. `data` is for the AVS's own registrar, and usually empty.
     #[must_use]
     pub fn join(&self, operator: Address, data: Bytes) -> TransactionRequest {
-        let params = core::RegisterParams { avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id], data };
-        TransactionRequest::call(self.allocation_manager, core::registerForOperatorSetsCall { operator, params }.abi_encode())
+        let params =
+            core::RegisterParams { avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id], data };
+        TransactionRequest::call(
+            self.allocation_manager,
+            core::registerForOperatorSetsCall { operator, params }.abi_encode(),
+        )
     }
 
     /// The transaction with which an operator leaves the set.
     #[must_use]
     pub fn leave(&self, operator: Address) -> TransactionRequest {
-        let params = core::DeregisterParams { operator, avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id] };
+        let params =
+            core::DeregisterParams { operator, avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id] };
         TransactionRequest::call(self.allocation_manager, core::deregisterFromOperatorSetsCall { params }.abi_encode())
     }
 }

@@ -182,7 +182,8 @@ pub async fn update(
     };
     let (mut tables, tree) = as_of(source, block.into(), read).await?;
     let position = tables.iter().position(|table| (table.avs, table.id) == (set.avs, set.id));
-    let missing = || Error::InvalidInput(format!("EigenLayer has computed no table for operator set {} of {}", set.id, set.avs));
+    let missing =
+        || Error::InvalidInput(format!("EigenLayer has computed no table for operator set {} of {}", set.id, set.avs));
     let position = position.ok_or_else(missing)?;
     let index = u32::try_from(position).unwrap_or(u32::MAX);
     let proof = tree.proof(position);

@@ -190,18 +190,18 @@ async fn a_set_stays_as_it_was_when_an_operator_leaves() {
     let coordinator = avs.coordinator().await;
     let leaving = &avs.members[1];
     let operator = leaving.wallet.address();
-    let enrolment = coordinator.enrolment(operator, &[0, 1]).await.unwrap();
-    assert!(enrolment.is_operator && enrolment.is_registered);
-    assert_eq!(enrolment.socket, "http://127.0.0.1:8100");
-    assert_eq!(enrolment.quorums.iter().map(|quorum| quorum.is_member).collect::<Vec<_>>(), [true, false]);
-    assert_eq!((enrolment.quorums[1].stake, enrolment.quorums[1].minimum_stake), (1_000, 1));
+    let registration_status = coordinator.registration_status(operator, &[0, 1]).await.unwrap();
+    assert!(registration_status.is_operator && registration_status.is_registered);
+    assert_eq!(registration_status.socket, "http://127.0.0.1:8100");
+    assert_eq!(registration_status.quorums.iter().map(|quorum| quorum.is_member).collect::<Vec<_>>(), [true, false]);
+    assert_eq!((registration_status.quorums[1].stake, registration_status.quorums[1].minimum_stake), (1_000, 1));
 
     let change = coordinator.update_socket("http://127.0.0.1:9");
     avs.setup(leaving).run(&change).await.unwrap();
-    assert_eq!(avs.coordinator().await.enrolment(operator, &[0]).await.unwrap().socket, "http://127.0.0.1:9");
+    assert_eq!(avs.coordinator().await.registration_status(operator, &[0]).await.unwrap().socket, "http://127.0.0.1:9");
     avs.setup(leaving).run(&coordinator.deregister(operator, &[0])).await.unwrap();
     let after = avs.world.head().await;
-    assert!(!avs.coordinator().await.enrolment(operator, &[0]).await.unwrap().is_registered);
+    assert!(!avs.coordinator().await.registration_status(operator, &[0]).await.unwrap().is_registered);
     assert_eq!(avs.set(after, &[0]).await.operators.len(), 2);
     assert_eq!(avs.set(before, &[0]).await, set);
     let old = avs.question(before, &[0], &[1]).await;

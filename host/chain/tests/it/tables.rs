@@ -5,7 +5,7 @@ use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_aggregation::{Operators, contract_parts};
 use eigenshift_bls::{Curve, SecretKey, Signature};
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::registry::members::SetContracts;
+use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
@@ -89,15 +89,15 @@ impl Avs {
         set
     }
 
-    async fn contracts(&self, set: &TableRegistry) -> SetContracts<'_> {
-        SetContracts::find(self.world.chain(), *set, self.world.head().await.hash).await.unwrap()
+    async fn contracts(&self, set: &TableRegistry) -> OperatorSetContracts<'_> {
+        OperatorSetContracts::find(self.world.chain(), *set, self.world.head().await.hash).await.unwrap()
     }
 
     async fn register(&self, set: &TableRegistry, member: usize) {
         let contracts = self.contracts(set).await;
         let setup = self.setup(member);
         let operator = self.members[member].address();
-        if !contracts.enrolment(self.world.chain(), operator).await.unwrap().is_operator {
+        if !contracts.registration_status(self.world.chain(), operator).await.unwrap().is_operator {
             setup.run(&contracts.become_operator("")).await.unwrap();
         }
         setup.run(&contracts.register_key(operator, &key(member, set)).await.unwrap()).await.unwrap();
@@ -324,13 +324,13 @@ async fn an_operator_that_registers_is_in_the_next_table() {
     avs.transport(&[set]).await;
     let chain = avs.world.chain();
     let operator = avs.members[1].address();
-    let before = avs.contracts(&set).await.enrolment(chain, operator).await.unwrap();
+    let before = avs.contracts(&set).await.registration_status(chain, operator).await.unwrap();
     assert!(!before.is_operator && before.key.is_none() && !before.is_member);
     assert_eq!((before.allocations[0].magnitude, before.weights), (0, vec![]));
     assert_eq!((before.table, before.is_in_table), (Some(avs.table(&set).await), Some(false)));
 
     avs.register(&set, 1).await;
-    let after = avs.contracts(&set).await.enrolment(chain, operator).await.unwrap();
+    let after = avs.contracts(&set).await.registration_status(chain, operator).await.unwrap();
     assert!(after.is_operator && after.key.is_some() && after.is_member);
     assert_eq!((after.allocations[0].magnitude, after.allocations[0].pending), (10_u64.pow(17), 0));
     assert_eq!((after.weights, after.is_in_table), (vec![Stake::from(DEPOSIT / 10)], Some(false)));
@@ -338,7 +338,7 @@ async fn an_operator_that_registers_is_in_the_next_table() {
     assert!(registry::is_registered(chain, registry, operator, avs.world.head().await.hash).await.unwrap());
 
     avs.transport(&[set]).await;
-    assert_eq!(avs.contracts(&set).await.enrolment(chain, operator).await.unwrap().is_in_table, Some(true));
+    assert_eq!(avs.contracts(&set).await.registration_status(chain, operator).await.unwrap().is_in_table, Some(true));
 
     // The last operator takes the place of the one that leaves.
     let leave = avs.contracts(&set).await.leave(avs.members[0].address());

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eigenshift_config::listener_url;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
-use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
+use eigenshift_env::files::{FileError, file_error, is_utf16, not_utf8, read_text};
 use eigenshift_types::AvsId;
 
 use super::{Config, validate};
@@ -31,7 +31,7 @@ enum ParseError {
 /// releases accepted.
 pub fn read(path: &Path) -> Result<Config, FileError> {
     let (text, config) = read_unchecked(path)?;
-    validate_config(&text, config).map_err(|why| file(path, why))
+    validate_config(&text, config).map_err(|why| file_error(path, why))
 }
 
 /// Returns the configuration errors that [`read`] may tolerate.
@@ -53,10 +53,10 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
     let is_system = path == Path::new(FILE) && is_missing(path) && !is_missing(Path::new(SYSTEM_FILE));
     let path = if is_system { Path::new(SYSTEM_FILE) } else { path };
     if is_missing(path) {
-        return Err(file(path, "there is no such file: name the configuration with --config, or write one"));
+        return Err(file_error(path, "there is no such file: name the configuration with --config, or write one"));
     }
     let text = read_text(path, MAX_CONFIG_BYTES)?;
-    let mut config = deserialize(&text).map_err(|why| file(path, why))?;
+    let mut config = deserialize(&text).map_err(|why| file_error(path, why))?;
     let base = path.parent().unwrap_or(Path::new("."));
     let resolve = |path: &mut PathBuf| *path = resolve_path(base, path);
     resolve(&mut config.node.data_dir);

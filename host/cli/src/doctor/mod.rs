@@ -14,7 +14,7 @@ use eigenshift_chain::Chain;
 use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, MemberStatus};
-use eigenshift_env::files::{create_private, exposed, file, unusable};
+use eigenshift_env::files::{create_private, file_error, file_io_error, world_readable_warning};
 use eigenshift_env::{Env, proxy};
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
@@ -157,7 +157,7 @@ async fn check_plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
     let load = async {
         let host = author::host(env)?;
         let manifest = Manifest::parse(files.bundle.manifest()).map_err(|error| AuthorError::Load(error.into()))?;
-        let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
+        let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
         let keyvalue = author::store(env, &manifest, folder.path()).await?;
         let tenant = host.tenant_with(eigenshift_plugin::TenantOptions { keyvalue, ..files.provided() });
         host.load_for(&tenant, files.bundle.clone(), &provided::grants(avs)).await.map_err(AuthorError::Load)?;
@@ -246,7 +246,7 @@ async fn cluster_status(env: &Env, url: &str, avs: &AvsConfig) -> Option<AvsStat
 
 /// Reports the AVS's secret files that are world-readable.
 fn exposed_secrets(avs: &AvsConfig) -> impl Iterator<Item = String> {
-    avs.secret_files().into_iter().filter_map(exposed)
+    avs.secret_files().into_iter().filter_map(world_readable_warning)
 }
 
 /// Explains how to move the operator's key off this machine, if the key is stored on it.
@@ -404,7 +404,7 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     }
     if let Some(to) = &args.report {
         let text = report::collect(path, config, &report.text).await;
-        create_private(to, &text).map_err(|error| unusable(to, &error))?;
+        create_private(to, &text).map_err(|error| file_io_error(to, &error))?;
         say(&format!("{} contains the report: review it before you share it", to.display()));
     }
     match report.failures {

@@ -13,7 +13,7 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Kdf, Keystore, KeystoreErr
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_env::Env;
-use eigenshift_env::files::{create_private, file, unusable};
+use eigenshift_env::files::{create_private, file_error, file_io_error};
 use zeroize::Zeroizing;
 
 pub use error::KeyError;
@@ -184,7 +184,7 @@ fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
         })
     {
         let why = "name a file, or leave --from out and type the key; your shell's history may have the key now";
-        return Err(file(Path::new("--from"), why).into());
+        return Err(file_error(Path::new("--from"), why).into());
     }
     match open::read(path)? {
         Content::Plain(secret) => Ok(secret),
@@ -200,7 +200,7 @@ fn encrypt(to: &NewFile, key: &Key, env: &Env) -> Result<(), KeyError> {
 fn write(path: &Path, key: &Key, text: &str) -> Result<(), KeyError> {
     create_private(path, text).map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => KeyError::Exists(path.to_owned()),
-        _ => unusable(path, &error).into(),
+        _ => file_io_error(path, &error).into(),
     })?;
     say(&format!("wrote {}", path.display()));
     say(&key.public());

@@ -7,7 +7,7 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::{Elsewhere, Signer, Wallet, Web3Signer};
 use eigenshift_env::Env;
-use eigenshift_env::files::{is_utf16, read_erased, warn_if_open, without_bom};
+use eigenshift_env::files::{is_utf16, read_zeroizing, warn_if_world_readable, without_bom};
 use eigenshift_node::OperatorKeys;
 use zeroize::Zeroizing;
 
@@ -25,7 +25,7 @@ pub(super) enum Content {
 }
 
 pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
-    let bytes = read_erased(path, keystore::MAX_LEN as u64)?;
+    let bytes = read_zeroizing(path, keystore::MAX_LEN as u64)?;
     if is_utf16(&bytes) {
         return Err(KeyError::Utf16(path.to_owned()));
     }
@@ -33,7 +33,7 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
     if text.trim_ascii_start().starts_with(b"{") {
         return Ok(Content::Encrypted(Zeroizing::new(text.to_vec())));
     }
-    warn_if_open(path);
+    warn_if_world_readable(path);
     parse_plain_secret(path, std::str::from_utf8(text).unwrap_or_default()).map(Content::Plain)
 }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_env::files::{file, not_utf8, read_private};
+use eigenshift_env::files::{file_error, not_utf8, read_private};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
@@ -90,7 +90,7 @@ impl PasswordArgs {
 /// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
 fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let bytes = read_private(path, MAX_PASSWORD_BYTES as u64)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| file(path, not_utf8(&bytes)))?;
+    let text = std::str::from_utf8(&bytes).map_err(|_| file_error(path, not_utf8(&bytes)))?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.contains('\n') {
         let path = path.display();
@@ -113,7 +113,7 @@ fn prompt_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
 pub(super) fn prompt(question: &str, no_terminal_error: KeyError) -> Result<Zeroizing<String>, KeyError> {
     let terminal = std::io::stdin();
     let Ok(original) = tcgetattr(&terminal) else { return Err(no_terminal_error) };
-    let terminal_error = |error: std::io::Error| KeyError::File(file(Path::new("the terminal"), error));
+    let terminal_error = |error: std::io::Error| KeyError::File(file_error(Path::new("the terminal"), error));
     let mut no_echo = original.clone();
     no_echo.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&terminal, OptionalActions::Flush, &no_echo).map_err(|error| terminal_error(error.into()))?;
@@ -128,6 +128,7 @@ pub(super) fn prompt(question: &str, no_terminal_error: KeyError) -> Result<Zero
         read.and_then(|length| restore_result.map(|()| length)).map_err(|error| terminal_error(error.into()))?;
     let input = line.get(..length).and_then(|bytes| std::str::from_utf8(bytes).ok());
     let input = input.and_then(|text| text.strip_suffix('\n'));
-    let input = input.ok_or_else(|| file(Path::new("the terminal"), "expected a line in UTF-8, up to 4095 bytes"))?;
+    let input =
+        input.ok_or_else(|| file_error(Path::new("the terminal"), "expected a line in UTF-8, up to 4095 bytes"))?;
     Ok(Zeroizing::new(input.to_owned()))
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use eigenshift_chain::TransactionRequest;
-use eigenshift_env::files::{FileError, file, read_bounded, unusable};
+use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
 use eigenshift_types::{Address, keccak256};
 use serde_json::{Value, json};
 
@@ -53,10 +53,10 @@ pub(super) fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
     if path.exists() {
         let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE_BYTES)?).unwrap_or_default();
         if old.get("transactions").is_none() {
-            return Err(file(path, "the file exists, and is not a Safe batch; choose another name"));
+            return Err(file_error(path, "the file exists, and is not a Safe batch; choose another name"));
         }
     }
-    std::fs::write(path, format!("{batch:#}\n")).map_err(|error| unusable(path, &error))
+    std::fs::write(path, format!("{batch:#}\n")).map_err(|error| file_io_error(path, &error))
 }
 
 #[cfg(test)]

@@ -50,8 +50,9 @@ impl Operator {
             let Err(error) = result else { continue };
             // The usual reason for a failure here is too little stake. In that case, add the shortfall to the error.
             if what == REGISTER && self.avs.registry_kind == RegistryKind::Middleware {
-                let enrolment = self.coordinator().await?.enrolment(self.wallet.address(), &self.quorums).await?;
-                if let Some(shortfall) = self.missing_stake(&enrolment) {
+                let registration_status =
+                    self.coordinator().await?.registration_status(self.wallet.address(), &self.quorums).await?;
+                if let Some(shortfall) = self.missing_stake(&registration_status) {
                     return Err(OperatorError::TooLittleStake { error: Box::new(error), shortfall }.into());
                 }
             }

@@ -15,10 +15,10 @@ impl Operator {
     /// Shows the operator's registration with an operator set, and its entry in the newest operator table.
     async fn show_operator_set(&self, set: TableRegistry) -> Result<(), CliError> {
         let contracts = self.set_contracts(set).await?;
-        let enrolment = contracts.enrolment(&self.chain, self.wallet.address()).await?;
-        say(&format!("operator of EigenLayer  {}", yes_no(enrolment.is_operator)));
-        say(&format!("BLS key registered  {}", yes_no(enrolment.key.is_some())));
-        for part in &enrolment.allocations {
+        let registration_status = contracts.registration_status(&self.chain, self.wallet.address()).await?;
+        say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
+        say(&format!("BLS key registered  {}", yes_no(registration_status.key.is_some())));
+        for part in &registration_status.allocations {
             // A magnitude of 1e18 is 100%.
             let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
             let pending = match part.pending {
@@ -27,10 +27,10 @@ impl Operator {
             };
             say(&format!("allocated of {}  {} %{pending}", part.strategy, percent(part.magnitude.into())));
         }
-        say(&format!("member of operator set {}  {}", set.id, yes_no(enrolment.is_member)));
-        let weights: Vec<String> = enrolment.weights.iter().map(ToString::to_string).collect();
+        say(&format!("member of operator set {}  {}", set.id, yes_no(registration_status.is_member)));
+        let weights: Vec<String> = registration_status.weights.iter().map(ToString::to_string).collect();
         say(&format!("weight in the next operator table  {}", weights.join(", ")));
-        let Some(table) = &enrolment.table else {
+        let Some(table) = &registration_status.table else {
             say("note: the AVS's chain has no operator table yet; EigenLayer transports one each week");
             say("If yours is late, try `eigenshift operator update-table`.");
             return Ok(());
@@ -47,7 +47,7 @@ impl Operator {
         say(&format!("newest operator table  {hours} hours old, {state}"));
         say(&format!(
             "operator in that table  {}",
-            enrolment.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
+            registration_status.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
         ));
         Ok(())
     }
@@ -57,11 +57,11 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     let account = operator.wallet.address();
     say(&format!("operator  {account}"));
     if operator.avs.registry_kind == RegistryKind::Middleware {
-        let enrolment = operator.coordinator().await?.enrolment(account, &operator.quorums).await?;
-        say(&format!("operator of EigenLayer  {}", yes_no(enrolment.is_operator)));
-        say(&format!("registered with the AVS  {}", yes_no(enrolment.is_registered)));
-        say(&format!("published URL  {:?}", enrolment.socket));
-        for quorum in &enrolment.quorums {
+        let registration_status = operator.coordinator().await?.registration_status(account, &operator.quorums).await?;
+        say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
+        say(&format!("registered with the AVS  {}", yes_no(registration_status.is_registered)));
+        say(&format!("published URL  {:?}", registration_status.socket));
+        for quorum in &registration_status.quorums {
             say(&format!(
                 "quorum {}  member: {}, stake {}, minimum {}",
                 quorum.number,
@@ -70,10 +70,10 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
                 quorum.minimum_stake
             ));
         }
-        if let Some(stake) = operator.missing_stake(&enrolment).filter(|_| enrolment.is_operator) {
+        if let Some(stake) = operator.missing_stake(&registration_status).filter(|_| registration_status.is_operator) {
             say(&format!("note: {stake}"));
         }
-        if is_foreign_socket(&enrolment.socket) {
+        if is_foreign_socket(&registration_status.socket) {
             say("note: another program published this socket; replace it with `eigenshift operator update-socket`");
         }
     }

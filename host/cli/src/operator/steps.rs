@@ -1,8 +1,8 @@
 //! Reads the chain to determine which transactions the operator still has to send.
 
 use alloy_sol_types::{SolCall, SolValue, sol};
-use eigenshift_chain::registry::enrol::{Coordinator, Enrolment};
-use eigenshift_chain::registry::members::{Allocation, SetContracts};
+use eigenshift_chain::registry::enrol::{Coordinator, RegistrationStatus};
+use eigenshift_chain::registry::members::{Allocation, OperatorSetContracts};
 use eigenshift_chain::registry::table;
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::{Chain, TransactionRequest, registry};
@@ -61,21 +61,21 @@ impl Operator {
         }
         let url = self.public_url()?;
         let coordinator = self.coordinator().await?;
-        let enrolment = coordinator.enrolment(account, &self.quorums).await?;
-        self.check_key(enrolment.key)?;
-        if !enrolment.is_operator {
+        let registration_status = coordinator.registration_status(account, &self.quorums).await?;
+        self.check_key(registration_status.key)?;
+        if !registration_status.is_operator {
             return Ok(Some(("become an operator of EigenLayer", coordinator.become_operator(metadata_url))));
         }
         let missing: Vec<u8> =
-            enrolment.quorums.iter().filter(|quorum| !quorum.is_member).map(|quorum| quorum.number).collect();
+            registration_status.quorums.iter().filter(|quorum| !quorum.is_member).map(|quorum| quorum.number).collect();
         if !missing.is_empty() {
             // Registering also overwrites the socket of the quorums that the operator is already in.
-            let is_in_use = enrolment.is_registered && is_foreign_socket(&enrolment.socket);
-            let socket = if is_in_use { &enrolment.socket } else { url };
+            let is_in_use = registration_status.is_registered && is_foreign_socket(&registration_status.socket);
+            let socket = if is_in_use { &registration_status.socket } else { url };
             let request = coordinator.register(account, &self.bls, socket, &missing).await?;
             return Ok(Some((REGISTER, request)));
         }
-        let is_up_to_date = enrolment.socket == url || is_foreign_socket(&enrolment.socket);
+        let is_up_to_date = registration_status.socket == url || is_foreign_socket(&registration_status.socket);
         Ok((!is_up_to_date).then(|| (PUBLISH, coordinator.update_socket(url))))
     }
 
@@ -86,11 +86,11 @@ impl Operator {
         };
         let url = self.public_url()?;
         let coordinator = self.coordinator().await?;
-        let enrolment = coordinator.enrolment(self.wallet.address(), &[]).await?;
-        if !enrolment.is_registered {
+        let registration_status = coordinator.registration_status(self.wallet.address(), &[]).await?;
+        if !registration_status.is_registered {
             return Err(OperatorError::NotRegistered.into());
         }
-        Ok((enrolment.socket != url).then(|| coordinator.update_socket(url)))
+        Ok((registration_status.socket != url).then(|| coordinator.update_socket(url)))
     }
 
     /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain already has that table.
@@ -117,9 +117,9 @@ impl Operator {
         Ok(Some((REGISTER, TransactionRequest::call(contract, data))))
     }
 
-    pub(super) async fn set_contracts(&self, set: TableRegistry) -> Result<SetContracts<'_>, CliError> {
+    pub(super) async fn set_contracts(&self, set: TableRegistry) -> Result<OperatorSetContracts<'_>, CliError> {
         let head = self.source.head().await?.block;
-        Ok(SetContracts::find(&self.source, set, head.hash).await?)
+        Ok(OperatorSetContracts::find(&self.source, set, head.hash).await?)
     }
 
     /// Does the same as `next_step` for an operator set. Once all steps are done, the next operator table includes the operator.
@@ -130,21 +130,21 @@ impl Operator {
     ) -> Result<Option<(&'static str, TransactionRequest)>, CliError> {
         let contracts = self.set_contracts(set).await?;
         let account = self.wallet.address();
-        let enrolment = contracts.enrolment(&self.chain, account).await?;
-        self.check_key(enrolment.key)?;
-        if !enrolment.is_operator {
+        let registration_status = contracts.registration_status(&self.chain, account).await?;
+        self.check_key(registration_status.key)?;
+        if !registration_status.is_operator {
             return Ok(Some(("become an operator of EigenLayer", contracts.become_operator(metadata_url))));
         }
-        if enrolment.key.is_none() {
+        if registration_status.key.is_none() {
             return Ok(Some(("register the BLS key", contracts.register_key(account, &self.bls).await?)));
         }
-        if enrolment.allocations.is_empty() {
+        if registration_status.allocations.is_empty() {
             return Err(OperatorError::NoStrategies.into());
         }
         let is_allocated = |part: &Allocation| part.magnitude > 0 || part.pending > 0;
         let manager = contracts.allocation_manager();
         let allocations = Allocations { source: &self.source, manager, operator: account };
-        if let Some(percent) = self.avs.allocate.filter(|_| !enrolment.allocations.iter().any(is_allocated)) {
+        if let Some(percent) = self.avs.allocate.filter(|_| !registration_status.allocations.iter().any(is_allocated)) {
             match allocations.until_allocating().await? {
                 Wait::No => {}
                 Wait::Until(block) => return Err(self.not_yet_error(block, MAY_ALLOCATE).await?),
@@ -153,7 +153,7 @@ impl Operator {
             }
             return Ok(Some(("allocate stake to the AVS", contracts.allocate(account, percent).await?)));
         }
-        if enrolment.is_member {
+        if registration_status.is_member {
             return Ok(None);
         }
         match allocations.until_joining(&set).await? {
@@ -193,9 +193,9 @@ impl Operator {
         let account = self.wallet.address();
         let all = (0..coordinator.quorum_count().await?).collect();
         let quorums = if self.quorums.is_empty() { all } else { self.quorums.clone() };
-        let enrolment = coordinator.enrolment(account, &quorums).await?;
+        let registration_status = coordinator.registration_status(account, &quorums).await?;
         let member: Vec<u8> =
-            enrolment.quorums.iter().filter(|quorum| quorum.is_member).map(|quorum| quorum.number).collect();
+            registration_status.quorums.iter().filter(|quorum| quorum.is_member).map(|quorum| quorum.number).collect();
         Ok((!member.is_empty()).then(|| coordinator.deregister(account, &member)))
     }
 
@@ -223,9 +223,11 @@ impl Operator {
     }
 
     /// Returns a message if the operator has too little stake for one of the quorums.
-    pub(super) fn missing_stake(&self, enrolment: &Enrolment) -> Option<String> {
-        let understaked =
-            enrolment.quorums.iter().find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
+    pub(super) fn missing_stake(&self, registration_status: &RegistrationStatus) -> Option<String> {
+        let understaked = registration_status
+            .quorums
+            .iter()
+            .find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
         Some(format!(
             "quorum {} needs a stake of {}, and the operator has {}: deposit tokens with EigenLayer, have them delegated to \
              the operator, or allocate them to the AVS",

@@ -566,7 +566,7 @@ async fn a_node_reports_a_degraded_cluster_without_leaking_secrets() {
 
     // One line for each event, and the doctor of a dead operator finds what it cannot reach.
     assert_eq!(since_kill().matches(&down).count(), 1, "{}", log());
-    assert_eq!(log().matches("answered on chain by transaction").count(), 1, "{}", log());
+    assert_eq!(log().matches("result confirmed on chain in transaction").count(), 1, "{}", log());
     let doctor = workspace.command(3, &["doctor"]);
     assert_eq!(doctor.code, Some(1), "{doctor:#?}");
     assert!(doctor.out.contains("BAD ") && doctor.err.contains("bad"), "{doctor:#?}");

@@ -132,7 +132,7 @@ fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
         assert!(out.contains("(your contract)") && out.contains("/3 ("), "{out}");
     }
     let wrong = dev(&["--payload", "EUR"]).err;
-    assert!(wrong.ends_with("or its encoding after 0x\n") && !wrong.contains("ERROR"), "{wrong}");
+    assert!(wrong.ends_with("or 0x-prefixed ABI-encoded hex\n") && !wrong.contains("ERROR"), "{wrong}");
     // Standard input is empty here.
     let out = dev(&["--stdin"]).success();
     assert!(out.contains("my-avs 0.1.0") && !out.contains("asked"), "{out}");
@@ -151,7 +151,7 @@ fn long_a_task_that_every_operator_refuses_fails_the_run_with_their_reasons() {
     let failed = finish(command.arg(payload), TIMEOUT);
     assert_eq!(failed.code, Some(1));
     assert!(failed.err.contains("1 of 1 tasks have no result"), "{failed:#?}");
-    let why = "operator 1, operator 2, operator 3: has no answer: the plugin refuses the task: the square of";
+    let why = "operator 1, operator 2, operator 3: has no response: the plugin refuses the task: the square of";
     assert!(failed.out.contains(why), "{failed:#?}");
     for operator in 1..=3 {
         assert!(failed.err.contains(&format!("operator{{number={operator}}}")), "{failed:#?}");
@@ -236,7 +236,7 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     assert!(compiled.contains("6042"));
     std::fs::write(&contract, compiled.replace("6042", "60ff")).unwrap();
     let mut dev = Dev::start(workspace.path(), &[]);
-    dev.wait(0, "answered; the contract refuses the answer: ThresholdNotMet(signedStake ");
+    dev.wait(0, "signed; the contract refuses the result: ThresholdNotMet(signedStake ");
 }
 
 /// The address of the service in the example of the plugin `http-bridge`.

@@ -8,7 +8,7 @@ use alloy_sol_types::SolValue;
 use eigenshift_bls::keystore::Kdf;
 use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions, Mining};
 use eigenshift_chain::registry::enrol::Coordinator;
-use eigenshift_chain::registry::members::SetContracts;
+use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet};
 use eigenshift_env::Env;
 use eigenshift_node::local::setup;
@@ -310,7 +310,7 @@ async fn an_operator_that_must_wait_for_eigenlayer_learns_until_when() {
     let by_operator = setup(&chain, &env, &operator);
     source.core.deposit(&by_operator, 1_000).await;
     let head = chain.head().await.unwrap().block.hash;
-    let registry = SetContracts::find(&chain, set, head).await.unwrap();
+    let registry = OperatorSetContracts::find(&chain, set, head).await.unwrap();
     by_operator.run(&registry.become_operator("")).await.unwrap();
     forget_allocation_delay(&chain, source.core.allocations, operator.address()).await;
 

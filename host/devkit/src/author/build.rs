@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use eigenshift_build::{Library, cache_folder, encode};
-use eigenshift_env::files::{file, read_bounded, read_text};
+use eigenshift_env::files::{file_error, read_bounded, read_text};
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
@@ -44,7 +44,7 @@ const NODE_ADVICE: &str = "install Node.js 20 or later with npm (https://nodejs.
 /// Builds a project, and prints the component's size, digest and imports. Blocks the thread, for minutes at the first
 /// build.
 pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
-    let folder = std::fs::canonicalize(&args.folder).map_err(|error| file(&args.folder, error))?;
+    let folder = std::fs::canonicalize(&args.folder).map_err(|error| file_error(&args.folder, error))?;
     let language = project::language(&folder)?;
     // Report an invalid manifest now, not after a long build.
     Project::at(&folder).manifest()?;
@@ -73,7 +73,7 @@ pub(super) fn temp_component_path(folder: &Path) -> PathBuf {
 
 pub(super) fn finish(folder: &Path) -> Result<(), AuthorError> {
     let path = folder.join(COMPONENT);
-    Ok(std::fs::rename(temp_component_path(folder), &path).map_err(|error| file(&path, error))?)
+    Ok(std::fs::rename(temp_component_path(folder), &path).map_err(|error| file_error(&path, error))?)
 }
 
 /// The folder in which cargo builds a project.
@@ -85,7 +85,7 @@ fn target(folder: &Path) -> PathBuf {
 pub fn module(folder: &Path) -> Result<PathBuf, AuthorError> {
     let manifest = folder.join("Cargo.toml");
     let name = crate_name(&read_text(&manifest, MAX_LOCK_BYTES)?);
-    let name = name.ok_or_else(|| file(&manifest, "there is no name in [package]"))?;
+    let name = name.ok_or_else(|| file_error(&manifest, "there is no name in [package]"))?;
     Ok(eigenshift_build::module(&target(folder), &name))
 }
 
@@ -106,10 +106,10 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
         ruint::compiler_too_old(&manifest, ruint::compiler(folder)).unwrap_or(error)
     })?;
     let bytes = std::fs::read(&module).map_err(|error| {
-        file(&module, format!("{error}; does Cargo.toml have crate-type = [\"cdylib\", \"rlib\"] in its [lib]?"))
+        file_error(&module, format!("{error}; does Cargo.toml have crate-type = [\"cdylib\", \"rlib\"] in its [lib]?"))
     })?;
     let unfinished = temp_component_path(folder);
-    std::fs::write(&unfinished, encode(&bytes)?).map_err(|error| file(&unfinished, error))?;
+    std::fs::write(&unfinished, encode(&bytes)?).map_err(|error| file_error(&unfinished, error))?;
     finish(folder)
 }
 
@@ -134,7 +134,7 @@ pub(super) fn install_once(
         return Ok(());
     }
     install()?;
-    Ok(std::fs::write(&stamp, lock).map_err(|error| file(&stamp, error))?)
+    Ok(std::fs::write(&stamp, lock).map_err(|error| file_error(&stamp, error))?)
 }
 
 fn javascript(folder: &Path) -> Result<(), AuthorError> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use eigenshift_env::files::{FileError, file};
+use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::inspect::{Interface, Report, inspect};
 use eigenshift_plugin::{Grants, Import, Manifest, files};
 use eigenshift_types::Bundle;
@@ -41,14 +41,14 @@ fn import(text: &str) -> Result<Import, UnknownImport> {
 
 pub fn show(args: &InspectArgs) -> Result<(), FileError> {
     let component = files::component(&args.component)?;
-    let report = inspect(&component).map_err(|error| file(&args.component, error))?;
+    let report = inspect(&component).map_err(|error| file_error(&args.component, error))?;
     println!("{report}");
     let Some(path) = &args.manifest else { return Ok(()) };
     let text = files::manifest(path)?;
-    let manifest = Manifest::parse(&text).map_err(|error| file(path, error.without_file()))?;
+    let manifest = Manifest::parse(&text).map_err(|error| file_error(path, error.without_file()))?;
     // Only warn: a cluster may still run a manifest that would be rejected in a new bundle.
     if let Err(why) = Manifest::parse_new(&text) {
-        eprintln!("warning: {}", file(path, why.without_file()));
+        eprintln!("warning: {}", file_error(path, why.without_file()));
     }
     println!("bundle {}: {} {}", Bundle::new(component, text).digest(), manifest.name, manifest.version);
     let grants = args.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());

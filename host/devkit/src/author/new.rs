@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 
 use super::error::AuthorError;
 use super::ruint::{self, Ruint};
@@ -59,16 +59,16 @@ fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    std::fs::create_dir_all(parent).map_err(|error| file(parent, error))?;
+    std::fs::create_dir_all(parent).map_err(|error| file_error(parent, error))?;
     let mut builder = tempfile::Builder::new();
     // By default `tempfile` makes a folder that only this user can read. With 0o777 the user's umask decides.
     builder.prefix(".eigenshift-new-").permissions(Permissions::from_mode(0o777));
-    let unfinished = builder.tempdir_in(parent).map_err(|error| file(parent, error))?;
+    let unfinished = builder.tempdir_in(parent).map_err(|error| file_error(parent, error))?;
     for (name, text) in files {
         let path = unfinished.path().join(name);
         let into = path.parent().unwrap_or(parent);
-        std::fs::create_dir_all(into).map_err(|error| file(into, error))?;
-        std::fs::write(&path, text).map_err(|error| file(&path, error))?;
+        std::fs::create_dir_all(into).map_err(|error| file_error(into, error))?;
+        std::fs::write(&path, text).map_err(|error| file_error(&path, error))?;
     }
     // `rename` replaces an empty folder, and fails if the folder has files.
     match std::fs::rename(unfinished.path(), folder) {
@@ -78,7 +78,7 @@ fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
             Ok(())
         }
         Err(_) if folder.exists() => Err(AuthorError::NotEmpty(folder.to_owned())),
-        Err(error) => Err(file(folder, error).into()),
+        Err(error) => Err(file_error(folder, error).into()),
     }
 }
 

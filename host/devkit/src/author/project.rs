@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_plugin::{Manifest, files};
 use eigenshift_types::Bundle;
 
@@ -64,7 +64,9 @@ impl Project {
     pub fn bundle(&self) -> Result<ProjectBundle, AuthorError> {
         let (manifest, text) = self.manifest()?;
         if !self.component.exists() {
-            return Err(file(&self.component, "there is no such file: `eigenshift plugin build` creates it").into());
+            return Err(
+                file_error(&self.component, "there is no such file: `eigenshift plugin build` creates it").into()
+            );
         }
         Ok(ProjectBundle { bundle: Bundle::new(files::component(&self.component)?, text), manifest })
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use eigenshift_env::files::{file, read_text};
+use eigenshift_env::files::{file_error, read_text};
 use tempfile::TempDir;
 
 use super::build::{MAX_LOCK_BYTES, finish, install_once, run, temp_component_path};
@@ -28,7 +28,7 @@ struct AliasedWit {
 
 impl AliasedWit {
     fn new(project: &Path) -> Result<Self, AuthorError> {
-        let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
+        let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
         let mut copy = Self { folder, interfaces: Vec::new() };
         copy.add(&project.join("wit"), Path::new(""))?;
         Ok(copy)
@@ -36,16 +36,16 @@ impl AliasedWit {
 
     fn add(&mut self, from: &Path, below: &Path) -> Result<(), AuthorError> {
         let into = self.folder.path().join(below);
-        std::fs::create_dir_all(&into).map_err(|error| file(&into, error))?;
+        std::fs::create_dir_all(&into).map_err(|error| file_error(&into, error))?;
         let mut all = String::new();
-        for entry in std::fs::read_dir(from).map_err(|error| file(from, error))? {
-            let entry = entry.map_err(|error| file(from, error))?;
+        for entry in std::fs::read_dir(from).map_err(|error| file_error(from, error))? {
+            let entry = entry.map_err(|error| file_error(from, error))?;
             if entry.path().is_dir() {
                 self.add(&entry.path(), &below.join(entry.file_name()))?;
             } else if entry.path().extension().is_some_and(|extension| extension == "wit") {
                 let text = read_text(&entry.path(), MAX_LOCK_BYTES)?.replace(WASI, WASI_ALIAS);
                 let path = into.join(entry.file_name());
-                std::fs::write(&path, &text).map_err(|error| file(&path, error))?;
+                std::fs::write(&path, &text).map_err(|error| file_error(&path, error))?;
                 all += &text;
             }
         }
@@ -64,7 +64,7 @@ impl AliasedWit {
         if self.interfaces.is_empty() {
             return Ok(Vec::new());
         }
-        let types = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
+        let types = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
         let written = types.path().join("types");
         bindings(&written)?;
         let option = |(package, version, interface): &(String, String, String)| {
@@ -81,14 +81,14 @@ impl AliasedWit {
 
 /// Restores the WASI namespace in a built component.
 fn restore_wasi_names(component: &Path) -> Result<(), AuthorError> {
-    let mut bytes = std::fs::read(component).map_err(|error| file(component, error))?;
+    let mut bytes = std::fs::read(component).map_err(|error| file_error(component, error))?;
     let all = bytes.windows(WASI_ALIAS.len()).enumerate().filter(|(_, name)| *name == WASI_ALIAS.as_bytes());
     for at in all.map(|(at, _)| at).collect::<Vec<_>>() {
         if let Some(name) = bytes.get_mut(at..at + WASI.len()) {
             name.copy_from_slice(WASI.as_bytes());
         }
     }
-    Ok(std::fs::write(component, bytes).map_err(|error| file(component, error))?)
+    Ok(std::fs::write(component, bytes).map_err(|error| file_error(component, error))?)
 }
 
 /// Builds a project in Python. Runs its tests first.
@@ -113,7 +113,7 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
         let (hashed, plain): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.contains("--hash"));
         for (name, lines) in [("hashed.txt", hashed), ("plain.txt", plain)] {
             let path = folder.join(".venv").join(name);
-            std::fs::write(&path, lines.join("\n")).map_err(|error| file(&path, error))?;
+            std::fs::write(&path, lines.join("\n")).map_err(|error| file_error(&path, error))?;
             let mut pip = own();
             pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:", "-r"]);
             run(pip.arg(path), "pip install", ADVICE)?;

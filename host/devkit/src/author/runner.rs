@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_build::cache_folder;
 use eigenshift_chain::Chain;
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file};
+use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::egress::Policy;
 use eigenshift_plugin::{
     Answers, ChainReader, CompileLimits, Compiler, Grants, Host, HostOptions, HttpPolicy, Import, KeyValueStore,
@@ -248,12 +248,12 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
         return Ok(None);
     }
     let path = folder.join(format!("{}.redb", hex::encode(env.random_32())));
-    let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE_CAPACITY).map_err(|error| file(&path, error))?;
+    let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE_CAPACITY).map_err(|error| file_error(&path, error))?;
     let env = env.clone();
     let own = pool.clone();
     let store_path = path.clone();
     let opened = pool.run(move || KeyValueStore::open(&env, &store_path, own, STORE_CACHE_BYTES)).await;
-    opened.map_err(|error| file(&path, error))?.map(Some).map_err(|error| file(&path, error))
+    opened.map_err(|error| file_error(&path, error))?.map(Some).map_err(|error| file_error(&path, error))
 }
 
 /// The chain and HTTP sources that serve a plugin's reads.
@@ -277,7 +277,7 @@ pub async fn test_version(
     if tasks.tasks.is_empty() && manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
-    let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
+    let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
     let answers = Arc::clone(&data_sources.hosts) as Arc<dyn Answers>;
     let is_online = data_sources.hosts.is_online && manifest.imports.contains(&Import::Http);
     let roots = is_online.then(|| Roots::for_plugin(RECORDED)).flatten();

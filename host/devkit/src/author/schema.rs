@@ -184,11 +184,16 @@ mod tests {
         assert_eq!(schema.format_request(&request), "station 42");
         let more = vec![(alloy_primitives::FixedBytes([1, 2]), true)];
         let response = (U256::from(7), I256::unchecked_from(-3), "cold".to_owned(), more).abi_encode();
-        assert_eq!(schema.format_response(&response.into()), "taskIndex 7, celsius -3, note \"cold\", more [(0x0102, true)]");
+        assert_eq!(
+            schema.format_response(&response.into()),
+            "taskIndex 7, celsius -3, note \"cold\", more [(0x0102, true)]"
+        );
         for unknown in [Schema::of("JSON"), Schema::of("-> (no type)"), Schema::default()] {
             assert_eq!(unknown.format_response(&Bytes::from_static(b"{\"rate\": 1}")), "{\"rate\": 1}");
             assert_eq!(unknown.format_response(&Bytes::from_static(&[0xff])), "0xff");
-            assert!(unknown.format_request(&B256::repeat_byte(255).to_vec().repeat(3).into()).ends_with(".. (96 bytes)"));
+            assert!(
+                unknown.format_request(&B256::repeat_byte(255).to_vec().repeat(3).into()).ends_with(".. (96 bytes)")
+            );
         }
         assert_eq!(schema.format_request(&Bytes::new()), "0x");
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Header};
 use eigenshift_config::toml::TomlError;
-use eigenshift_env::files::{file, read_bounded, read_text, without_bom};
+use eigenshift_env::files::{file_error, read_bounded, read_text, without_bom};
 use eigenshift_plugin::manifest::{ConfigValue, Golden};
 use eigenshift_plugin::{SecretError, SecretValue, Secrets};
 use eigenshift_types::ids::InvalidId;
@@ -426,7 +426,7 @@ impl Tasks {
         let read = |(name, path): &(String, PathBuf)| {
             let value = read_bounded(path, MAX_FILE_BYTES)?;
             let value = SecretValue::new(Zeroizing::new(without_bom(&value).trim_ascii_end().to_vec()));
-            Ok((name.clone(), value.map_err(|why| file(path, why))?))
+            Ok((name.clone(), value.map_err(|why| file_error(path, why))?))
         };
         let given = files.iter().map(read).collect::<Result<Vec<_>, AuthorError>>()?;
         self.secrets = self.secrets.with(given);
@@ -440,7 +440,7 @@ pub fn read(path: &Path) -> Result<Option<(Tasks, String)>, AuthorError> {
         return Ok(None);
     }
     let text = read_text(path, MAX_FILE_BYTES)?;
-    let tasks = parse(&text).map_err(|why| AuthorError::Tasks(file(path, why)))?;
+    let tasks = parse(&text).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
     Ok(Some((tasks, text)))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use clap::Args;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file};
+use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::Limits;
 
 use super::error::AuthorError;
@@ -266,7 +266,7 @@ fn save(path: &Path, text: &str, tasks: &Tasks, versions: &[TestedVersion]) -> R
     let runs = versions.iter().flat_map(|version| &version.runs);
     let updates = tasks.tasks.iter().zip(runs).map(|(task, runs)| TaskUpdate::of(task, runs.first.result.clone()));
     let updates: Vec<TaskUpdate> = updates.collect();
-    let new = record(text, &updates).map_err(|why| AuthorError::Tasks(file(path, why)))?;
+    let new = record(text, &updates).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
     replace(path, &new)?;
     println!("recorded {} results in {}", updates.len(), path.display());
     Ok(())
@@ -275,11 +275,11 @@ fn save(path: &Path, text: &str, tasks: &Tasks, versions: &[TestedVersion]) -> R
 /// Writes a new file and renames it to `path`, so that the file is always complete. Keeps the old file's permissions.
 fn replace(path: &Path, text: &str) -> Result<(), FileError> {
     let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let new = tempfile::NamedTempFile::new_in(folder).map_err(|error| file(folder, error))?;
-    std::fs::write(new.path(), text).map_err(|error| file(new.path(), error))?;
+    let new = tempfile::NamedTempFile::new_in(folder).map_err(|error| file_error(folder, error))?;
+    std::fs::write(new.path(), text).map_err(|error| file_error(new.path(), error))?;
     if let Ok(old) = std::fs::metadata(path) {
-        std::fs::set_permissions(new.path(), old.permissions()).map_err(|error| file(path, error))?;
+        std::fs::set_permissions(new.path(), old.permissions()).map_err(|error| file_error(path, error))?;
     }
-    new.persist(path).map_err(|error| file(path, error.error))?;
+    new.persist(path).map_err(|error| file_error(path, error.error))?;
     Ok(())
 }

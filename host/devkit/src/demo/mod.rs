@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use eigenshift_config::{FromText, number_parser};
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_types::{Bytes, TaskIndex};
 
 use crate::{Error, author};
@@ -171,7 +171,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     }
     if let Some(path) = &args.picture {
         // Fail before the run if the file is not writable.
-        std::fs::File::create(path).map_err(|error| file(path, error))?;
+        std::fs::File::create(path).map_err(|error| file_error(path, error))?;
     }
     let prices = Prices::read(args.prices.as_deref())?;
     let first = args.from as usize - 1;
@@ -219,7 +219,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     let kept = stage.stop(args.keep).await;
     view.summary(&run, kept.as_deref());
     if let Some(path) = &args.picture {
-        std::fs::write(path, picture::draw(&run)).map_err(|error| file(path, error))?;
+        std::fs::write(path, picture::draw(&run)).map_err(|error| file_error(path, error))?;
         view.note(&format!("the picture of this run is in {}", path.display()));
     }
     Ok(run)

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use eigenshift_env::files::{FileError, file, read_text};
+use eigenshift_env::files::{FileError, file_error, read_text};
 
 /// Decimals of a price in the feed contracts.
 const DECIMALS: u32 = 8;
@@ -107,8 +107,8 @@ impl Prices {
     /// Reads a file, or the built-in rates of the European Central Bank.
     pub fn read(path: Option<&Path>) -> Result<Self, FileError> {
         match path {
-            None => Self::parse(ECB).map_err(|error| file(Path::new("the built-in prices"), error)),
-            Some(path) => Self::parse(&read_text(path, MAX_FILE_BYTES)?).map_err(|error| file(path, error)),
+            None => Self::parse(ECB).map_err(|error| file_error(Path::new("the built-in prices"), error)),
+            Some(path) => Self::parse(&read_text(path, MAX_FILE_BYTES)?).map_err(|error| file_error(path, error)),
         }
     }
 

@@ -10,7 +10,7 @@ use alloy_primitives::U256;
 use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions};
 use eigenshift_chain::{Chain, EmbeddedChain, Error as ChainError, EthereumChain, EthereumOptions, Wallet};
 use eigenshift_env::Env;
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
@@ -60,7 +60,7 @@ pub fn plugin() -> Bundle {
 fn read(folder: &Path, name: &str) -> Result<Bundle, Error> {
     let component = folder.join(format!("{name}.wasm"));
     if !component.exists() {
-        return Err(file(&component, "there is no such file: `cargo xtask setup` builds the plugins").into());
+        return Err(file_error(&component, "there is no such file: `cargo xtask setup` builds the plugins").into());
     }
     Ok(files::bundle(&component, &folder.join(format!("{name}.avs.toml")))?)
 }

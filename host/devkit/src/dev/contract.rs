@@ -7,7 +7,7 @@ use alloy_json_abi::JsonAbi;
 use alloy_primitives::{Address, Bytes};
 use eigenshift_chain::revert;
 use eigenshift_config::{ValueError, verify_checksums};
-use eigenshift_env::files::{file, read_text};
+use eigenshift_env::files::{file_error, read_text};
 use serde_json::Value;
 
 use crate::author::{AuthorError, format_fields};
@@ -144,7 +144,7 @@ impl Contract {
     /// Reads a compiler's JSON. `given` are the arguments for the constructor. Blocks the thread.
     pub fn read(path: &Path, given: &[String]) -> Result<Self, AuthorError> {
         let text = read_text(path, MAX_ARTIFACT_BYTES)?;
-        Self::parse(&text, given).map_err(|why| AuthorError::Contract(file(path, why)))
+        Self::parse(&text, given).map_err(|why| AuthorError::Contract(file_error(path, why)))
     }
 
     fn parse(text: &str, given: &[String]) -> Result<Self, ArtifactError> {

@@ -6,7 +6,7 @@ use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY};
 use eigenshift_chain::{Chain, Wallet};
 use eigenshift_engine::{AvsHandle, Publication, Triggered};
 use eigenshift_env::Env;
-use eigenshift_env::files::file;
+use eigenshift_env::files::file_error;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::activation_hash;
 use eigenshift_ledger::settings::{Expiry, Mode};
@@ -104,7 +104,7 @@ impl Stage {
             grants: Grants { config: tasks.config.clone(), ..Grants::for_author(&plugin.manifest) },
             provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.clone(), http, sources },
             has_contract: !matches!(target, Target::Cluster),
-            scratch: tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?,
+            scratch: tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?,
             cluster: LocalCluster::new(env, Arc::new(chain))?,
         };
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.

@@ -57,7 +57,9 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
     }
     loop {
         let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
-        let Some(current_join) = current_join.filter(|current_join| (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http)) else {
+        let Some(current_join) = current_join
+            .filter(|current_join| (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http))
+        else {
             return;
         };
         let refusal = ctx.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());

@@ -87,11 +87,13 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
         return Vec::new();
     }
     // Reports from an earlier shadow run do not count: each run starts from scratch.
-    let shadow_proposals = state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
+    let shadow_proposals =
+        state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
     let can_start = |digest: &B256| {
         local.loaded.contains(digest) && !local.in_shadow_run.contains(digest) && !is_revoked(state, *digest)
     };
-    let shadows = shadow_proposals.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
+    let shadows =
+        shadow_proposals.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
     // A node that loads the active bundle late still reports it, because leadership is transferred only to members that have it.
     let active = state.bundle_reports.contains_key(&state.bundle).then_some((&state.bundle, None));
     let proposed = state.proposals.iter().map(|(digest, proposal)| (digest, proposal.publication.shadow));
@@ -133,8 +135,9 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
     };
-    let is_ready =
-        |digest: &B256| rules::is_ready(state, *digest, set) && !awaits_shadow_verdict(digest) && !is_revoked(state, *digest);
+    let is_ready = |digest: &B256| {
+        rules::is_ready(state, *digest, set) && !awaits_shadow_verdict(digest) && !is_revoked(state, *digest)
+    };
     let ready = proposed(state).into_iter().find(is_ready);
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
@@ -147,7 +150,7 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         return None;
     }
     // Prefer a proposed bundle to a rollback: it may contain the fix. `rollback_target` scans all retained tasks, so it runs last.
-    let fails = || !state.former_bundles.is_empty() && rules::active_fails(state, set);
+    let fails = || !state.former_bundles.is_empty() && rules::active_bundle_fails(state, set);
     let roll_back = || fails().then(|| rollback_target(state, &local.rolled_back)).flatten();
     match ready.or_else(roll_back) {
         Some(digest) if local.loaded.contains(&digest) => Some(Action::Activate(digest)),

@@ -57,7 +57,7 @@ async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     }
     // Load the previous version as a shadow: its responses are never signed, and its writes go to a disposable copy of its state.
     match store.load_shadow(previous, false).await {
-        Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.seen(spec)).await.is_ok(),
+        Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.observations(spec)).await.is_ok(),
         Err(why) => {
             tracing::debug!(bundle = %previous, "cannot load the previous version for comparison: {why}");
             true

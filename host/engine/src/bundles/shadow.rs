@@ -98,7 +98,7 @@ impl Shadows {
         let responses = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
         let table_time = spec.table_time;
         let bundle = spec.bundle_digest;
-        let sample = Sample { task: ctx.task(spec), seen: ctx.seen(spec), table_time, bundle, responses };
+        let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), table_time, bundle, responses };
         if self.samples.try_send(sample).is_err() {
             ctx.counters.count("shadow", "left-out");
         }

@@ -75,9 +75,12 @@ pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Op
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
     // The cluster's first version has no publication sequence number, and `None` sorts before all numbers.
     let publication_sequence = |digest: &B256| state.publications.get(digest).map(|publication| publication.sequence);
-    let is_within_other_version = |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
+    let is_within_other_version =
+        |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
     let was_rolled_back = |digest: &B256| {
-        rolled_back.contains(digest) || publication_sequence(digest) > publication_sequence(&state.bundle) || span(digest).is_some_and(is_within_other_version)
+        rolled_back.contains(digest)
+            || publication_sequence(digest) > publication_sequence(&state.bundle)
+            || span(digest).is_some_and(is_within_other_version)
     };
     state
         .former_bundles

@@ -93,7 +93,8 @@ impl Accusations {
         let recent = self.leaders.iter().filter(|(at, _)| now.saturating_sub(*at) <= span);
         let leaders: Vec<Option<NodeId>> = recent.map(|(_, leader)| *leader).collect();
         let share = |node: &NodeId| leaders.iter().filter(|leader| **leader == Some(*node)).count();
-        let mut to_accuse: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        let mut to_accuse: Vec<NodeId> =
+            leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         to_accuse.retain(|node| share(node) * 3 >= leaders.len());
         // If more members qualify than can be accused at once, the most recent leader stays accused.
         to_accuse.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));

@@ -160,10 +160,9 @@ impl Clocks {
             let max_interval = if state.replies < others.len().min(2) { FEW_REPLIES_INTERVAL } else { POLL_INTERVAL };
             let has_new_peers = std::mem::replace(&mut state.others, others.len()) < others.len().min(2);
             let valid_for = if has_new_peers { Duration::ZERO } else { state.verdict.valid_for().min(max_interval) };
-            if state
-                .last_poll
-                .is_some_and(|(at, then)| now.saturating_sub(at) < valid_for && own_clock_offset.abs_diff(then) < CLOCK_JUMP_MS)
-            {
+            if state.last_poll.is_some_and(|(at, then)| {
+                now.saturating_sub(at) < valid_for && own_clock_offset.abs_diff(then) < CLOCK_JUMP_MS
+            }) {
                 return;
             }
             state.last_poll = Some((now, own_clock_offset));
@@ -178,7 +177,8 @@ impl Clocks {
         if replies.iter().flatten().flatten().any(|time: &i64| time.abs_diff(own_clock_offset) >= TOLERANCE_MS) {
             replies.extend(join_all(down.into_iter().map(ask)).await);
         }
-        let has_unresponsive_member = replies.iter().any(|reply| !matches!(reply, Ok(_) | Err(AskError::Refused { .. })));
+        let has_unresponsive_member =
+            replies.iter().any(|reply| !matches!(reply, Ok(_) | Err(AskError::Refused { .. })));
         let clocks: Vec<i64> = [own_clock_offset].into_iter().chain(replies.into_iter().flatten().flatten()).collect();
         let mut state = self.state.lock();
         state.replies = clocks.len() - 1;

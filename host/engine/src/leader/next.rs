@@ -149,7 +149,8 @@ fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, time
         if is_open(task) {
             task.aggregator != view.node && local.progress.age(&progress_key(task), view.now) >= timeouts.idle_after
         } else {
-            local.submitting.age(&progress_key(task), view.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
+            local.submitting.age(&progress_key(task), view.now)
+                >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
         }
     };
     let moves = state.unsettled_tasks().filter(is_idle).filter_map(|task| {

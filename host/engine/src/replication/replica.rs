@@ -37,7 +37,7 @@ impl Replica {
 
     /// Marks the signature of a certificate that this node created as already verified, so that `apply` does not verify it again.
     pub fn mark_verified(&self, certificate: &Certificate) {
-        let results = self.machine.read().vouch(certificate);
+        let results = self.machine.read().check_own_certificate(certificate);
         self.machine.write().learn(results);
     }
 

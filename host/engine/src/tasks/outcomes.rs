@@ -104,7 +104,7 @@ impl Outcomes {
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
         for Closed { id, task, why } in closed.into_iter().rev() {
             ctx.counters.count("question", why.name());
-            if why.gives_up() {
+            if why.leaves_unanswered() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {
                 tracing::info!(question = %id, tx = %id.tx, task, "question closed: {why}");

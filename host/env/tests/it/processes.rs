@@ -52,14 +52,14 @@ fn a_late_program_is_killed_with_its_children() {
     let start = Instant::now();
     // The child of the shell inherits the output and would keep it open.
     let finished = run(Command { time: Duration::from_millis(200), ..shell("sleep 1000 & sleep 1000") });
-    assert_eq!(finished.ending, Ending::Late);
+    assert_eq!(finished.ending, Ending::TimedOut);
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 
 #[test]
 fn a_program_that_closes_its_output_still_has_a_time_limit() {
     let finished = run(Command { time: Duration::from_millis(200), ..shell("exec 1>&- 2>&-; sleep 1000") });
-    assert_eq!(finished.ending, Ending::Late);
+    assert_eq!(finished.ending, Ending::TimedOut);
 }
 
 #[test]

@@ -109,7 +109,7 @@ pub fn check_activation(state: &State, digest: B256, set: &OperatorSet) -> Resul
     check_candidate(state, digest)?;
     if state.proposals.contains_key(&digest) {
         if is_ready(state, digest, set) { Ok(()) } else { Err(invalid("too little stake has the bundle ready")) }
-    } else if active_fails(state, set) {
+    } else if active_bundle_fails(state, set) {
         Ok(())
     } else {
         Err(invalid(
@@ -276,7 +276,7 @@ pub fn is_ready(state: &State, digest: B256, set: &OperatorSet) -> bool {
 /// member if it produces no response on that member's node, or if the member's response differs (see [`dissents`]) in at least
 /// [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
 #[must_use]
-pub fn active_fails(state: &State, set: &OperatorSet) -> bool {
+pub fn active_bundle_fails(state: &State, set: &OperatorSet) -> bool {
     let Some(settings) = &state.settings else { return false };
     let needed = settings.trial.disagreements as usize;
     let reaches_one_third = |stakes: QuorumStakes| {

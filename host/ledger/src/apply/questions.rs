@@ -119,7 +119,7 @@ fn is_full(state: &State) -> bool {
 }
 
 fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
-    if why.gives_up() {
+    if why.leaves_unanswered() {
         take(state, &id, None);
     } else {
         // Release the event, because a reorg can restore a missing event, or drop the on-chain answer.

@@ -232,12 +232,12 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
             |bytes: &Bytes| frame::from_canonical(bytes).map_err(|error| CallError::BadOutput(error.to_string()));
         let typed_responses = responses.iter().map(decode).collect::<Result<Vec<K>, _>>()?;
         let guarded = GuardedSigner { signer, signed: Default::default() };
-        (self.callbacks.on_submit_task_to_leader)(info(task)?, typed_responses, &guarded).await.map_err(
-            |error| match error {
+        (self.callbacks.on_submit_task_to_leader)(info(task)?, typed_responses, &guarded).await.map_err(|error| {
+            match error {
                 SignError::Call(error) => error,
                 error => CallError::BadOutput(error.to_string()),
-            },
-        )?;
+            }
+        })?;
         Ok(guarded.signed.into_inner())
     }
 

@@ -86,7 +86,7 @@ async fn the_aggregator_reports_why_the_contract_refuses_a_result() {
     until("the task expires", has_expired).await;
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!((outcome, task.certificates.len()), (Outcome::Expired, 1));
-    let refused = Some("the contract refuses the answer: no reason given".to_owned());
+    let refused = Some("the contract refuses the result: no reason given".to_owned());
     let answer = cluster.handle(0).answers(index).await.remove(&task.aggregator);
     assert!(matches!(&answer, Some(Answer::Signed { refused: why, .. }) if *why == refused), "{answer:?}");
     cluster.end().await;

@@ -89,7 +89,7 @@ async fn native_callbacks_certify_the_median_of_what_their_operators_observe() {
             ..callbacks()
         };
         let options = cluster.node_options(number, &cluster.operators[number].directory);
-        manager(&cluster, number, options, signing).observing::<u32>(ObserveCallbacks {
+        manager(&cluster, number, options, signing).with_observe_callbacks::<u32>(ObserveCallbacks {
             settings: Default::default(),
             observe: Box::new(move |request, _| async move { Ok(request + error) }.boxed()),
             combine: Box::new(|_, seen| Ok(median(seen, |value| *value).into_iter().collect())),

@@ -213,7 +213,9 @@ impl ComponentLoader {
         let limits = &self.limits;
         Err(match *ending {
             Ending::Code(child::DONE) => return Ok(()),
-            Ending::Late | Ending::Signal(SIGXCPU) => LoadError::CompileTooSlow { time: limits.time, cpu: limits.cpu },
+            Ending::TimedOut | Ending::Signal(SIGXCPU) => {
+                LoadError::CompileTooSlow { time: limits.time, cpu: limits.cpu }
+            }
             Ending::TooMuchOutput => LoadError::CodeTooLarge { max: MAX_CODE_BYTES },
             Ending::Cancelled => LoadError::Internal("the load was cancelled".to_owned()),
             Ending::Code(child::UNUSABLE) => LoadError::CompilerUnusable(stderr_tail(errors)),

@@ -114,7 +114,7 @@ async fn a_component_that_takes_too_long_is_killed() {
     let start = Instant::now();
     let error = refusal(&host, large()).await;
     assert_eq!(error.code(), "compile-too-slow", "{error}");
-    assert_eq!(*watched.endings.lock(), [Ending::Late]);
+    assert_eq!(*watched.endings.lock(), [Ending::TimedOut]);
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 

@@ -76,6 +76,9 @@ mod tests {
             of_node("build/plugin.js"),
         ];
         let errors = errors.concat();
-        assert_eq!(Vec::from_iter(unsupported_packages(&errors)), [("@web/socket", UNSUPPORTED[1].1), ("fast", UNSUPPORTED[0].1)]);
+        assert_eq!(
+            Vec::from_iter(unsupported_packages(&errors)),
+            [("@web/socket", UNSUPPORTED[1].1), ("fast", UNSUPPORTED[0].1)]
+        );
     }
 }

@@ -77,7 +77,7 @@ fn missing_bundles_are_loaded_most_urgent_first_and_others_are_dropped() {
     expected.push(Action::Drop(stray));
     assert_eq!(next(&state, &local(&[stray])), expected);
     assert_eq!(
-        References::of(&state).run.len() + References::of(&state).proposed.len(),
+        References::of(&state).used_by_tasks.len() + References::of(&state).proposed.len(),
         8,
         "bundles stay on disk longer than in memory"
     );

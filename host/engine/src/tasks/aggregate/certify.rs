@@ -138,7 +138,7 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         // This node built the certificate. Cache that its signature is valid, so that the ledger does not verify it again on apply.
         let pool_ctx = Arc::clone(ctx);
         let own_certificate = certificate.clone();
-        let cache_validity = ctx.bls_pool.run(move || pool_ctx.ledger.vouch(&own_certificate));
+        let cache_validity = ctx.bls_pool.run(move || pool_ctx.ledger.mark_verified(&own_certificate));
         // The submitter's next step is to propose a transaction intent (the record of a signed transaction that is not sent yet). If the
         // intent reaches the ledger before the certificate, the ledger refuses it and the submitter must retry. So poll the certificate's
         // proposal once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
@@ -146,7 +146,7 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         let early_result = proposal.as_mut().now_or_never();
         if needs_submission {
             new_certificates.add(assignment_epoch, certificate);
-            ctx.ledger.nudge();
+            ctx.ledger.notify_watchers();
         }
         let result = match early_result {
             Some(result) => result,
@@ -172,7 +172,7 @@ async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidenc
     loop {
         let store = Arc::clone(&store);
         let proof = evidence.clone();
-        let Ok(stored) = ctx.io_pool.run(move || store.keep(proof)).await else { return };
+        let Ok(stored) = ctx.io_pool.run(move || store.insert(proof)).await else { return };
         match stored {
             Ok(true) => return ctx.counters.count("equivocation", "kept"),
             Ok(false) => return ctx.counters.count("equivocation", "no-room"),

@@ -138,7 +138,7 @@ impl Retries {
         let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
         for (&id, &why) in &closings {
             // No ledger entry is needed for an event that needs no task and has no record in the ledger.
-            if why.gives_up() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
+            if why.leaves_unanswered() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
                 changes.insert(id, QueueChange::Close { id, why });
             }
         }
