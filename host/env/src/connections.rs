@@ -253,6 +253,10 @@ impl AsyncWrite for TimedWrites {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{ConnectionLimiter as Places, ConnectionPermit as Place};
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -332,6 +332,10 @@ impl<D> Shared<D> {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::Replay as Repeat;
+
 #[cfg(test)]
 mod tests {
     use redb::ReadableTable;

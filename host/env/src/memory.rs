@@ -26,3 +26,7 @@ pub fn trim_heap() {
     // The result only says whether any memory was released.
     let _ = unsafe { libc::malloc_trim(0) };
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{pin_mmap_threshold as keep_large_blocks_apart, trim_heap as give_back};

@@ -91,6 +91,13 @@ impl Machine {
         results
     }
 
+    /// Former name of [`Self::check_own_certificate`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn vouch(&self, certificate: &Certificate) -> Cache {
+        self.check_own_certificate(certificate)
+    }
+
     fn apply_one(&mut self, entry: &LedgerEntry) -> Reply {
         if let Some(halt) = &self.halted {
             return halt.into();

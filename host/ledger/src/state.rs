@@ -472,3 +472,7 @@ pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
         queue.pop_front();
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{CHECKPOINT_INTERVAL as CHECKPOINT_EVERY, MAX_INTENTS as MAX_ANNOUNCED};

@@ -212,6 +212,12 @@ impl EthereumChain {
         call.block(BlockId::hash_canonical(at)).with_block_overrides(block).await.map_err(simulation_error)
     }
 
+    /// Former name of [`Self::call_with_block_number`].
+    #[doc(hidden)]
+    pub async fn call_as_if(&self, to: Address, data: Bytes, at: B256, number: u64) -> Result<Bytes, Error> {
+        self.call_with_block_number(to, data, at, number).await
+    }
+
     async fn call_with(&self, changes: StateOverride, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
         let request = rpc_request(&TransactionRequest::call(to, data));
         // `requireCanonical` of EIP-1898: the endpoint must refuse a read at an orphaned block.

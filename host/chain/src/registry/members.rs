@@ -100,6 +100,12 @@ impl<'a> OperatorSetContracts<'a> {
         })
     }
 
+    /// Former name of [`Self::registration_status`].
+    #[doc(hidden)]
+    pub async fn enrolment(&self, chain: &dyn Chain, operator: Address) -> Result<RegistrationStatus, Error> {
+        self.registration_status(chain, operator).await
+    }
+
     async fn registered_key(&self, operator: Address) -> Result<Option<OperatorId>, Error> {
         if !self.query(self.key_registrar, abi::isRegisteredCall { set: self.abi_set(), operator }).await? {
             return Ok(None);
@@ -178,3 +184,7 @@ impl<'a> OperatorSetContracts<'a> {
         TransactionRequest::call(self.allocation_manager, core::deregisterFromOperatorSetsCall { params }.abi_encode())
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{OperatorSetContracts as SetContracts, RegistrationStatus as Enrolment};

@@ -288,3 +288,7 @@ pub fn active_bundle_fails(state: &State, set: &OperatorSet) -> bool {
     };
     QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().any(reaches_one_third))
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::active_bundle_fails as active_fails;
