@@ -317,7 +317,7 @@ mod tests {
     fn an_unreachable_url_error_suggests_outbound_only_or_a_cluster_upgrade() {
         let explain = |raft: &str, http: &str| {
             let error = PostError::Refused { status: 422, code: "unreachable-url".to_owned(), message: String::new() };
-            refused(&Urls { raft: raft.to_owned(), http: http.to_owned() }, error).to_string()
+            join_rejection_error(&Urls { raft: raft.to_owned(), http: http.to_owned() }, error).to_string()
         };
         assert!(explain("https://node:1", "http://node:2").contains("set `outbound-only = true`"));
         assert!(explain(OUTBOUND_RAFT_URL, OUTBOUND_HTTP_URL).contains("`eigenshift cluster upgrade`"));

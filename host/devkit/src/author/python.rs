@@ -138,7 +138,7 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
     }
     componentize.arg("--stub-wasi").arg("-o").arg(temp_component_path(folder));
     run(&mut componentize, "componentize-py", ADVICE).inspect_err(|_| {
-        let native = packages.as_deref().map(native).unwrap_or_default();
+        let native = packages.as_deref().map(native_packages).unwrap_or_default();
         if !native.is_empty() {
             let names = Vec::from_iter(native).join(", ");
             eprintln!("look for these packages in the error above. They have native code, which cannot be part of a component: {names}");

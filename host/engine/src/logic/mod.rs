@@ -224,7 +224,7 @@ pub(crate) async fn of_certified(
 /// Awaits a callback and turns a panic of native logic into [`CallError::Trap`].
 ///
 /// The engine's own state stays consistent when a callback unwinds, because the callback owns everything that it mutates.
-pub(crate) async fn caught<T, E: From<CallError>>(call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+pub(crate) async fn catch_panic<T, E: From<CallError>>(call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let panicked = |_| Err(E::from(CallError::Trap("the logic panicked".to_owned())));
     AssertUnwindSafe(call).catch_unwind().await.unwrap_or_else(panicked)
 }
