@@ -214,11 +214,11 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "join = [\"http://10.0.0.1:8101/v1\"]",
-        "line N (join): \"http://10.0.0.1:8101/v1\" has a path: other nodes take a URL with a host and a port only",
+        "line N (join): \"http://10.0.0.1:8101/v1\" has a path: other nodes accept only a URL with a host and a port",
     ),
     (
         "raft-urls = { 3 = \"https://node.example.org/raft\" }",
-        "line N (raft-urls): \"https://node.example.org/raft\" has a path: other nodes take a URL with a host and a port only",
+        "line N (raft-urls): \"https://node.example.org/raft\" has a path: other nodes accept only a URL with a host and a port",
     ),
     (
         "raft-urls = { bob = \"https://node.example.org\" }",
@@ -230,7 +230,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "http-url = \"http://node.example.org/eigen\"",
-        "line N (http-url): \"http://node.example.org/eigen\" has a path: other nodes take a URL with a host and a port only",
+        "line N (http-url): \"http://node.example.org/eigen\" has a path: other nodes accept only a URL with a host and a port",
     ),
     ("raft-url = \"node:7101\"", "line N (raft-url): \"node:7101\" is not a URL; begin with https:// and a host"),
     (

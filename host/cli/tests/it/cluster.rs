@@ -227,7 +227,10 @@ async fn manifests_that_differ_only_in_line_endings_give_a_verifiable_result() {
     workspace.save_manifest_again(3, |text| format!("\u{feff}{text}\n\n"));
     let mut cluster = Cluster::start_at(workspace).await;
     let refused = cluster.workspace.command(4, &["task", "send", "eur/usd"]).refused();
-    assert!(refused.contains("creates the task: UnknownFeed; correct the request"), "{refused}");
+    assert!(
+        refused.contains("422 transaction-reverted: task creation reverted in simulation: UnknownFeed"),
+        "{refused}"
+    );
     let said = cluster.workspace.command(4, &["task", "send", "EUR/USD", "--wait"]).success();
     assert!(said.contains("\ntask 0\n"), "{said}");
     // Operator 1 verifies the result below, and may learn of it later than operator 4.
@@ -569,7 +572,7 @@ async fn a_node_reports_a_degraded_cluster_without_leaking_secrets() {
     assert_eq!(log().matches("result confirmed on chain in transaction").count(), 1, "{}", log());
     let doctor = workspace.command(3, &["doctor"]);
     assert_eq!(doctor.code, Some(1), "{doctor:#?}");
-    assert!(doctor.out.contains("BAD ") && doctor.err.contains("bad"), "{doctor:#?}");
+    assert!(doctor.out.contains("BAD ") && doctor.err.contains("1 check failed"), "{doctor:#?}");
     let _again = workspace.start(4);
     let back = format!("node {gone} is back after ");
     workspace
