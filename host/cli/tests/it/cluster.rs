@@ -470,7 +470,7 @@ async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_
     assert_eq!(cluster.operators.get_mut(&4).unwrap().stop(), Some(0));
     std::fs::remove_dir_all(cluster.workspace.data(4).join("raft")).unwrap();
     cluster.operators.insert(4, cluster.workspace.start(4));
-    let commands = "`eigenshift avs remove price-oracle --force`, then `eigenshift avs add price-oracle` joins again";
+    let commands = "`eigenshift avs remove price-oracle --force`, then `eigenshift avs add price-oracle` rejoins";
     let refused = async || cluster.workspace.command(4, &["avs", "list"]).out.contains(commands).then_some(());
     cluster.workspace.until("operator 4 may not vote again", refused).await;
     cluster.ask_through(1).await;
