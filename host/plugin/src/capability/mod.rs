@@ -64,6 +64,15 @@ impl Grants {
         grants.transactions.extend(manifest.transactions.iter().cloned());
         grants
     }
+
+    /// Returns these grants without the configuration values that a manifest does not declare. An operator's configuration serves several
+    /// versions of a plugin, but the host rejects undeclared values.
+    #[must_use]
+    pub fn declared_by(&self, manifest: &Manifest) -> Self {
+        let mut grants = self.clone();
+        grants.config.retain(|key, _| manifest.config.contains_key(key));
+        grants
+    }
 }
 
 impl FromIterator<Import> for Grants {

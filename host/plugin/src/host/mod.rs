@@ -63,6 +63,22 @@ pub struct Tenant {
     usage: Arc<TenantUsage>,
 }
 
+impl Tenant {
+    /// What the node provides for the AVS.
+    #[must_use]
+    pub fn options(&self) -> &TenantOptions {
+        &self.options
+    }
+
+    /// Returns the same AVS with other options, for the plugins that are loaded from now on. They share call slots, memory, CPU time and
+    /// the limit on concurrent HTTP requests with the plugins that are already loaded, which keep their options.
+    #[must_use]
+    pub fn with_options(&self, options: TenantOptions) -> Self {
+        let http = Arc::new(self.http.with_policy(options.http.clone()));
+        Self { options: Arc::new(options), http, ..self.clone() }
+    }
+}
+
 /// A checked manifest, and what the operator provides for it.
 struct CheckedManifest {
     manifest: Manifest,

@@ -129,6 +129,17 @@ impl Client {
         Self { net, clock, policy, slots, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) }
     }
 
+    /// Returns a client with another policy. Both share this client's limits on concurrent requests and lookups.
+    pub(crate) fn with_policy(&self, policy: HttpPolicy) -> Self {
+        Self {
+            net: Arc::clone(&self.net),
+            clock: Arc::clone(&self.clock),
+            policy,
+            slots: Arc::clone(&self.slots),
+            lookups: Arc::clone(&self.lookups),
+        }
+    }
+
     /// Returns the limits on one bundle's requests: the manifest's or the operator's value, whichever is stricter.
     pub(crate) fn limits(&self, manifest: &Http) -> Http {
         Http {
