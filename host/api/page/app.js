@@ -156,9 +156,13 @@ function Task({ task, longest, isOpen, detail, members, schema, toggle }) {
 function Plugin({ bundles }) {
   const name = (digest) => html`${bundles.names[digest] ?? "Version"} ${short(digest)}`;
   const waiting = bundles.proposed.map(
-    ({ digest, ready, refused }) => html`<p>
+    ({ digest, ready, refused, members }) => html`<p>
       Proposed: ${name(digest)}, loaded by ${plural(ready.length, "node")}
       ${Object.entries(refused).map(([node, why]) => html`<br />Node ${node} refuses it: ${why}`)}
+      ${Object.entries(members ?? {}).map(([node, { state, why }]) => [
+        state === "waiting" && html`<br />Node ${node} waits: ${why}`,
+        state === "down" && html`<br />Node ${node} is down.`,
+      ])}
     </p>`,
   );
   return html`<section>

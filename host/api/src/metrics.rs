@@ -36,7 +36,7 @@ pub(crate) fn text(avss: &Avss, report: &HealthReport) -> String {
 /// A per-AVS metric: name, help text and accessor.
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
-const GAUGES: [Metric<AvsStatus, u64>; 10] = [
+const GAUGES: [Metric<AvsStatus, u64>; 11] = [
     ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| {
         avs.proposed_settings.len() as u64
     }),
@@ -52,6 +52,9 @@ const GAUGES: [Metric<AvsStatus, u64>; 10] = [
     }),
     ("plugin_unapproved", "Plugin versions awaiting approval by this node's operator", |avs| {
         avs.bundles.unapproved.len() as u64
+    }),
+    ("plugin_waiting", "Plugin versions that need a change to this node's configuration", |avs| {
+        avs.bundles.waiting.len() as u64
     }),
 ];
 
@@ -184,6 +187,12 @@ impl Collector for NodeMetrics {
                 .map(|(name, trouble)| ([avs.clone(), ("signer", name.clone())], u64::from(trouble.is_none())))
         });
         gauge(encoder, "signer_up", "Whether a remote signer responds and has its key", signers)?;
+        let channels = statuses.iter().filter_map(|(avs, status)| {
+            let channel = status.bundles.channel.as_ref()?;
+            let is_up = channel.error.is_none();
+            (!is_up || channel.checked_at_ms.is_some()).then(|| (avs.clone(), u64::from(is_up)))
+        });
+        gauge(encoder, "plugin_channel_up", "Whether the last check of the plugin's channel succeeded", channels)?;
         for (name, help, read) in RPC_COUNTERS {
             counter(encoder, name, help, handles.iter().map(|avs| ([avs_label(avs)], read(&avs.request_totals()))))?;
         }
