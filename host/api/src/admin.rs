@@ -264,9 +264,11 @@ async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiR
     Ok(Json(avs.propose_former(request.digest, publication).await?))
 }
 
+/// Approves a bundle. Rereads the configuration first, because the operator may have added what the bundle needs.
 async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
+    admin.hosting.reconfigure(&avs.service().avs).await?;
     Ok(Json(avs.approve_bundle(request.digest).await?))
 }
 

@@ -58,6 +58,14 @@ pub trait Hosting: Send + Sync + 'static {
     /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is invalid.
     async fn recover(&self, avs: &AvsId, request: RecoverRequest) -> Result<Recovering, ApiError>;
 
+    /// Rereads what the operator provides to the plugin of a running AVS, so that a waiting version can load.
+    ///
+    /// # Errors
+    /// The configuration, or a file that it refers to, is invalid. The AVS then keeps what it had.
+    async fn reconfigure(&self, _avs: &AvsId) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     /// Returns an error if the AVS's plugin definitely cannot decode a task's request.
     async fn refusal(&self, _avs: &AvsHandle, _request: &Bytes) -> Option<ApiError> {
         None

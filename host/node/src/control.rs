@@ -26,6 +26,13 @@ pub trait Source: Send + Sync + 'static {
         self.options(avs).await.map(AvsSetup::from)
     }
 
+    /// Returns what the operator now provides to the AVS's plugin. The node calls this method whenever the operator approves a bundle, so it
+    /// must not decrypt keys or wait for a chain. With `None`, the AVS keeps what it has.
+    #[cfg(feature = "wasm")]
+    async fn provided(&self, _avs: &AvsId) -> Result<Option<crate::plugins::Provided>, NodeError> {
+        Ok(None)
+    }
+
     /// Makes this node the bootstrap node of the AVS: the options returned from now on must use
     /// [`Entrance::bootstrap`](crate::Entrance::bootstrap).
     fn found(&self, avs: &AvsId);
@@ -89,6 +96,11 @@ impl Hosting for Control {
         let (node, source) = self.source(avs).await?;
         let name = avs.clone();
         Ok(node.recover(avs, request, async move { source.setup(&name).await }).await?)
+    }
+
+    #[cfg(feature = "wasm")]
+    async fn reconfigure(&self, avs: &AvsId) -> Result<(), ApiError> {
+        Ok(self.node()?.reconfigure(avs).await?)
     }
 
     #[cfg(feature = "wasm")]

@@ -164,6 +164,15 @@ impl Node {
         self.0.remove(avs, force).await
     }
 
+    /// Rereads what the operator provides to the plugin of a running AVS from the node's [`Source`](crate::Source), and retries the versions
+    /// that wait. Versions that are already loaded keep what they were loaded with. The admin listener calls this before each approval.
+    ///
+    /// Does nothing if the AVS is not running, or has native logic. After an error the AVS keeps what it had.
+    #[cfg(feature = "wasm")]
+    pub async fn reconfigure(&self, avs: &AvsId) -> Result<(), NodeError> {
+        self.0.reconfigure(avs).await
+    }
+
     /// The AVSs of this node with their states.
     #[must_use]
     pub fn list(&self) -> Vec<AvsEntry> {
@@ -396,6 +405,33 @@ impl Inner {
                 tracing::info!("paused");
             }
             node.avss.set(&slot.avs, AvsState::Paused);
+            Ok(())
+        }))
+        .await
+    }
+
+    #[cfg(feature = "wasm")]
+    pub async fn reconfigure(self: &Arc<Self>, avs: &AvsId) -> Result<(), NodeError> {
+        let slot = self.slot(avs)?;
+        let Some(source) = self.source.get().cloned() else { return Ok(()) };
+        let operation = slot.begin_operation()?;
+        let node = Arc::clone(self);
+        join_operation(self.run(avs, async move {
+            let _operation = operation;
+            let plugin = slot.running.lock().as_ref().and_then(|RunningAvs { resources, ended }| {
+                Some((resources.bundles.clone()?, resources.handle()?.clone(), ended.clone()))
+            });
+            let Some((bundles, handle, ended)) = plugin else { return Ok(()) };
+            let Some(mut provided) = source.provided(&slot.avs).await? else { return Ok(()) };
+            // All versions share one store. The first one that uses it may arrive after the AVS has started.
+            provided.options.keyvalue = bundles.keyvalue().or(provided.options.keyvalue);
+            node.open_granted_keyvalue(&slot.avs, &provided.grants, &mut provided.options).await?;
+            if let (None, Some(store)) = (bundles.keyvalue(), &provided.options.keyvalue) {
+                node.watch_keyvalue(&slot.avs, store, ended);
+            }
+            bundles.provide(provided.grants, provided.options);
+            handle.configuration_changed(provided.publishers, provided.first_bundle);
+            tracing::info!("reread the plugin's configuration");
             Ok(())
         }))
         .await

@@ -20,8 +20,6 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-#[cfg(feature = "wasm")]
-use crate::error::transient_disk_error;
 use crate::error::{NodeError, directory_error};
 use crate::hosting::Slot;
 use crate::identity::{self, Predecessor, Record};
@@ -47,7 +45,7 @@ const GENESIS_READ_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct AvsResources {
     #[cfg(feature = "wasm")]
-    keyvalue: Option<eigenshift_plugin::KeyValueStore>,
+    pub bundles: Option<Arc<crate::plugins::BundleFiles>>,
     group: Option<Group>,
     replica: Option<Replica>,
     handle: Option<AvsHandle>,
@@ -63,11 +61,16 @@ impl AvsResources {
         self.handle.as_ref()
     }
 
+    #[cfg(feature = "wasm")]
+    fn keyvalue(&self) -> Option<eigenshift_plugin::KeyValueStore> {
+        self.bundles.as_ref()?.keyvalue()
+    }
+
     /// Resolves with the reason once one of the AVS's databases has a disk failure.
     fn disk_failure(&self) -> impl Future<Output = String> + Send + use<> {
         let failures = self.handle.iter().map(AvsHandle::guard_failure);
         #[cfg(feature = "wasm")]
-        let failures = failures.chain(self.keyvalue.iter().map(eigenshift_plugin::KeyValueStore::failure));
+        let failures = failures.chain(self.keyvalue().map(|store| store.failure()));
         let failures: Vec<_> = failures.collect();
         async move {
             let mut waiting: FuturesUnordered<_> = failures.into_iter().map(reason).collect();
@@ -96,6 +99,10 @@ async fn reason(mut failure: watch::Receiver<Option<String>>) -> Option<String> 
     failure.wait_for(Option::is_some).await.ok()?.clone()
 }
 
+fn unusable_files(avs: &AvsId, why: &str) -> String {
+    format!("the files of {avs} can no longer be used: {why}; repair the disk or free up space, then restart the node")
+}
+
 /// The AVS's logic, and the store with its other versions. Native logic has no such store.
 struct LoadedLogic {
     callbacks: Arc<dyn Callbacks>,
@@ -122,7 +129,8 @@ impl Start {
 
     /// Starts an AVS. After an error, the caller must close `resources`.
     pub async fn run(&self, setup: AvsSetup, resources: &mut AvsResources) -> Result<(AvsHandle, Record), NodeError> {
-        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline } = setup;
+        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline, first_bundle } =
+            setup;
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
         let folder = directory.clone();
@@ -159,7 +167,8 @@ impl Start {
             Logic::NativeVersions { first, others } => LoadedLogic { callbacks: first, bundles: Some(others) },
             #[cfg(feature = "wasm")]
             Logic::Plugin(plugin) => {
-                self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, resources).await?
+                let is_member = pending.is_some() || known.as_ref().is_some_and(|record| !record.removed);
+                self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, is_member, resources).await?
             }
         };
         // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
@@ -226,6 +235,7 @@ impl Start {
             callbacks,
             bundles,
             publishers: options.publishers,
+            first_bundle,
             urls: node.urls.clone(),
             group,
             replica,
@@ -308,21 +318,17 @@ impl Start {
         service: &eigenshift_types::Service,
         chain: Arc<dyn eigenshift_chain::Chain>,
         mut options: crate::plugins::PluginOptions,
+        is_member: bool,
         resources: &mut AvsResources,
     ) -> Result<LoadedLogic, NodeError> {
         let node = &*self.node;
         // Keep the permit until the plugin is loaded.
         let _loading = self.unless_cancelled(node.plugins.permit_to_load()).await?;
-        let directory = node.directory(&service.avs);
-        if options.provided.keyvalue.is_none() && options.grants.imports.contains(&eigenshift_plugin::Import::Keyvalue)
-        {
-            options.provided.keyvalue = Some(node.plugins.open_keyvalue(&node.env, &directory).await?);
-        }
-        resources.keyvalue.clone_from(&options.provided.keyvalue);
-        let files = crate::plugins::BundleFiles::open(node, service.clone(), chain, &options).await;
-        let files = files.map_err(|error| transient_disk_error(&directory, &error))?;
-        let callbacks = self.unless_cancelled(async { Ok(files.callbacks(options.bundle).await?) }).await?;
-        Ok(LoadedLogic { callbacks, bundles: Some(Arc::new(files)) })
+        node.open_granted_keyvalue(&service.avs, &options.grants, &mut options.provided).await?;
+        let files = Arc::new(crate::plugins::BundleFiles::new(node, service.clone(), chain, &options));
+        resources.bundles = Some(Arc::clone(&files));
+        let callbacks = self.unless_cancelled(files.start(options.bundle, is_member)).await?;
+        Ok(LoadedLogic { callbacks, bundles: Some(files) })
     }
 }
 
@@ -375,6 +381,36 @@ impl Inner {
             }
         })
         .await
+    }
+
+    /// Opens the key-value store in the AVS's directory, if the operator grants one and `options` has none.
+    #[cfg(feature = "wasm")]
+    pub async fn open_granted_keyvalue(
+        &self,
+        avs: &AvsId,
+        grants: &eigenshift_plugin::Grants,
+        options: &mut eigenshift_plugin::TenantOptions,
+    ) -> Result<(), NodeError> {
+        if options.keyvalue.is_none() && grants.imports.contains(&eigenshift_plugin::Import::Keyvalue) {
+            options.keyvalue = Some(self.plugins.open_keyvalue(&self.env, &self.directory(avs)).await?);
+        }
+        Ok(())
+    }
+
+    /// Treats a disk failure as [`Inner::watch`] does, for a key-value store that was opened after the AVS started.
+    #[cfg(feature = "wasm")]
+    pub fn watch_keyvalue(&self, avs: &AvsId, store: &eigenshift_plugin::KeyValueStore, ended: CancellationToken) {
+        let avs = avs.clone();
+        let failure = store.failure();
+        let fatal = Arc::clone(&self.fatal);
+        let stop = self.stop.clone();
+        self.env.spawn(async move {
+            tokio::select! {
+                Some(why) = reason(failure) => drop(fatal.send_replace(Some(unusable_files(&avs, &why)))),
+                () = ended.cancelled() => {}
+                () = stop.cancelled() => {}
+            }
+        });
     }
 
     /// Passes the signing guard (slashing protection) from this operator's previous node on this host to the new node.
@@ -442,7 +478,7 @@ impl Inner {
         }
         drop(resources.replica);
         #[cfg(feature = "wasm")]
-        if let Some(store) = resources.keyvalue {
+        if let Some(store) = resources.bundles.and_then(|bundles| bundles.keyvalue()) {
             self.plugins.close_keyvalue(store).await;
         }
         let store = self.open.lock().as_ref().map(|open| open.store.clone());
@@ -481,10 +517,7 @@ impl Inner {
                 changed = halted.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 changed = stopped.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 why = disk_failure => {
-                    fatal.send_replace(Some(format!(
-                        "the files of {} can no longer be used: {why}; repair the disk or free up space, then restart the node",
-                        slot.avs
-                    )));
+                    fatal.send_replace(Some(unusable_files(&slot.avs, &why)));
                     return;
                 }
                 () = ended.cancelled() => return,

@@ -76,7 +76,7 @@
 //! - [`membership`]: bootstraps a cluster, or joins one. [`statement`]: the join authorization that an operator signs in a wallet.
 //! - [`identity`]: a node's persistent identity and memberships.
 //! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
-//!   requests that a plugin cannot decode.
+//!   requests that a plugin cannot decode. `load_failure` decides whether a version that does not load waits or is refused.
 //! - [`native`]: native Rust callbacks instead of a plugin.
 //! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
 //!
@@ -105,6 +105,8 @@ mod hosting;
 pub mod identity;
 mod launch;
 mod leave;
+#[cfg(feature = "wasm")]
+mod load_failure;
 pub mod local;
 pub mod membership;
 pub mod native;
@@ -128,5 +130,5 @@ pub use error::NodeError;
 pub use local::OperatorKeys;
 pub use node::{AvsOptions, Entrance, JoinMode, Logic, Node, NodeOptions, Snapshots, TransactionOptions};
 #[cfg(feature = "wasm")]
-pub use plugins::{Approval, PluginHost, PluginOptions};
+pub use plugins::{Approval, PluginHost, PluginOptions, Provided};
 pub use setup::{AvsSetup, Deadline};

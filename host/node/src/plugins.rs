@@ -15,15 +15,15 @@ use eigenshift_plugin::manifest::Ask;
 use eigenshift_plugin::{
     Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Tenant, TenantOptions,
 };
-use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, Bundle, Bytes, Service};
+use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
 use parking_lot::RwLock;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::NodeError;
-use crate::error::directory_error;
+use crate::error::{directory_error, transient_disk_error};
 use crate::launch::{BUNDLES, KEYVALUE};
+use crate::load_failure::load_failure;
 use crate::node::Inner;
 use crate::requests::LoadedPlugins;
 
@@ -37,6 +37,8 @@ const APPROVED_SUFFIX: &str = ".approved";
 /// approval mode is [`Approval::Automatic`], all bundles that an older release left on disk count as approved, because that release already
 /// ran them.
 const APPROVALS_RECORDED_FILE: &str = "approvals-recorded";
+/// Holds the digest of the last configured bundle that loaded.
+const CONFIGURED_FILE: &str = "configured";
 
 /// Cache size of one plugin's key-value store.
 const KEYVALUE_CACHE_BYTES: usize = 1024 * 1024;
@@ -52,7 +54,8 @@ const MAX_CONCURRENT_LOADS: usize = 4;
 /// A plugin, and what the operator lets it use.
 #[derive(Clone)]
 pub struct PluginOptions {
-    /// The plugin's component and manifest.
+    /// The plugin's component and manifest. The bundle counts as approved. If it does not load on a node that is already a member, the node
+    /// starts with a bundle that it stored earlier.
     pub bundle: Bundle,
     /// Imports that the plugin may use.
     pub grants: Grants,
@@ -61,6 +64,27 @@ pub struct PluginOptions {
     /// Configuration, secrets and limits. If these options have no key-value store and the `keyvalue` import is granted, the node opens a
     /// store in the AVS's directory.
     pub provided: TenantOptions,
+}
+
+impl PluginOptions {
+    /// Returns the value for [`PluginOptions::bundle`] if the plugin's files cannot be read. Only a member can start with it.
+    #[must_use]
+    pub fn no_bundle() -> Bundle {
+        Bundle::new(Vec::new(), "")
+    }
+}
+
+/// The part of an AVS's options that the operator can change while the AVS runs. See [`Source::provided`](crate::Source::provided).
+#[derive(Clone, Debug)]
+pub struct Provided {
+    /// Replaces [`PluginOptions::grants`].
+    pub grants: Grants,
+    /// Replaces [`PluginOptions::provided`]. The AVS keeps its key-value store, and its limit on concurrent HTTP requests.
+    pub options: TenantOptions,
+    /// Replaces [`AvsOptions::publishers`](crate::AvsOptions::publishers).
+    pub publishers: Vec<Address>,
+    /// Replaces [`AvsSetup::first_bundle`](crate::AvsSetup::first_bundle).
+    pub first_bundle: Option<B256>,
 }
 
 /// Which new versions of a plugin need the operator's approval.
@@ -141,16 +165,21 @@ pub(crate) struct BundleFiles {
     io_pool: Pool,
     host: Host,
     loaded: Arc<LoadedPlugins>,
-    /// All versions of the plugin share the limits of one tenant.
-    tenant: Tenant,
-    provided: TenantOptions,
-    grants: Grants,
+    provision: RwLock<Provision>,
     approval: Approval,
     approved: RwLock<BTreeSet<B256>>,
-    /// The bundle that the operator configured.
-    configured: B256,
+    /// The bundle that the AVS started with: the configured one, unless that did not load.
+    configured: RwLock<B256>,
     service: Service,
     chain: Arc<dyn Chain>,
+}
+
+/// What a version gets when it is loaded.
+#[derive(Clone)]
+struct Provision {
+    /// All versions of the plugin share the limits of one tenant.
+    tenant: Tenant,
+    grants: Grants,
 }
 
 fn bundle_path(directory: &Path, digest: B256) -> PathBuf {
@@ -166,63 +195,174 @@ fn digest_of(path: &Path, suffix: &str) -> Option<B256> {
     path.file_name()?.to_str()?.strip_suffix(suffix)?.parse().ok()
 }
 
+fn parse_manifest(bundle: &Bundle) -> Result<Manifest, LoadFailure> {
+    Manifest::parse(bundle.manifest()).map_err(|error| load_failure(&error.into()))
+}
+
+fn texts(asks: &[Ask]) -> Vec<String> {
+    asks.iter().map(Ask::to_string).collect()
+}
+
 fn disk_error(error: impl std::fmt::Display) -> LoadFailure {
     LoadFailure::NotNow(format!("the disk failed: {error}"))
 }
 
-fn load_failure(error: LoadError) -> LoadFailure {
-    let is_transient = match &error {
-        LoadError::Internal(_) => true,
-        LoadError::Describe(error) => {
-            matches!(error, CallError::Busy | CallError::Deadline | CallError::Internal(_))
-        }
-        _ => false,
-    };
-    if is_transient { LoadFailure::NotNow(error.to_string()) } else { LoadFailure::Refused(error.to_string()) }
-}
-
 impl BundleFiles {
-    /// Opens the bundles in an AVS's directory. Stores the configured bundle, which counts as approved.
-    pub async fn open(
-        node: &Inner,
-        service: Service,
-        chain: Arc<dyn Chain>,
-        options: &PluginOptions,
-    ) -> Result<Self, LoadFailure> {
+    /// Creates the store for an AVS's directory. Call [`BundleFiles::start`] next.
+    pub fn new(node: &Inner, service: Service, chain: Arc<dyn Chain>, options: &PluginOptions) -> Self {
         let host = &node.plugins.host;
-        let files = Self {
+        let tenant = host.tenant_with(options.provided.clone());
+        Self {
             env: node.env.clone(),
             directory: node.directory(&service.avs).join(BUNDLES),
             io_pool: node.io_pool.clone(),
             host: host.clone(),
             loaded: Arc::clone(&node.plugins.loaded),
-            tenant: host.tenant_with(options.provided.clone()),
-            provided: options.provided.clone(),
-            grants: options.grants.clone(),
+            provision: RwLock::new(Provision { tenant, grants: options.grants.clone() }),
             approval: options.approval,
             approved: RwLock::default(),
-            configured: options.bundle.digest(),
+            configured: RwLock::new(options.bundle.digest()),
             service,
             // All versions of the plugin share one RPC quota.
             chain: chain.for_plugin().unwrap_or(chain),
-        };
-        files.write(&options.bundle).await?;
-        files.read_approvals(options.bundle.digest()).await?;
-        Ok(files)
+        }
     }
 
-    async fn read_approvals(&self, configured: B256) -> Result<(), LoadFailure> {
+    /// Loads and stores the configured bundle, which counts as approved. If it does not load and the node is a member, loads a stored
+    /// bundle instead: the ledger decides which version a member runs, so a damaged `component` file must not stop it.
+    pub async fn start(&self, bundle: Bundle, is_member: bool) -> Result<Arc<WasmCallbacks>, NodeError> {
+        let failed = |error: LoadFailure| transient_disk_error(&self.directory, &error);
+        let digest = bundle.digest();
+        self.read_approvals().await.map_err(failed)?;
+        let previous = self.read_last_configured().await;
+        let loaded = self.callbacks(bundle.clone()).await;
+        if !loaded.as_ref().is_err_and(|error| matches!(load_failure(error), LoadFailure::Refused(_))) {
+            self.write(&bundle).await.map_err(failed)?;
+            if !self.approved.read().contains(&digest) {
+                self.warn_of_new_asks(&bundle, previous).await;
+                self.approve(digest).await.map_err(failed)?;
+            }
+        }
+        match loaded {
+            Ok(logic) => {
+                if previous != Some(digest) {
+                    let recording = self.blocking(move |env, directory| {
+                        env.disk.write_atomic(&directory.join(CONFIGURED_FILE), digest.to_string().as_bytes())
+                    });
+                    recording.await.map_err(failed)?;
+                }
+                self.warn_of_undeclared_values(&bundle);
+                Ok(logic)
+            }
+            Err(error) if is_member => {
+                let Some((stored, logic)) = self.load_stored(previous, digest).await else { return Err(error.into()) };
+                tracing::warn!(
+                    code = error.code(),
+                    bundle = %stored,
+                    "the configured plugin does not load, so this node starts with a stored version and follows its cluster: {error}"
+                );
+                *self.configured.write() = stored;
+                Ok(logic)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Loads an approved bundle other than `failed`. Prefers the one that was configured before, so that the node trusts exactly what it
+    /// trusted then.
+    async fn load_stored(&self, previous: Option<B256>, failed: B256) -> Option<(B256, Arc<WasmCallbacks>)> {
+        let mut candidates: Vec<B256> = self.approved.read().iter().copied().collect();
+        candidates.retain(|digest| *digest != failed);
+        candidates.sort_by_key(|digest| Some(*digest) != previous);
+        for digest in candidates {
+            if let Ok(bundle) = self.read(digest).await
+                && let Ok(logic) = self.callbacks(bundle).await
+            {
+                return Some((digest, logic));
+            }
+        }
+        None
+    }
+
+    /// Returns `None` if the file is missing or damaged. It is only a hint, and the next start that succeeds rewrites it.
+    async fn read_last_configured(&self) -> Option<B256> {
+        let bytes = self.blocking(|env, directory| env.disk.read(&directory.join(CONFIGURED_FILE), 128)).await;
+        String::from_utf8(bytes.ok()??).ok()?.parse().ok()
+    }
+
+    /// Replacing the configured files approves their bundle, so the log must show what that adds.
+    async fn warn_of_new_asks(&self, bundle: &Bundle, previous: Option<B256>) {
+        let Some(previous) = previous else { return };
+        let Ok(before) = self.read(previous).await else { return };
+        let (Ok(manifest), Ok(before)) = (Manifest::parse(bundle.manifest()), Manifest::parse(before.manifest()))
+        else {
+            return;
+        };
+        let new = texts(&manifest.asks_beyond(&before));
+        if !new.is_empty() {
+            tracing::warn!(
+                bundle = %bundle.digest(),
+                "the configured plugin has changed and counts as approved; it asks for more than the one before: {}",
+                new.join(", ")
+            );
+        }
+    }
+
+    /// An undeclared value is either meant for another version, or misspelled.
+    fn warn_of_undeclared_values(&self, bundle: &Bundle) {
+        let Ok(manifest) = Manifest::parse(bundle.manifest()) else { return };
+        let grants = self.provision.read().grants.clone();
+        for key in grants.config.keys().filter(|key| !manifest.config.contains_key(*key)) {
+            tracing::warn!(
+                "the configured plugin does not declare the value {key:?}; only versions that declare it get it"
+            );
+        }
+    }
+
+    /// The key-value store that all versions share.
+    pub fn keyvalue(&self) -> Option<KeyValueStore> {
+        self.provision.read().tenant.options().keyvalue.clone()
+    }
+
+    /// Replaces what versions get that are loaded from now on.
+    pub fn provide(&self, grants: Grants, options: TenantOptions) {
+        let mut provision = self.provision.write();
+        *provision = Provision { tenant: provision.tenant.with_options(options), grants };
+    }
+
+    /// Checks a manifest against the configuration, without running any code.
+    fn check(&self, bundle: &Bundle, manifest: &Manifest) -> Result<(), LoadFailure> {
+        let Provision { tenant, grants } = self.provision.read().clone();
+        let checked = self.host.check_manifest(&tenant, bundle.manifest(), &grants.declared_by(manifest));
+        checked.map(drop).map_err(|error| load_failure(&error))
+    }
+
+    /// Classifies an error of a load. The public reason for a wait omits the details, so they are logged here.
+    fn failure(&self, digest: B256, error: &LoadError) -> LoadFailure {
+        match load_failure(error) {
+            // The node has no operator to wait for.
+            LoadFailure::Waiting(_) if self.approval == Approval::Unneeded => LoadFailure::Refused(error.to_string()),
+            waiting @ LoadFailure::Waiting(_) => {
+                tracing::info!(bundle = %digest, code = error.code(), "bundle not loaded: {error}");
+                waiting
+            }
+            other => other,
+        }
+    }
+
+    async fn read_approvals(&self) -> Result<(), LoadFailure> {
         let (paths, are_recorded) = self
             .blocking(|env, directory| {
+                env.disk.create_dir_all(directory)?;
                 let paths = env.disk.list(directory)?;
                 let are_recorded = paths.contains(&directory.join(APPROVALS_RECORDED_FILE));
                 Ok((paths, are_recorded))
             })
             .await?;
         self.approved.write().extend(paths.iter().filter_map(|path| digest_of(path, APPROVED_SUFFIX)));
-        let has_run = |digest: &B256| !are_recorded && self.approval == Approval::Automatic && *digest != configured;
+        let has_run = |_: &B256| !are_recorded && self.approval == Approval::Automatic;
         let earlier = paths.iter().filter_map(|path| digest_of(path, BUNDLE_SUFFIX)).filter(has_run);
-        for digest in earlier.chain([configured]) {
+        for digest in earlier {
             if !self.approved.read().contains(&digest) {
                 self.approve(digest).await?;
             }
@@ -255,12 +395,14 @@ impl BundleFiles {
     }
 
     /// Compiles a bundle and wraps it in callbacks.
-    pub async fn callbacks(&self, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
-        self.callbacks_for(&self.tenant, bundle).await.inspect(|logic| self.loaded.add(&self.service.avs, logic))
+    async fn callbacks(&self, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
+        let provision = self.provision.read().clone();
+        self.callbacks_for(&provision, bundle).await.inspect(|logic| self.loaded.add(&self.service.avs, logic))
     }
 
-    async fn callbacks_for(&self, tenant: &Tenant, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
-        let plugin = self.host.load_for(tenant, bundle, &self.grants).await?;
+    async fn callbacks_for(&self, provision: &Provision, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
+        let grants = provision.grants.declared_by(&Manifest::parse(bundle.manifest())?);
+        let plugin = self.host.load_for(&provision.tenant, bundle, &grants).await?;
         Ok(Arc::new(WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain))))
     }
 
@@ -312,35 +454,49 @@ impl BundleStore for BundleFiles {
     }
 
     async fn is_configured(&self, digest: B256) -> Result<bool, LoadFailure> {
-        Ok(self.read(digest).await?.means_the_same_as(&self.read(self.configured).await?))
+        let configured = *self.configured.read();
+        Ok(self.read(digest).await?.means_the_same_as(&self.read(configured).await?))
     }
 
     async fn review(&self, digest: B256, before: B256) -> Result<Option<Asks>, LoadFailure> {
         let bundle = self.read(digest).await?;
-        let manifest = self.host.check_manifest(&self.tenant, bundle.manifest(), &self.grants).map_err(load_failure)?;
-        let last = Manifest::parse(self.read(before).await?.manifest()).map_err(|error| load_failure(error.into()))?;
+        let manifest = parse_manifest(&bundle)?;
+        // The operator must see the requests of a bundle that waits, too.
+        if let Err(refused @ LoadFailure::Refused(_)) = self.check(&bundle, &manifest) {
+            return Err(refused);
+        }
+        let last = parse_manifest(&self.read(before).await?)?;
         let new = manifest.asks_beyond(&last);
         if new.is_empty() && self.approval == Approval::Automatic {
             self.approve(digest).await?;
             return Ok(None);
         }
-        let texts = |asks: Vec<Ask>| asks.iter().map(Ask::to_string).collect();
-        Ok(Some(Asks { all: texts(manifest.asks()), new: texts(new), before }))
+        Ok(Some(Asks { all: texts(&manifest.asks()), new: texts(&new), before }))
+    }
+
+    async fn missing(&self, digest: B256) -> Option<String> {
+        let bundle = self.read(digest).await.ok()?;
+        match self.check(&bundle, &parse_manifest(&bundle).ok()?) {
+            Err(LoadFailure::Waiting(why)) if self.approval != Approval::Unneeded => Some(why),
+            _ => None,
+        }
     }
 
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
-        Ok(self.callbacks(self.read(digest).await?).await.map_err(load_failure)?)
+        Ok(self.callbacks(self.read(digest).await?).await.map_err(|error| self.failure(digest, &error))?)
     }
 
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
-        let mut provided = self.provided.clone();
+        let Provision { tenant, grants } = self.provision.read().clone();
+        let mut provided = tenant.options().clone();
         if let Some(store) = &provided.keyvalue {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
             provided.keyvalue = Some(copy.map_err(disk_error)?);
         }
         // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
-        let tenant = self.host.shadow_tenant(provided, is_new);
-        Ok(self.callbacks_for(&tenant, self.read(digest).await?).await.map_err(load_failure)?)
+        let shadow = Provision { tenant: self.host.shadow_tenant(provided, is_new), grants };
+        let loaded = self.callbacks_for(&shadow, self.read(digest).await?).await;
+        Ok(loaded.map_err(|error| self.failure(digest, &error))?)
     }
 
     async fn kept(&self) -> Result<Vec<B256>, LoadFailure> {

@@ -7,7 +7,7 @@ use eigenshift_engine::{BlsKey, settings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
-use eigenshift_types::{ClusterId, NodeId, SignedJoin};
+use eigenshift_types::{B256, ClusterId, NodeId, SignedJoin};
 
 use crate::node::{AvsOptions, NodeOptions};
 
@@ -46,6 +46,9 @@ pub struct AvsSetup {
     pub events_only: bool,
     /// The deadline of questions (contract events that become tasks) in a cluster that this node bootstraps.
     pub deadline: Deadline,
+    /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
+    /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.
+    pub first_bundle: Option<B256>,
 }
 
 /// How long a question is retried, measured from the block that contains its event. Ledger versions before 4 give each question one
@@ -88,6 +91,7 @@ impl AvsSetup {
             statement: None,
             events_only: false,
             deadline: Deadline::Default,
+            first_bundle: None,
         }
     }
 }

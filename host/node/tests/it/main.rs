@@ -38,6 +38,7 @@ mod nonce_gaps;
 mod origins;
 mod partitions;
 mod plans;
+mod reconfiguration;
 mod responses;
 mod retirement;
 mod shadows;

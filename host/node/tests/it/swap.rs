@@ -84,10 +84,10 @@ async fn a_node_runs_no_bundle_from_a_publisher_that_its_operator_does_not_trust
     cluster.wait_voters(3).await;
     let next = version(&first, 1);
     deploy(&cluster, 0, &next).await;
-    let node = cluster.handle(2).identity().node;
-    let refused = |state: &State| state.bundle_reports.get(&next.digest())?.refused.get(&node).cloned();
-    let why = wait(cluster.handle(0), "the refusal", refused).await;
-    assert!(why.contains("not among the publishers in this node's configuration"), "{why}");
+    let reason = || cluster.handle(2).status().bundles.waiting.remove(&next.digest());
+    let account = publisher().address().to_string();
+    until("it waits for its operator to trust the publisher", || reason().is_some_and(|why| why.contains(&account)))
+        .await;
     assert!(!cluster.handle(2).status().bundles.loaded.contains(&next.digest()));
     cluster.end().await;
 }
@@ -391,7 +391,7 @@ pub fn two_of_three() -> Plan {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
+async fn a_leader_that_cannot_load_what_the_others_run_leads_no_more() {
     let first = numbered(0, 0);
     let second = keeper(1);
     let mut cluster = Cluster::prepare(&two_of_three()).await;
@@ -407,17 +407,13 @@ async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
         approve(&cluster, number, &second).await;
     }
     wait_active(&cluster, second.digest()).await;
-    let refuser = cluster.handle(0).identity().node;
     let index = cluster.request("whoever leads", *b"text").await;
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!((task.spec.bundle_digest, outcome), (second.digest(), Outcome::Done));
     assert_eq!(cluster.signers(&task), [1, 2]);
-    // The refusal may come after the others have activated the bundle.
-    let refused = |state: &State| state.bundle_reports[&second.digest()].refused.get(&refuser).cloned();
-    let why = wait(cluster.handle(1), "the refusal is logged", refused).await;
-    assert!(why.contains("keyvalue"), "{why}");
-    // The node tried to load the bundle only once.
-    assert_eq!(cluster.handle(0).counters().get("bundle-load", "refused"), 1);
+    let reason = || cluster.handle(0).status().bundles.waiting.remove(&second.digest());
+    until("it waits for the grant", || reason().is_some_and(|why| why.contains("keyvalue"))).await;
+    assert_eq!(cluster.handle(0).counters().get("bundle-load", "refused"), 0);
     cluster.end().await;
 }
 

@@ -1,0 +1,93 @@
+//! Decides what a failure to load a bundle means: retry, wait for the operator, or refuse the bundle for good.
+
+use eigenshift_engine::logic::versions::LoadFailure;
+use eigenshift_plugin::{GoldenError, LoadError};
+use eigenshift_types::logic::CallError;
+
+/// Classifies an error. The cluster publishes the reason for a wait, so it holds only names from the bundle's manifest: no value and no
+/// path of this node.
+pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
+    let wait = |what: &str| LoadFailure::Waiting(format!("{what}, then run `eigenshift plugin approve`"));
+    match error {
+        LoadError::SecretMissing { name } => wait(&format!("the secret `{name}` is not set: add it to `secrets`")),
+        LoadError::Config { key, fix } => wait(&format!("the configuration value `{key}` {fix}")),
+        LoadError::ImportNotGranted { import } => {
+            wait(&format!("the import `{import}` is not granted: add it to `grants`"))
+        }
+        LoadError::NoStore => wait("the AVS has no key-value store: add `keyvalue` to `grants`"),
+        // A rule can be long, and the ledger cuts the reason, so the fix comes first.
+        LoadError::TransactionsNotGranted { rule } => LoadFailure::Waiting(format!(
+            "its transactions are not allowed: add them to `[[avs.transactions]]`, then run `eigenshift plugin approve` ({rule})"
+        )),
+        LoadError::CompileTooSlow { .. } => wait("compiling took too long: give the node more processor time"),
+        LoadError::Golden { why: GoldenError::Call(CallError::Deadline), .. } => {
+            wait("a golden task took too long: give the node more processor time")
+        }
+        LoadError::CompilerCrashed(_) => wait("the compiler crashed: check the node's log and free memory"),
+        LoadError::CompilerUnusable(_) => {
+            LoadFailure::Waiting("the compiler cannot be used: check the node's log, and restart the node".to_owned())
+        }
+        LoadError::Internal(_) => LoadFailure::NotNow(error.to_string()),
+        LoadError::Describe(call) | LoadError::Golden { why: GoldenError::Call(call), .. }
+            if matches!(call, CallError::Busy | CallError::Deadline | CallError::Internal(_)) =>
+        {
+            LoadFailure::NotNow(error.to_string())
+        }
+        // Only the publisher can fix these. No setting of a node raises the limits among them.
+        LoadError::Manifest(_)
+        | LoadError::TriggerWithoutSource
+        | LoadError::ObserveWithoutObserver
+        | LoadError::ObserverWithoutObserve
+        | LoadError::TooLarge { .. }
+        | LoadError::NotWasm
+        | LoadError::CoreModule
+        | LoadError::Precompiled
+        | LoadError::TooComplex { .. }
+        | LoadError::Malformed(_)
+        | LoadError::LimitNotGranted { .. }
+        | LoadError::MissingExport { .. }
+        | LoadError::OtherTrack { .. }
+        | LoadError::UnknownImport { .. }
+        | LoadError::WrongTypes(_)
+        | LoadError::Compile(_)
+        | LoadError::CompileTooMuchMemory { .. }
+        | LoadError::CodeTooLarge { .. }
+        | LoadError::Describe(_)
+        | LoadError::Golden { .. } => LoadFailure::Refused(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_plugin::Import;
+
+    use super::*;
+
+    #[test]
+    fn what_an_operator_can_fix_waits_and_the_reason_names_the_fix_but_no_path() {
+        for (error, fix) in [
+            (LoadError::SecretMissing { name: "api-key".to_owned() }, "`api-key` is not set: add it to `secrets`"),
+            (LoadError::Config { key: "region".to_owned(), fix: "has no default: set it" }, "`region` has no default"),
+            (LoadError::ImportNotGranted { import: Import::Http }, "`http` is not granted: add it to `grants`"),
+            (LoadError::TransactionsNotGranted { rule: "x".repeat(300) }, "[[avs.transactions]]"),
+            (LoadError::NoStore, "`keyvalue`"),
+            (LoadError::CompilerCrashed("/home/operator".to_owned()), "memory"),
+            (LoadError::CompilerUnusable("/home/operator".to_owned()), "restart"),
+        ] {
+            let LoadFailure::Waiting(why) = load_failure(&error) else { panic!("{error}") };
+            let published: String = why.chars().take(256).collect();
+            assert!(published.contains(fix) && !why.contains("/home"), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_busy_host_retries_and_a_faulty_bundle_is_refused() {
+        let golden = |call| LoadError::Golden { number: 0, why: GoldenError::Call(call) };
+        for error in [LoadError::Describe(CallError::Busy), golden(CallError::Busy)] {
+            assert!(matches!(load_failure(&error), LoadFailure::NotNow(_)), "{error}");
+        }
+        for error in [LoadError::NotWasm, LoadError::Describe(CallError::OutOfFuel), golden(CallError::OutOfFuel)] {
+            assert!(matches!(load_failure(&error), LoadFailure::Refused(_)), "{error}");
+        }
+    }
+}
