@@ -10,6 +10,7 @@
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
+//! - [`development`]: recognize keys whose secret is public, such as anvil's.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
 //! - [`ethereum`]: an Ethereum endpoint (JSON-RPC over HTTP); [`ethereum::anvil`] starts a local one.
 //! - [`error`]: the crate's error type. [`revert`]: why a contract reverted, as readable text.
@@ -32,6 +33,7 @@
 
 pub mod chain;
 pub mod deploy;
+pub mod development;
 #[cfg(feature = "embedded")]
 pub mod embedded;
 pub mod error;

@@ -256,16 +256,7 @@ impl EthereumChain {
     }
 
     async fn fees(&self, from: Address, nonce: u64, bump: u32) -> Result<Fees, Error> {
-        let head = self.provider.get_block(BlockId::latest()).hashes().await.map_err(request_error)?;
-        let base_fee = head
-            .and_then(|head| head.header.inner.base_fee_per_gas)
-            .ok_or_else(|| Error::malformed("the newest block has no base fee, so the chain lacks EIP-1559"))?;
-        let tip = match self.provider.get_max_priority_fee_per_gas().await.map_err(request_error) {
-            Err(Error::Refused { code: METHOD_NOT_FOUND, .. }) => DEFAULT_TIP,
-            // Bumping a tip of 0 would keep it at 0, and no block builder would prefer the replacement.
-            tip => tip?.max(1),
-        };
-        let mut fees = Fees::for_base_fee(base_fee.into(), tip).bumped(bump);
+        let mut fees = self.current_fees().await?.bumped(bump);
         let mut offers = self.connection.offers.lock();
         if let Some(min_fees) = offers.min_fees(from, nonce, bump) {
             fees = fees.at_least(min_fees);
@@ -276,6 +267,25 @@ impl EthereumChain {
         }
         offers.add(from, nonce, bump, fees);
         Ok(fees)
+    }
+
+    /// Returns the fees that a new transaction offers now.
+    async fn current_fees(&self) -> Result<Fees, Error> {
+        let head = self.provider.get_block(BlockId::latest()).hashes().await.map_err(request_error)?;
+        let base_fee = head
+            .and_then(|head| head.header.inner.base_fee_per_gas)
+            .ok_or_else(|| Error::malformed("the newest block has no base fee, so the chain lacks EIP-1559"))?;
+        let tip = match self.provider.get_max_priority_fee_per_gas().await.map_err(request_error) {
+            Err(Error::Refused { code: METHOD_NOT_FOUND, .. }) => DEFAULT_TIP,
+            // Bumping a tip of 0 would keep it at 0, and no block builder would prefer the replacement.
+            tip => tip?.max(1),
+        };
+        Ok(Fees::for_base_fee(base_fee.into(), tip))
+    }
+
+    /// Returns the balance, in wei, that [`Chain::prepare`] demands at the current fees for a transaction that uses this much gas.
+    pub async fn balance_needed(&self, gas_used: u64) -> Result<U256, Error> {
+        Ok(self.current_fees().await?.max_cost(gas_limit(gas_used)))
     }
 }
 
