@@ -1,11 +1,12 @@
-//! `eigenshift operator status`: show the operator's registration status.
+//! `eigenshift operator status`: show the operator's registration, and what its node still lacks.
 
 use eigenshift_chain::Chain;
-use eigenshift_types::{Registry, RegistryKind, TableRegistry};
+use eigenshift_chain::development::Key;
+use eigenshift_types::{Amount, Registry, RegistryKind, TableRegistry};
 
 use super::Operator;
 use super::steps::is_foreign_socket;
-use crate::{CliError, say};
+use crate::{CliError, keys, say};
 
 fn yes_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
@@ -56,6 +57,18 @@ impl Operator {
 pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     let account = operator.wallet.address();
     say(&format!("operator  {account}"));
+    // Operators often register before they create the sender's key.
+    let separate_sender = tokio::task::block_in_place(|| keys::open_sender(&operator.avs))
+        .map(|sender| sender.map(|sender| sender.address()));
+    let mut used_keys = vec![Key::Operator(account), Key::Bls(&operator.bls)];
+    if let Ok(separate_sender) = &separate_sender {
+        used_keys.extend(separate_sender.map(Key::Sender));
+        let sender = separate_sender.unwrap_or(account);
+        say(&format!("sender  {sender}, balance {}", Amount(operator.chain.balance(sender).await?)));
+    }
+    for key in Operator::known_keys(&operator.avs, &used_keys) {
+        eprintln!("warning: {key}");
+    }
     if operator.avs.registry_kind == RegistryKind::Middleware {
         let registration_status = operator.coordinator().await?.registration_status(account, &operator.quorums).await?;
         say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
@@ -80,11 +93,24 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     if let Registry::OperatorSet(set) = operator.avs.registry() {
         operator.show_operator_set(set).await?;
     }
+    let mut missing = Vec::new();
     match operator.next_step("").await {
-        Ok(Some((what, _))) => say(&format!("to do: {what}, with `eigenshift operator register`")),
-        Ok(None) => say("nothing is missing"),
-        Err(CliError::NotYet(why)) => say(&format!("waiting: {why}")),
+        Ok(Some((what, _))) => missing.push(format!("to do: {what}, with `eigenshift operator register`")),
+        Ok(None) => {}
+        Err(CliError::NotYet(why)) => missing.push(format!("waiting: {why}")),
         Err(error) => return Err(error),
     }
+    let shortfalls = match separate_sender {
+        Ok(sender) => operator.shortfalls(sender.unwrap_or(account)).await?,
+        Err(error) => {
+            missing.push(format!("missing: the sender's key: {error}"));
+            Vec::from_iter(operator.stake_shortfall(&[]).await?)
+        }
+    };
+    missing.extend(shortfalls.iter().map(|shortfall| format!("missing: {shortfall}")));
+    if missing.is_empty() {
+        say("nothing is missing");
+    }
+    missing.iter().for_each(|line| say(line));
     Ok(())
 }

@@ -1,18 +1,17 @@
 //! Reads the chain to determine which transactions the operator still has to send.
 
 use alloy_sol_types::{SolCall, SolValue, sol};
-use eigenshift_chain::registry::enrol::{Coordinator, RegistrationStatus};
+use eigenshift_chain::registry::enrol::{Coordinator, QuorumStatus, RegistrationStatus};
 use eigenshift_chain::registry::members::{Allocation, OperatorSetContracts};
 use eigenshift_chain::registry::table;
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::{Chain, TransactionRequest, registry};
 use eigenshift_types::{Address, Bytes, OperatorId, Registry, TableRegistry};
 
-use super::{NotYet, Operator, OperatorError};
+use super::{NotYet, Operator, OperatorError, Shortfall};
 use crate::CliError;
 
 sol! {
-    function operatorOf(address submitter) returns (address);
     function nameSubmitter(address submitter, bool allowed);
 }
 
@@ -202,14 +201,8 @@ impl Operator {
     /// Returns the transaction that authorizes the sender account. Returns `None` if `contract` already maps it to this operator.
     pub(super) async fn name_sender_request(&self, contract: Address) -> Result<Option<TransactionRequest>, CliError> {
         let submitter = self.sender()?.address();
-        let head = self.chain.head().await?.block.hash;
         let mapped_operator =
-            match self.chain.call(contract, operatorOfCall { submitter }.abi_encode().into(), head).await {
-                Ok(output) => operatorOfCall::abi_decode_returns(&output).ok(),
-                Err(eigenshift_chain::Error::Reverted(_)) => None,
-                Err(error) => return Err(error.into()),
-            };
-        let mapped_operator = mapped_operator.ok_or(OperatorError::NoOperatorOf(contract))?;
+            self.operator_of(contract, submitter).await?.ok_or(OperatorError::NoOperatorOf(contract))?;
         let calldata = nameSubmitterCall { submitter, allowed: true }.abi_encode();
         Ok((mapped_operator != self.wallet.address()).then(|| TransactionRequest::call(contract, calldata)))
     }
@@ -228,10 +221,7 @@ impl Operator {
             .quorums
             .iter()
             .find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
-        Some(format!(
-            "quorum {} needs a stake of {}, and the operator has {}: deposit tokens with EigenLayer, have them delegated to \
-             the operator, or allocate them to the AVS",
-            understaked.number, understaked.minimum_stake, understaked.stake
-        ))
+        let QuorumStatus { number: quorum, stake, minimum_stake: minimum, .. } = *understaked;
+        Some(Shortfall::BelowMinimum { quorum, stake, minimum }.to_string())
     }
 }

@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::SolValue;
+use eigenshift_bls::Curve;
 use eigenshift_bls::keystore::Kdf;
 use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions, Mining};
 use eigenshift_chain::registry::enrol::Coordinator;
 use eigenshift_chain::registry::members::OperatorSetContracts;
-use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet};
+use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet, registry};
 use eigenshift_env::Env;
-use eigenshift_node::local::setup;
+use eigenshift_node::local::{deploy_registry, setup};
 use eigenshift_testing::process::{Finished, Running, compiled, finish, free_port, private_folder};
 use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
 use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
+use eigenshift_types::Stake;
 use serde_json::{Value, json};
 
 use crate::program::eigenshift;
@@ -199,6 +201,45 @@ async fn an_operator_registers_step_by_step_and_learns_what_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_and_doctor_report_missing_stake_and_a_sender_that_cannot_pay() {
+    let env = Env::real();
+    let (node, chain, owner, operator) = start_chain(&env).await;
+    let owner = setup(&chain, &env, &owner);
+    let contract = deploy_registry(&owner, Curve::Bn254).await.unwrap();
+    owner.send(contract, registry::allow_calldata(&[operator.address()])).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let plugin = components().join("price-oracle").display().to_string();
+    let lines = format!("registry = \"{contract}\"\nsender-key = \"sender.key\"");
+    let text = config(node.url(), Address::repeat_byte(5), &lines, free_port())
+        .replace(":7101", &format!(":{}", free_port()))
+        .replace("plugin.wasm", &format!("{plugin}.wasm"))
+        .replace("\"avs.toml", &format!("\"{plugin}.avs.toml"));
+    write(folder.path(), "eigenshift.toml", &text);
+    write(folder.path(), "sender.key", &"05".repeat(32));
+    write_keys(folder.path());
+    operator_command(folder.path(), &["register"]).success();
+    let sender = Wallet::from_bytes(&[5; 32]).unwrap().address();
+    let status = || operator_command(folder.path(), &["status"]).success();
+    let doctor = || finish(&mut eigenshift(folder.path(), ["doctor"]), TIMEOUT).out;
+
+    let said = status();
+    assert!(said.contains("has no stake") && said.contains("has 0 ether") && !said.contains("nothing is"), "{said}");
+    let said = doctor();
+    assert!(said.contains("BAD   squares stake") && said.contains("BAD   squares sender"), "{said}");
+
+    let data = registry::set_stakes_calldata(operator.address(), &[(0, Stake::from(100))]);
+    owner.run(&TransactionRequest { gas: Some(1_000_000), ..TransactionRequest::call(contract, data) }).await.unwrap();
+    anvil::fund(&chain, &[sender], U256::from(1000)).await.unwrap();
+    let said = status();
+    assert!(!said.contains("has no stake") && said.contains("one transaction needs about"), "{said}");
+
+    anvil::fund(&chain, &[sender], U256::from(10_u64.pow(18))).await.unwrap();
+    assert!(status().ends_with("nothing is missing\n"));
+    let said = doctor();
+    assert!(said.contains("good  squares stake") && said.contains("good  squares sender"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_that_stays_missing_after_its_transaction_is_paid_only_once() {
     let (node, chain, _, operator) = start_chain(&Env::real()).await;
     // This code returns 32 zero bytes to every call. So it accepts each registration, and knows no operator.
@@ -367,6 +408,7 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     assert_eq!(run(&["register"]).success(), "The operator is registered.\n");
     let said = run(&["status"]).success();
     assert!(said.contains("member of operator set 5  yes") && said.contains("has no operator table yet"), "{said}");
+    assert!(!said.contains("nothing is missing"), "{said}");
 
     // EigenLayer signs the tables of both sets, and brings only the other one.
     let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await;
@@ -403,7 +445,12 @@ async fn an_operator_names_the_account_that_sends_its_transactions() {
         workspace.run(&["name-sender"]).err.contains("choose another --contract"),
         "the service manager knows no accounts"
     );
+    let text = std::fs::read_to_string(workspace.folder.path().join("eigenshift.toml")).unwrap();
+    workspace.write("eigenshift.toml", &format!("{text}\n[[avs.transactions]]\ncontract = \"{forwarder}\"\n"));
+    let advice = format!("name-sender --contract {forwarder}");
+    assert!(workspace.run(&["status"]).success().contains(&advice));
     assert!(workspace.run(&naming).success().contains("name the account in sender-key: done"));
+    assert!(!workspace.run(&["status"]).success().contains(&advice));
     assert_eq!(workspace.run(&naming).success(), "The contract knows the account.\n");
 }
 
