@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Subcommand;
+use eigenshift_chain::development::{Key, KnownKey};
 use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file_error, world_readable_warning};
+use eigenshift_env::files::{file_error, world_readable_warning};
 use eigenshift_plugin::inspect::{Interface, inspect};
 use eigenshift_plugin::{Import, LoadError, Manifest, files};
-use eigenshift_types::{AvsId, OperatorId};
+use eigenshift_types::{AvsId, B256, OperatorId};
 
 use crate::client::NodeArgs;
 use crate::config::{AvsConfig, Config, NodeConfig, provided, validate};
+use crate::operator::Operator;
 use crate::run::AvsFiles;
-use crate::{CliError, authorize, config, keys, say};
+use crate::{CliError, authorize, channel, config, keys, say};
 
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
@@ -80,7 +82,7 @@ fn unusable(key: &'static str, error: impl Into<CliError>) -> FilesError {
 pub(crate) fn read_all_avs_files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
     let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
     let read = |avs| {
-        let files = read_avs_files(avs)?;
+        let files = read_avs_files(avs, &config.node)?;
         let key = files.keys().1.operator_id();
         let conflict =
             keys.iter().find(|(other, other_key)| *other_key == key && !(other.share_bls_key && avs.share_bls_key));
@@ -119,54 +121,110 @@ fn lacks_task_source(files: &AvsFiles) -> bool {
     inspect(files.bundle.component()).is_ok_and(|component| !component.exports.iter().any(is_source))
 }
 
-/// Returns a warning if anybody can sign a new plugin version. This is not an error, because earlier releases accepted such a
-/// configuration.
-pub(crate) fn public_publisher_warning(avs: &AvsConfig) -> Option<String> {
-    let account = avs.development_publisher()?;
-    Some(format!(
-        "the publisher {account} is a development account whose secret key is public, so anybody can sign a plugin version: \
-         replace it in `publishers`, and in a running cluster with `eigenshift cluster set`"
-    ))
+/// Returns the AVS's keys whose secret is public. They are not errors, because earlier releases accepted them. Without `files`, covers only
+/// the accounts that the configuration names.
+pub(crate) fn known_keys(avs: &AvsConfig, files: Option<&AvsFiles>) -> Vec<KnownKey> {
+    let Some(files) = files else { return Operator::known_keys(avs, &[]) };
+    let (account, bls) = files.keys();
+    let mut used_keys = vec![Key::Operator(account.address()), Key::Bls(&bls)];
+    if files.sender() != account.address() {
+        used_keys.push(Key::Sender(files.sender()));
+    }
+    Operator::known_keys(avs, &used_keys)
 }
 
-fn read_avs_files(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
-    let mut errors = Vec::new();
-    match read_manifest(&avs.manifest) {
-        Ok(manifest) => {
-            let missing = manifest.imports.iter().filter(|import| !avs.grants.contains(import));
-            errors.extend(missing.map(|import| FilesError::MissingGrant(*import)));
-        }
-        Err(why) => errors.push(unusable("manifest", why)),
+/// Returns a warning for each value and secret that the configured manifest does not declare. It may be meant for another version.
+pub(crate) fn undeclared_warnings(avs: &AvsConfig, files: &AvsFiles) -> Vec<String> {
+    let Ok(manifest) = Manifest::parse(files.bundle.manifest()) else { return Vec::new() };
+    let values = avs.config.keys().filter(|key| !manifest.config.contains_key(*key)).map(|key| ("value", key));
+    let secrets = avs.secrets.keys().filter(|name| !manifest.secrets.contains(*name)).map(|name| ("secret", name));
+    let warning = |(kind, name): (&str, &String)| {
+        format!(
+            "the configured plugin does not declare the {kind} {name:?}: check its spelling, unless it is for another version"
+        )
+    };
+    values.chain(secrets).map(warning).collect()
+}
+
+/// Whether the node is a member that has stored another version than the configured one. It starts with that version if the configured one
+/// does not load. Blocks.
+pub(crate) fn can_fall_back(avs: &AvsConfig, node: &NodeConfig) -> bool {
+    if !config::has_run(&node.data_dir, &avs.id) {
+        return false;
     }
+    let configured = avs.bundle().ok().map(|bundle| bundle.digest());
+    let stored = node.data_dir.join("avs").join(avs.id.as_str()).join("bundles").read_dir().into_iter().flatten();
+    let digest = |entry: std::fs::DirEntry| entry.path().file_stem()?.to_str()?.parse::<B256>().ok();
+    stored.flatten().filter_map(digest).any(|digest| Some(digest) != configured)
+}
+
+/// Words a reason why the configured plugin does not load, for a node that [can fall back](can_fall_back).
+pub(crate) fn fallback_warning(why: impl std::fmt::Display) -> String {
+    format!("{why}; the AVS has run here, so the node starts with a stored version if one loads")
+}
+
+fn read_avs_files(avs: &AvsConfig, node: &NodeConfig) -> Result<AvsFiles, Vec<FilesError>> {
+    let is_plugin_optional = can_fall_back(avs, node);
+    let files = if is_plugin_optional { AvsFiles::read_to_start(avs, &node.data_dir) } else { AvsFiles::read(avs) };
+    let mut errors = if is_plugin_optional { Vec::new() } else { plugin_errors(avs, files.as_ref().ok()) };
     errors.extend(authorize::read_configured(avs).err().map(|why| unusable("operator-join", why)));
-    let files = match AvsFiles::read(avs) {
-        Ok(files) => files,
+    match files {
+        Ok(files) if errors.is_empty() => Ok(files),
+        Ok(_) => Err(errors),
         Err(_) => {
             errors.extend(read_errors(avs));
-            return Err(errors);
+            Err(errors)
         }
-    };
-    errors.extend(files::structural_error(files.bundle.component()).map(FilesError::Malformed));
-    if errors.is_empty() {
-        errors.extend(load_error(avs, &files));
     }
-    if errors.is_empty() { Ok(files) } else { Err(errors) }
 }
 
-/// Returns the reason why a node would reject the plugin with this configuration. Compiles and runs nothing.
+/// Returns the reasons why the configured plugin would not load. Compiles and runs nothing. Blocks.
+pub(crate) fn plugin_errors(avs: &AvsConfig, files: Option<&AvsFiles>) -> Vec<FilesError> {
+    let bundle = match avs.bundle() {
+        Ok(bundle) => bundle,
+        Err(error) => {
+            // Read each file separately, so that one error does not hide another.
+            let mut errors = match avs.manifest.as_deref().filter(|_| !files::is_release(&avs.component)) {
+                Some(path) => files::manifest(path)
+                    .map_or_else(|why| vec![unusable("manifest", why)], |text| manifest_errors(avs, &text)),
+                None => Vec::new(),
+            };
+            errors.extend(files::component(&avs.component).err().map(|why| unusable("component", why)));
+            return if errors.is_empty() { vec![unusable("component", error)] } else { errors };
+        }
+    };
+    let mut errors = manifest_errors(avs, bundle.manifest());
+    errors.extend(files::structural_error(bundle.component()).map(FilesError::Malformed));
+    if errors.is_empty() {
+        errors.extend(files.and_then(|files| load_error(avs, files)));
+    }
+    errors
+}
+
+fn manifest_errors(avs: &AvsConfig, text: &str) -> Vec<FilesError> {
+    match Manifest::parse_new(text) {
+        Ok(manifest) => {
+            let missing = manifest.imports.iter().filter(|import| !avs.grants.contains(import));
+            missing.map(|import| FilesError::MissingGrant(*import)).collect()
+        }
+        Err(error) => {
+            let (key, path) = avs.manifest.as_ref().map_or(("component", &avs.component), |path| ("manifest", path));
+            vec![unusable(key, file_error(path, error.without_file()))]
+        }
+    }
+}
+
+/// Returns the reason why a node would reject the plugin with this configuration.
 fn load_error(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
     let host = match author::host(&Env::real()) {
         Ok(host) => host,
         Err(error) => return Some(FilesError::NoHost(Box::new(error))),
     };
     let tenant = host.tenant_with(files.provided());
-    host.check_manifest(&tenant, files.bundle.manifest(), &provided::grants(avs))
+    let grants = provided::grants(avs).declared_by(&Manifest::parse(files.bundle.manifest()).ok()?);
+    host.check_manifest(&tenant, files.bundle.manifest(), &grants)
         .err()
         .map(|error| FilesError::Refused(Box::new(error)))
-}
-
-fn read_manifest(path: &Path) -> Result<Manifest, FileError> {
-    Manifest::parse_new(&files::manifest(path)?).map_err(|error| file_error(path, error.without_file()))
 }
 
 /// Reads each file separately, so that one error does not hide another.
@@ -174,8 +232,7 @@ fn read_errors(avs: &AvsConfig) -> Vec<FilesError> {
     // The `validate` module reports a section that sets neither `operator` nor `operator-key`.
     let operator = keys::open_operator_account(avs).err().filter(|_| avs.operator_key.is_some());
     let sender = if avs.sender_signer.is_some() { "sender-signer" } else { "sender-key" };
-    let read: [(&'static str, Option<CliError>); 5] = [
-        ("component", files::component(&avs.component).err().map(Into::into)),
+    let read: [(&'static str, Option<CliError>); 4] = [
         ("operator-key", operator.map(Into::into)),
         (sender, keys::open_sender(avs).err().map(Into::into)),
         ("bls-key", keys::open_operator_bls_key(avs).err().map(Into::into)),
@@ -197,10 +254,19 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let mut warnings = BTreeSet::new();
     for (index, (avs, files)) in config.avss.iter().zip(read_all_avs_files(&config)).enumerate() {
         warnings.extend(avs.secret_files().into_iter().filter_map(world_readable_warning));
-        warnings.extend(public_publisher_warning(avs).map(|why| format!("{}: {why}", avs.id)));
-        let plugin_warnings =
-            files.iter().flat_map(|files| [idle_timers_warning(avs, files), events_only_warning(avs, files)]).flatten();
-        warnings.extend(plugin_warnings.map(|why| format!("{}: {why}", avs.id)));
+        let mut avs_warnings: Vec<String> =
+            known_keys(avs, files.as_ref().ok()).iter().map(ToString::to_string).collect();
+        if let Ok(files) = &files {
+            let unused = [idle_timers_warning(avs, files), events_only_warning(avs, files)];
+            avs_warnings.extend(unused.into_iter().flatten().map(str::to_owned));
+            avs_warnings.extend(undeclared_warnings(avs, files));
+        }
+        if can_fall_back(avs, &config.node) {
+            avs_warnings.extend(plugin_errors(avs, files.as_ref().ok()).into_iter().map(fallback_warning));
+        }
+        // A channel's failure never stops an AVS.
+        avs_warnings.extend(channel::check_credentials(avs).err().map(|why| format!("channel-credentials: {why}")));
+        warnings.extend(avs_warnings.into_iter().map(|why| format!("{}: {why}", avs.id)));
         let file_errors = files
             .err()
             .into_iter()

@@ -525,7 +525,7 @@ fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain()
         let text =
             EXAMPLE.replacen("chain-id = 31337", &format!("chain-id = {chain_id}\npublishers = [\"{of_node}\"]"), 1);
         let config = parse(&format!("{text}\npublishers = [\"{of_cluster}\"]\n")).unwrap();
-        crate::check::public_publisher_warning(&config.avss[0])
+        crate::check::known_keys(&config.avss[0], None).first().map(ToString::to_string)
     };
     let private = Address::repeat_byte(0x11);
     assert_eq!(warning(1, private, private), None);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_testing::components;
 use eigenshift_testing::process::finish;
+use eigenshift_testing::registry::Server;
 
 use crate::commands::config;
 use crate::program::eigenshift;
@@ -63,7 +64,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "config check", 1, "(component): the file is truncated"),
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is truncated"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
-    ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 1, "fede"),
+    ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 0, "does not declare the value \"fede\""),
     ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers create no tasks"),
     ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"10s\""),
     (
@@ -234,7 +235,7 @@ fn check_and_doctor_name_a_tolerated_error_and_accept_a_group_readable_data_dire
 }
 
 #[test]
-fn check_and_doctor_warn_of_a_development_publisher_and_of_events_only_without_a_task_source() {
+fn check_and_doctor_warn_of_development_keys_and_of_events_only_without_a_task_source() {
     let folder = tempfile::tempdir().unwrap();
     prepare(folder.path());
     let path = folder.path().join("eigenshift.toml");
@@ -243,8 +244,59 @@ fn check_and_doctor_warn_of_a_development_publisher_and_of_events_only_without_a
     for (command, code) in [("config check", 0), ("doctor", 1)] {
         let (ended, said) = run(folder.path(), command);
         assert_eq!(ended, Some(code), "{command}: {said}");
-        assert!(said.contains("is a development account") && said.contains("signs no task"), "{command}: {said}");
+        for part in ["the publisher 0x7099", "the operator 0x7099", "the BLS key is a public", "signs no task"] {
+            assert!(said.contains(part), "{command}: {part}: {said}");
+        }
     }
+}
+
+#[test]
+fn check_and_doctor_only_warn_of_a_damaged_component_if_the_node_has_stored_a_version() {
+    let folder = tempfile::tempdir().unwrap();
+    prepare(folder.path());
+    fs::remove_file(folder.path().join("plugin.wasm")).unwrap();
+    assert_eq!(run(folder.path(), "config check").0, Some(1));
+
+    let avs = folder.path().join("data/operator-1/avs/price-oracle");
+    fs::create_dir_all(avs.join("bundles")).unwrap();
+    write(&avs.join("identity"), "");
+    assert_eq!(run(folder.path(), "config check").0, Some(1), "no version is stored");
+
+    write(&avs.join(format!("bundles/{}.approved", "ab".repeat(32))), "");
+    let (code, said) = run(folder.path(), "config check");
+    assert!(code == Some(0) && said.contains("starts with a stored version"), "{said}");
+    let (_, said) = run(folder.path(), "doctor");
+    assert!(said.contains("warn  price-oracle plugin: component:") && said.contains("does not respond"), "{said}");
+}
+
+#[test]
+fn doctor_reports_a_blocked_host_and_only_notes_a_failing_channel_and_a_cluster_that_does_not_exist_yet() {
+    let folder = tempfile::tempdir().unwrap();
+    prepare(folder.path());
+    let server = Server::registry();
+    let manifest = folder.path().join("avs.toml");
+    let with_http = |path: &Path| fs::read_to_string(path).unwrap().replace("[\"log\",", "[\"http\", \"log\",");
+    write(&manifest, &format!("{}[http]\nallow = [\"http://{}\"]\n", with_http(&manifest), server.address()));
+    let path = folder.path().join("eigenshift.toml");
+    let valid = with_http(&path);
+    let doctor = |lines: &str| {
+        write(&path, &valid.replace("[[avs]]", &format!("[[avs]]\n{lines}")));
+        run(folder.path(), "doctor").1
+    };
+
+    let said = doctor("");
+    assert!(said.contains("BAD   price-oracle hosts") && said.contains("`http-addresses`"), "{said}");
+    assert!(said.contains("note  price-oracle others") && !said.contains("BAD   price-oracle others"), "{said}");
+    let said = doctor("http-addresses = [\"127.0.0.1=127.0.0.1/32\"]");
+    assert!(said.contains("good  price-oracle hosts"), "{said}");
+    assert!(server.requests().is_empty(), "the doctor sends no request to the plugin's hosts");
+
+    let said = doctor(&format!(
+        "channel = \"{}\"\nchannel-addresses = [\"127.0.0.1=127.0.0.1/32\"]\npublishers = [\"0x{}\"]",
+        server.oci("team/oracle:main"),
+        "11".repeat(20)
+    ));
+    assert!(said.contains("note  price-oracle channel: source-unavailable"), "{said}");
 }
 
 #[test]
