@@ -1,0 +1,359 @@
+//! The descriptor: the file that an AVS team publishes so that operators can join with one command.
+//!
+//! It is written by another party, so it holds only facts about the AVS. Paths, endpoints, limits and allocations belong to the operator,
+//! and have no key here. Nor do permissions: they are read from the pinned release, so a descriptor cannot understate them.
+
+use eigenshift_bls::Curve;
+use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, line_of};
+use eigenshift_config::{listener_url, mistyped_addresses, text};
+use eigenshift_types::{Address, AvsId, B256, ClusterId, RegistryKind, Service};
+use serde::Deserialize;
+use toml::Value;
+
+use crate::Source;
+
+/// Maximum size of a descriptor.
+pub const MAX_DESCRIPTOR_BYTES: usize = 64 * 1024;
+/// Maximum number of URLs in `join`.
+pub const MAX_MEMBER_URLS: usize = 16;
+/// The format that this release reads and writes.
+pub const FORMAT: u32 = 1;
+
+/// The ledger's limit.
+const MAX_PUBLISHERS: usize = 64;
+/// Longer text in a message is truncated.
+const MAX_SHOWN_CHARS: usize = 512;
+
+/// A checked descriptor. Keys that `[[avs]]` also has mean the same in both.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Descriptor {
+    /// Always [`FORMAT`].
+    pub format: u32,
+    /// Name of the AVS.
+    pub id: AvsId,
+    /// EIP-155 id of the AVS's chain.
+    pub chain_id: u64,
+    /// The contract that the plugin works with.
+    #[serde(with = "text")]
+    pub service_manager: Address,
+    /// The contract that holds the operators' keys and stakes.
+    #[serde(with = "text")]
+    pub registry: Address,
+    /// The kind of contract at `registry`.
+    #[serde(default)]
+    pub registry_kind: RegistryKind,
+    /// The certificate verifier of an operator set.
+    #[serde(default, with = "text")]
+    pub verifier: Option<Address>,
+    /// Number of the operator set within the AVS.
+    #[serde(default)]
+    pub operator_set: u32,
+    /// The address that EigenLayer knows as the AVS, if it is not the service manager.
+    #[serde(default, with = "text")]
+    pub eigenlayer_avs: Option<Address>,
+    /// Curve of the operators' BLS keys.
+    #[serde(default)]
+    pub curve: Curve,
+    /// Whether nodes sign only tasks that contract events trigger.
+    #[serde(default)]
+    pub events_only: bool,
+    /// `None` before the cluster is bootstrapped.
+    #[serde(default, with = "text")]
+    pub cluster_id: Option<ClusterId>,
+    /// Public URLs of members, each with its port. Only their syntax is checked: they may name private addresses.
+    #[serde(default)]
+    pub join: Vec<String>,
+    /// The accounts that may sign releases. There is at least one.
+    #[serde(with = "text")]
+    pub publishers: Vec<Address>,
+    /// Digest of the cluster's first bundle, for which the ledger has no signature.
+    #[serde(default, with = "text")]
+    pub first_bundle: Option<B256>,
+    /// The release that an operator consents to. Always pinned.
+    #[serde(with = "text")]
+    pub plugin: Source,
+    /// Where nodes look for new releases. Never pinned, and never a file.
+    #[serde(default, with = "text")]
+    pub channel: Option<Source>,
+    /// The keys of `[avs.cluster]` for the bootstrap node, except `publishers`. The `eigenshift` program checks them.
+    #[serde(default)]
+    pub cluster: Option<toml::Table>,
+}
+
+/// Why a descriptor is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DescriptorError {
+    /// The descriptor is longer than 64 KiB, or is not UTF-8 text.
+    #[error("a descriptor is UTF-8 text of at most {MAX_DESCRIPTOR_BYTES} bytes: check its path or URL")]
+    NotText,
+    /// The descriptor was written for another release of EigenShift.
+    #[error("the descriptor has format {0}, and this release reads format {FORMAT}: upgrade eigenshift")]
+    Format(u32),
+    /// The descriptor has a key that does not exist, or that only an operator may set, such as `rpc`, `bls-key`, `max-spending-per-day` or
+    /// `allocate`.
+    #[error(
+        "descriptor line {line}: a descriptor cannot set `{key}`; paths, endpoints, limits and allocations are the operator's choice: ask \
+         the AVS's team to correct or delete the line"
+    )]
+    Key {
+        /// Counted from 1.
+        line: usize,
+        /// The refused key, escaped.
+        key: String,
+    },
+    /// The descriptor is not valid TOML, lacks a key, or has an invalid value, such as a `plugin` without a digest.
+    #[error("descriptor {0}")]
+    Invalid(String),
+}
+
+impl DescriptorError {
+    /// Returns the stable, machine-readable name of the error.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotText | Self::Invalid(_) => "descriptor-invalid",
+            Self::Format(_) => "descriptor-format",
+            Self::Key { .. } => "descriptor-key",
+        }
+    }
+}
+
+impl From<TomlError> for DescriptorError {
+    fn from(error: TomlError) -> Self {
+        match error.kind {
+            TomlErrorKind::Unknown(_) => Self::Key { line: error.line, key: printable(&error.key) },
+            _ => Self::Invalid(printable(&error.to_string())),
+        }
+    }
+}
+
+/// Makes another party's text safe for a terminal: escapes everything but printable ASCII, and truncates it.
+#[must_use]
+pub fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for (count, character) in text.chars().enumerate() {
+        match character {
+            _ if count == MAX_SHOWN_CHARS => return shown + "...",
+            ' '..='~' => shown.push(character),
+            _ => shown.extend(character.escape_unicode()),
+        }
+    }
+    shown
+}
+
+fn quoted(value: &impl ToString) -> Value {
+    Value::String(value.to_string())
+}
+
+fn list<T: ToString>(values: &[T]) -> Option<Value> {
+    (!values.is_empty()).then(|| Value::Array(values.iter().map(quoted).collect()))
+}
+
+impl Descriptor {
+    /// Parses and checks a descriptor.
+    pub fn parse(bytes: &[u8]) -> Result<Self, DescriptorError> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: u32,
+        }
+        let text = std::str::from_utf8(bytes).ok().filter(|_| bytes.len() <= MAX_DESCRIPTOR_BYTES);
+        let text = text.ok_or(DescriptorError::NotText)?.trim_start_matches('\u{feff}');
+        // Another format has other keys, so report the format first.
+        let Header { format } = from_str_strict(text)?;
+        if format != FORMAT {
+            return Err(DescriptorError::Format(format));
+        }
+        let mut descriptor: Self = from_str_strict(text)?;
+        if let Some(error) = mistyped_addresses(text).into_iter().next() {
+            return Err(error.into());
+        }
+        let invalid = |key: &str, fix: String| TomlError {
+            line: line_of(text, key).unwrap_or(1),
+            key: key.to_owned(),
+            kind: TomlErrorKind::Value(fix),
+        };
+        if let Some((key, fix)) = descriptor.problem() {
+            return Err(invalid(key, fix.to_owned()).into());
+        }
+        for url in &mut descriptor.join {
+            *url = listener_url(url, &["http"]).map_err(|why| invalid("join", why.to_string()))?;
+        }
+        Ok(descriptor)
+    }
+
+    /// Returns the first key with an invalid value, and how to correct it.
+    fn problem(&self) -> Option<(&'static str, &'static str)> {
+        const ZERO_ADDRESS: &str = "give the contract's address; this is the zero address";
+        const NEEDS_SET: &str = "it needs registry-kind = \"operator-set\"";
+        let is_set = self.registry_kind == RegistryKind::OperatorSet;
+        let is_eigenlayer = self.registry_kind != RegistryKind::OperatorRegistry;
+        let problems = [
+            (self.chain_id == 0 || i64::try_from(self.chain_id).is_err(), "chain-id", "give the chain's number"),
+            (self.service_manager.is_zero(), "service-manager", ZERO_ADDRESS),
+            (self.registry.is_zero(), "registry", ZERO_ADDRESS),
+            (is_set && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
+            (!is_set && self.verifier.is_some(), "verifier", NEEDS_SET),
+            (!is_set && self.operator_set != 0, "operator-set", NEEDS_SET),
+            (!is_set && self.eigenlayer_avs.is_some(), "eigenlayer-avs", NEEDS_SET),
+            (is_eigenlayer && self.curve != Curve::Bn254, "curve", "EigenLayer's contracts accept only bn254 keys"),
+            (self.join.len() > MAX_MEMBER_URLS, "join", "give 16 URLs at most"),
+            (!(1..=MAX_PUBLISHERS).contains(&self.publishers.len()), "publishers", "give 1 to 64 accounts"),
+            (
+                !self.plugin.is_pinned(),
+                "plugin",
+                "pin the release: write oci://HOST/NAME@sha256:DIGEST, as `eigenshift plugin push` prints it, or an https URL that \
+                 ends with #sha256=DIGEST",
+            ),
+            (
+                self.channel.as_ref().is_some_and(|channel| channel.is_file() || channel.is_pinned()),
+                "channel",
+                "write oci://HOST/NAME:TAG, or an https URL without a digest",
+            ),
+            (
+                self.cluster.as_ref().is_some_and(|cluster| cluster.contains_key("publishers")),
+                "cluster.publishers",
+                "the key publishers above [cluster] sets them: delete this line",
+            ),
+        ];
+        problems.into_iter().find(|(applies, ..)| *applies).map(|(_, key, fix)| (key, fix))
+    }
+
+    /// Returns the AVS that releases must be signed for.
+    #[must_use]
+    pub fn service(&self) -> Service {
+        Service { avs: self.id.clone(), chain_id: self.chain_id, service_manager: self.service_manager }
+    }
+
+    /// Returns the descriptor as TOML. Equal descriptors give equal text.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
+        let kind = match self.registry_kind {
+            RegistryKind::OperatorRegistry => "operator-registry",
+            RegistryKind::Middleware => "middleware",
+            RegistryKind::OperatorSet => "operator-set",
+        };
+        let entries = [
+            ("format", Some(Value::Integer(self.format.into()))),
+            ("id", Some(quoted(&self.id))),
+            ("chain-id", i64::try_from(self.chain_id).ok().map(Value::Integer)),
+            ("service-manager", Some(quoted(&self.service_manager))),
+            ("registry", Some(quoted(&self.registry))),
+            ("registry-kind", Some(quoted(&kind))),
+            ("verifier", self.verifier.as_ref().map(quoted)),
+            ("operator-set", (self.operator_set != 0).then(|| Value::Integer(self.operator_set.into()))),
+            ("eigenlayer-avs", self.eigenlayer_avs.as_ref().map(quoted)),
+            ("curve", (self.curve != Curve::default()).then(|| quoted(&self.curve))),
+            ("events-only", self.events_only.then_some(Value::Boolean(true))),
+            ("cluster-id", self.cluster_id.as_ref().map(quoted)),
+            ("join", list(&self.join)),
+            ("publishers", list(&self.publishers)),
+            ("first-bundle", self.first_bundle.as_ref().map(quoted)),
+            ("plugin", Some(quoted(&self.plugin))),
+            ("channel", self.channel.as_ref().map(quoted)),
+        ];
+        let mut text: String =
+            entries.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}\n", value?))).collect();
+        if let Some(cluster) = &self.cluster {
+            let section = toml::Table::from_iter([("cluster".to_owned(), Value::Table(cluster.clone()))]);
+            text.push_str(&format!("\n{section}"));
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn minimal() -> String {
+        format!(
+            "format = 1\nid = \"oracle\"\nchain-id = 8453\nservice-manager = \"{}\"\nregistry = \"{}\"\npublishers = [\"{}\"]\n\
+             plugin = \"oci://registry.example.org/team/oracle@sha256:{}\"\n",
+            Address::repeat_byte(1),
+            Address::repeat_byte(2),
+            Address::repeat_byte(3),
+            "ab".repeat(32)
+        )
+    }
+
+    fn refused(text: &str) -> DescriptorError {
+        Descriptor::parse(text.as_bytes()).unwrap_err()
+    }
+
+    #[test]
+    fn every_kind_of_descriptor_survives_rendering() {
+        let address = Address::repeat_byte(4);
+        let digest = B256::repeat_byte(5);
+        for more in [
+            String::new(),
+            "curve = \"bls12-381\"\nevents-only = true".to_owned(),
+            "registry-kind = \"middleware\"\n[cluster]\nquorums = [0, 1]\n\"a \\\"b\" = \"c\\\"\\nd = 1\"".to_owned(),
+            format!(
+                "registry-kind = \"operator-set\"\nverifier = \"{address}\"\noperator-set = 2\neigenlayer-avs = \"{address}\""
+            ),
+            format!(
+                "cluster-id = \"{digest}\"\nfirst-bundle = \"{digest}\"\njoin = [\"http://one.example.org\"]\n\
+                 channel = \"oci://registry.example.org/team/oracle:mainnet\""
+            ),
+        ] {
+            let descriptor = Descriptor::parse((minimal() + &more).as_bytes()).unwrap();
+            assert_eq!(Descriptor::parse(descriptor.to_toml().as_bytes()).unwrap(), descriptor, "{more}");
+        }
+    }
+
+    #[test]
+    fn local_and_unknown_keys_are_refused_by_name_and_line() {
+        for key in
+            ["rpc", "component", "bls-key", "max-spending-per-day", "allocate", "channel-addresses", "grants", "chanel"]
+        {
+            let error = refused(&format!("{}{key} = \"1\"", minimal()));
+            assert_eq!(error, DescriptorError::Key { line: 8, key: key.to_owned() });
+        }
+    }
+
+    #[test]
+    fn the_plugin_must_be_pinned() {
+        let text = minimal();
+        let (before, _) = text.split_once("plugin =").unwrap();
+        for source in
+            ["oci://registry.example.org/team/oracle:main", "https://example.org/release.wasm", "release.wasm"]
+        {
+            let error = refused(&format!("{before}plugin = \"{source}\"")).to_string();
+            assert!(error.contains("line 7 (plugin): pin the release"), "{source}: {error}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_with_its_line() {
+        let many_members = format!("join = [{}]", "\"http://one.example.org\", ".repeat(MAX_MEMBER_URLS + 1));
+        for line in [
+            "channel = \"release.wasm\"",
+            "join = [\"http://one.example.org/admin\"]",
+            "join = [\"http://user:password@one.example.org\"]",
+            "join = \"http://one.example.org\"",
+            many_members.as_str(),
+            "registry-kind = \"operator-set\"",
+            "operator-set = 1",
+            "cluster = { publishers = [] }",
+            "cluster-id = \"0x12\"",
+        ] {
+            let error = refused(&(minimal() + line));
+            assert!(error.code() == "descriptor-invalid" && error.to_string().contains("line 8"), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn another_format_is_reported_before_its_keys() {
+        assert_eq!(refused("new-key = 1\nformat = 2"), DescriptorError::Format(2));
+    }
+
+    #[test]
+    fn errors_are_short_and_have_no_control_characters() {
+        let error = refused(&format!("{}\"\\u001b[2J{}\" = 1", minimal(), "x".repeat(10_000))).to_string();
+        assert!(error.len() < 1000 && !error.contains(char::is_control), "{error:?}");
+        assert_eq!(refused(&" ".repeat(MAX_DESCRIPTOR_BYTES + 1)), DescriptorError::NotText);
+        assert_eq!(Descriptor::parse(b"\xff"), Err(DescriptorError::NotText));
+    }
+}
