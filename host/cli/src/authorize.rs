@@ -9,7 +9,7 @@ use eigenshift_env::Env;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
 use eigenshift_node::NodeError;
 use eigenshift_node::statement::Draft;
-use eigenshift_types::{Bytes, Join, SignedJoin};
+use eigenshift_types::{Bytes, Join, NodeId, SignedJoin};
 use serde_json::{Value, json};
 
 use crate::CliError;
@@ -136,25 +136,60 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
     let (node, id) = args.avs.connect()?;
     let avs = node.section(&id)?;
     let path = &args.file;
-    let name = args.file.display();
     let Some(signature) = args.signature else {
-        if path.exists() {
-            // A mistyped path must not overwrite a key file.
-            read(path)?;
-        }
-        let join = draft_join(&node.config.node, avs, args.bootstrap).await?;
-        write(path, &join, None)?;
-        let bytes = join.signing_bytes();
-        println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
-        println!("domain hash   0x{}\nmessage hash  0x{}", hex::encode(&bytes[2..34]), hex::encode(&bytes[34..]));
-        println!("signing hash  {}\n\nSign {name} with {}, and add the signature:", join.signing_hash(), join.operator);
-        println!(
-            "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator authorize {name} --signature 0x..."
-        );
-        println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
-        println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
+        print_instructions(path, &write_draft(&node.config.node, avs, path, args.bootstrap).await?, "");
         return Ok(());
     };
+    let authorization = add_signature(avs, path, &signature)?;
+    let is_configured = read_configured(avs).is_ok_and(|configured| configured == Some(authorization));
+    let name = path.display();
+    println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });
+    Ok(())
+}
+
+/// Writes a new, unsigned join authorization.
+pub async fn write_draft(
+    node: &NodeConfig,
+    avs: &AvsConfig,
+    path: &Path,
+    is_bootstrap: bool,
+) -> Result<Join, CliError> {
+    if path.exists() {
+        // A mistyped path must not overwrite a key file.
+        read(path)?;
+    }
+    let join = draft_join(node, avs, is_bootstrap).await?;
+    write(path, &join, None)?;
+    Ok(join)
+}
+
+/// Returns the message in an existing file, signed or not, unless it has other URLs than the node or is for the other way of starting.
+pub fn fitting(node: &NodeConfig, path: &Path, is_bootstrap: bool) -> Result<Option<Join>, CliError> {
+    if !path.exists() {
+        return Ok(None);
+    }
+    let (join, _) = read(path)?;
+    let urls = urls(node);
+    let fits = join.raft_url == urls.raft && join.http_url == urls.http && (join.issuer == NodeId(0)) == is_bootstrap;
+    Ok(fits.then_some(join))
+}
+
+/// Prints how to sign the file. `flags` are appended to the command that adds the signature.
+pub fn print_instructions(path: &Path, join: &Join, flags: &str) {
+    let name = path.display();
+    let bytes = join.signing_bytes();
+    println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
+    println!("domain hash   0x{}\nmessage hash  0x{}", hex::encode(&bytes[2..34]), hex::encode(&bytes[34..]));
+    println!("signing hash  {}\n\nSign {name} with {}, and add the signature:", join.signing_hash(), join.operator);
+    println!(
+        "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator authorize {name}{flags} --signature 0x..."
+    );
+    println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
+    println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
+}
+
+/// Verifies a wallet's signature, and adds it to the file.
+pub fn add_signature(avs: &AvsConfig, path: &Path, signature: &str) -> Result<SignedJoin, CliError> {
     // Some devices return 0 or 1 for `v`, or a high `s`. The cluster's ledger (its replicated state machine) accepts only the
     // normalized form.
     let signature =
@@ -162,18 +197,20 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
     let signature = signature.normalized_s().as_bytes().into();
     let authorization = verify_authorization(avs, path, SignedJoin { join: read(path)?.0, signature })?;
     write(path, &authorization.join, Some(&authorization.signature))?;
-    let is_configured = read_configured(avs).is_ok_and(|configured| configured == Some(authorization));
-    println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });
-    Ok(())
+    Ok(authorization)
+}
+
+fn urls(node: &NodeConfig) -> Urls {
+    let scheme = if node.insecure_dev { "http" } else { "https" };
+    Urls {
+        raft: node.raft_url.clone().unwrap_or_else(|| format!("{scheme}://{}", node.raft)),
+        http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
+    }
 }
 
 async fn draft_join(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
     let operator = avs.operator.ok_or(AuthorizeError::HasOperatorKey)?;
-    let scheme = if node.insecure_dev { "http" } else { "https" };
-    let urls = Urls {
-        raft: node.raft_url.clone().unwrap_or_else(|| format!("{scheme}://{}", node.raft)),
-        http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
-    };
+    let urls = urls(node);
     if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
         return Err(AuthorizeError::EphemeralPort.into());
     }

@@ -1,4 +1,4 @@
-//! `eigenshift avs`: list, add, pause, resume and remove the AVSs of a running node, and show their logs.
+//! `eigenshift avs`: join an AVS; list, add, pause, resume and remove the AVSs of a running node, and show their logs.
 
 use std::time::Duration;
 
@@ -8,11 +8,16 @@ use eigenshift_env::Env;
 use eigenshift_node::{AvsEntry, Phase};
 use eigenshift_types::AvsId;
 
-use crate::CliError;
 use crate::client::{AdminClient, NodeArgs};
+use crate::{CliError, join};
 
 #[derive(Subcommand, Debug)]
 pub enum AvsCommand {
+    /// Join an AVS from its descriptor: check it, ask for your consent, make keys, write the configuration, register, and start the AVS.
+    /// Run it again to continue after an interruption.
+    Join(Box<join::JoinArgs>),
+    /// Write the descriptor of a running cluster, for operators to join with.
+    Describe(Box<join::DescribeArgs>),
     /// List the node's AVSs and their phases: starting, running, stopping, paused, or failed (with the reason).
     List(ListArgs),
     /// Start an AVS that you added to the configuration after the node started, or one that you removed earlier.
@@ -91,8 +96,10 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(command: AvsCommand) -> Result<(), CliError> {
     match command {
+        AvsCommand::Join(args) => Box::pin(join::run(*args)).await,
+        AvsCommand::Describe(args) => join::describe(*args).await,
         AvsCommand::List(args) => list(&args).await,
-        AvsCommand::Add(args) => start(&args.avs, if args.bootstrap { "add?found=true" } else { "add" }).await,
+        AvsCommand::Add(args) => start(&args.avs, add_operation(args.bootstrap)).await,
         AvsCommand::Pause(args) => pause(&AdminClient::new(&args.node.config)?, &args.name).await,
         AvsCommand::Resume(args) => start(&args, "resume").await,
         AvsCommand::Remove(args) => {
@@ -123,6 +130,11 @@ pub async fn pause(admin: &AdminClient, avs: &AvsId) -> Result<(), CliError> {
     let () = admin.post(&format!("/v1/avs/{avs}/pause"), &()).await?;
     println!("{avs} is paused");
     Ok(())
+}
+
+/// Returns the end of the admin path that adds an AVS.
+pub const fn add_operation(is_bootstrap: bool) -> &'static str {
+    if is_bootstrap { "add?found=true" } else { "add" }
 }
 
 /// Adds or resumes an AVS, and waits until it runs or fails.

@@ -165,6 +165,13 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
     }
 }
 
+/// Generates a BLS key over `curve`, or else an account's key, into a new file. Encrypts it if there is a password file. Blocks.
+pub(crate) fn create(file: &Path, curve: Option<Curve>, password_file: Option<&Path>) -> Result<(), crate::CliError> {
+    let key_type = curve.map_or(KeyType::Ecdsa, KeyType::from);
+    let password = PasswordArgs { password_file: password_file.map(Path::to_owned) };
+    run(KeysCommand::New { to: NewFile { key_type, file: file.to_owned(), password }, plain: password_file.is_none() })
+}
+
 /// Fails if the file exists. Writing would fail too, but only after the prompts.
 fn ensure_file_is_new(path: &Path) -> Result<(), KeyError> {
     if path.symlink_metadata().is_ok() { Err(KeyError::Exists(path.to_owned())) } else { Ok(()) }

@@ -23,7 +23,7 @@ const MAX_PASSWORD_BYTES: usize = 4095;
 pub struct PasswordArgs {
     /// File with the password of the key file, on one line. [default: the variable EIGENSHIFT_PASSWORD, or else a prompt]
     #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
+    pub(super) password_file: Option<PathBuf>,
 }
 
 /// Where the password of an existing key file comes from.

@@ -1,9 +1,10 @@
 //! `eigenshift operator`: register the configured operator with EigenLayer and with its AVS.
 //!
 //! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it to a file for a Safe multisig, `status` shows the
-//! completed steps. `error` says why a step is not possible.
+//! completed steps. `readiness` finds what a registered operator still lacks. `error` says why a step is not possible.
 
 mod error;
+mod readiness;
 mod safe;
 mod send;
 mod status;
@@ -20,6 +21,7 @@ use eigenshift_env::Env;
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
 pub(crate) use self::error::{NotYet, OperatorError};
+pub(crate) use self::readiness::known_keys;
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, NodeConfig};
 use crate::{CliError, authorize, keys, say};
@@ -178,9 +180,18 @@ impl Operator {
     }
 
     /// Returns the account that sends the AVS's transactions.
-    fn sender(&self) -> Result<Arc<dyn Signer>, CliError> {
+    pub fn sender(&self) -> Result<Arc<dyn Signer>, CliError> {
         let sender = tokio::task::block_in_place(|| keys::open_sender(&self.avs))?;
         Ok(sender.ok_or(OperatorError::NoSender)?)
+    }
+
+    /// Sends or prints the transaction that names the sender, if `contract` accepts only named senders and does not know this one.
+    pub async fn name_sender_if_needed(&self, contract: Address) -> Result<(), CliError> {
+        let step = match self.name_sender_request(contract).await {
+            Ok(None) | Err(CliError::Operator(OperatorError::NoOperatorOf(_))) => return Ok(()),
+            step => step?,
+        };
+        self.send_or_print(("name the sender", ""), &self.chain, step, &Delivery { dry_run: false, safe: None }).await
     }
 }
 

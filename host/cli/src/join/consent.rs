@@ -1,0 +1,81 @@
+//! Shows what joining means, and asks the operator.
+
+use std::fmt::Display;
+use std::io::{BufRead, IsTerminal, Read};
+
+use eigenshift_release::descriptor::{Descriptor, printable};
+use eigenshift_types::{B256, sha256};
+
+use super::args::JoinArgs;
+use super::error::JoinError;
+use super::review::Review;
+
+const MAX_REPLY_BYTES: u64 = 64;
+
+fn row(name: &str, value: impl Display) {
+    // Escaped word by word: a long list of functions must not be truncated.
+    let words: Vec<String> = value.to_string().split(' ').map(printable).collect();
+    println!("{name:<16} {}", words.join(" "));
+}
+
+fn rows<T: Display>(name: &str, values: impl IntoIterator<Item = T>) {
+    values.into_iter().for_each(|value| row(name, value));
+}
+
+/// Prints everything that the operator consents to, and returns its digest.
+pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review) -> B256 {
+    let installed = review.bundle.digest();
+    row("AVS", format_args!("{} on chain {}", descriptor.id, descriptor.chain_id));
+    row("service manager", descriptor.service_manager);
+    row("registry", descriptor.registry);
+    rows("verifier", descriptor.verifier);
+    rows("operator set", descriptor.verifier.map(|_| descriptor.operator_set));
+    rows("EigenLayer AVS", descriptor.eigenlayer_avs);
+    rows("member", if args.member.is_empty() { &descriptor.join } else { &args.member });
+    match review.cluster {
+        Some((id, _)) if descriptor.cluster_id.is_some() => row("cluster", id),
+        Some((id, _)) => row("cluster", format_args!("{id}, according to a member: the descriptor names none")),
+        None => row("cluster", "a new one, with default settings except for those below"),
+    }
+    let settings = descriptor.cluster.iter().flatten().filter(|_| args.bootstrap);
+    rows("setting", settings.map(|(key, value)| format!("{key} = {value}")));
+    rows("publisher", &descriptor.publishers);
+    rows("channel", &descriptor.channel);
+    rows("first bundle", descriptor.first_bundle);
+    let pinned = &review.pinned_manifest;
+    row("plugin", format_args!("{} {}, bundle {}", pinned.name, pinned.version, review.pinned_digest));
+    rows("asks for", pinned.asks());
+    match review.cluster.map(|(_, active)| active).filter(|active| *active != review.pinned_digest) {
+        Some(active) if active == installed => {
+            row(
+                "active version",
+                format_args!("{} {}, bundle {active}", review.manifest.name, review.manifest.version),
+            );
+            rows("also asks for", review.manifest.asks_beyond(pinned));
+        }
+        Some(active) => row(
+            "active version",
+            format_args!("bundle {active}; if it asks for more, the node waits for `eigenshift plugin approve`"),
+        ),
+        None => {}
+    }
+    let digest = sha256(format!("{}\n{installed}\n{}", review.pinned_digest, descriptor.to_toml()).as_bytes());
+    row("digest", digest);
+    println!("The node runs later versions from these publishers automatically, unless they ask for more.");
+    digest
+}
+
+/// Succeeds if the operator consents, with `--accept` or at the terminal. Blocks.
+pub(super) fn ask(accepted: Option<B256>, digest: B256) -> Result<(), JoinError> {
+    if let Some(accepted) = accepted {
+        return if accepted == digest { Ok(()) } else { Err(JoinError::OtherDigest(digest)) };
+    }
+    let input = std::io::stdin();
+    let mut reply = String::new();
+    if input.is_terminal() {
+        eprint!("Join this AVS? [yes/no] ");
+        // A reply that cannot be read is no consent.
+        let _ = input.lock().take(MAX_REPLY_BYTES).read_line(&mut reply);
+    }
+    if matches!(reply.trim(), "yes" | "y") { Ok(()) } else { Err(JoinError::NoConsent(digest)) }
+}

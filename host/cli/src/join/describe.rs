@@ -1,0 +1,120 @@
+//! `eigenshift avs describe`: writes the descriptor of a running cluster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use eigenshift_config::FromText;
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_env::Env;
+use eigenshift_env::files::file_io_error;
+use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_MEMBER_URLS};
+use eigenshift_release::{Client, Source};
+use eigenshift_types::{AvsId, B256, Registry};
+use tokio::task::block_in_place;
+
+use super::args::http_url;
+use super::error::JoinError;
+use super::review::first_status;
+use crate::CliError;
+use crate::client::AvsArgs;
+
+#[derive(Args, Debug)]
+pub struct DescribeArgs {
+    /// The release that new operators consent to: oci://HOST/NAME@sha256:DIGEST, or an https URL. The descriptor always pins it.
+    /// [default: the release in the channel]
+    #[arg(long, value_name = "SOURCE")]
+    plugin: Option<Source>,
+    /// Where nodes look for new releases: oci://HOST/NAME:TAG, or an https URL. [default: the local node's channel]
+    #[arg(long, value_name = "SOURCE")]
+    channel: Option<Source>,
+    /// Ask this member's public listener instead of the local node. The descriptor lists the URLs that the members advertise.
+    #[arg(long, value_name = "URL", value_parser = http_url, requires = "id")]
+    member: Option<String>,
+    /// The AVS's id, for --member.
+    #[arg(long, value_name = "ID", requires = "member")]
+    id: Option<AvsId>,
+    /// Digest of the bundle that the cluster was bootstrapped with. [default: found from the cluster's history, if possible]
+    #[arg(long, value_name = "DIGEST", value_parser = B256::from_text)]
+    first_bundle: Option<B256>,
+    /// File with the registry's credentials, in the format of Docker's config.json. [default: Docker's own file]
+    #[arg(long, value_name = "FILE")]
+    credentials: Option<PathBuf>,
+    /// Write the descriptor into this file. [default: standard output]
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    local: AvsArgs,
+}
+
+pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
+    let env = Env::real();
+    let (status, section) = match (&args.member, &args.id) {
+        (Some(url), Some(id)) => (first_status(&env, std::slice::from_ref(url), id).await?.1, None),
+        _ => {
+            let (node, id) = args.local.connect()?;
+            (node.get::<AvsStatus>(&format!("/v1/avs/{id}/status")).await?, Some(node.section(&id)?.clone()))
+        }
+    };
+    let not_started = || JoinError::NoMember("this one has not received the cluster's settings yet".to_owned());
+    let settings = status.settings.as_ref().ok_or_else(not_started)?;
+    let channel = args.channel.or_else(|| section.as_ref()?.channel.clone());
+    let no_plugin = || JoinError::Flags("name the release with --plugin or --channel".to_owned());
+    let source = args.plugin.as_ref().or(channel.as_ref()).ok_or_else(no_plugin)?;
+    let pulled = Client::for_command(&env, source, args.credentials)?.pull(source).await?;
+    block_in_place(|| pulled.release.verify(&status.service, &settings.publishers))?;
+
+    let first_bundle = args.first_bundle.or_else(|| section.as_ref()?.first_bundle).or_else(|| first_bundle(&status));
+    if first_bundle.is_none() {
+        eprintln!(
+            "warning: the first bundle is unknown, so new operators would wait after a rollback to it: add --first-bundle"
+        );
+    }
+    let set = match settings.registry {
+        Registry::OperatorSet(set) => Some(set),
+        _ => None,
+    };
+    let mut members: Vec<_> = status.members.iter().filter(|member| !member.is_outbound_only()).collect();
+    members.sort_by_key(|member| member.down);
+    // Operators register for these quorums.
+    let quorums = (settings.quorums.numbers != [0]).then(|| {
+        let keys = [("quorums", &settings.quorums.numbers), ("thresholds", &settings.quorums.thresholds)];
+        keys.into_iter().map(|(key, numbers)| (key.to_owned(), toml::Value::from(numbers.clone()))).collect()
+    });
+    let descriptor = Descriptor {
+        format: FORMAT,
+        id: status.service.avs.clone(),
+        chain_id: status.service.chain_id,
+        service_manager: status.service.service_manager,
+        registry: settings.registry.address(),
+        registry_kind: settings.registry.kind(),
+        verifier: set.map(|set| set.verifier),
+        operator_set: set.map_or(0, |set| set.id),
+        eigenlayer_avs: set.map(|set| set.avs).filter(|avs| *avs != status.service.service_manager),
+        curve: settings.curve,
+        events_only: section.as_ref().is_some_and(|section| section.events_only),
+        cluster_id: Some(status.cluster_id),
+        join: members.iter().filter_map(|member| http_url(&member.http_url).ok()).take(MAX_MEMBER_URLS).collect(),
+        publishers: settings.publishers.clone(),
+        first_bundle,
+        plugin: pulled.pinned,
+        channel,
+        cluster: quorums,
+    };
+    // Never publish what `avs join` would refuse.
+    let text = Descriptor::parse(descriptor.to_toml().as_bytes())?.to_toml();
+    match &args.out {
+        Some(path) => {
+            block_in_place(|| std::fs::write(path, text)).map_err(|error| file_io_error(path, &error))?;
+            println!("wrote {}", path.display());
+        }
+        None => println!("{}", text.trim_end()),
+    }
+    Ok(())
+}
+
+/// Returns the cluster's first bundle, if the status still shows it. A rollback reorders the former bundles, and old ones are dropped.
+fn first_bundle(status: &AvsStatus) -> Option<B256> {
+    let bundles = &status.bundles;
+    let has_whole_history = u64::try_from(bundles.former.len()) == Ok(bundles.activations);
+    has_whole_history.then(|| bundles.former.first().copied().unwrap_or(bundles.active))
+}

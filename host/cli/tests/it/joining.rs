@@ -1,0 +1,248 @@
+//! `eigenshift avs join` and `eigenshift avs describe`, with a real anvil and a web server on loopback.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use eigenshift_bls::Curve;
+use eigenshift_chain::ethereum::anvil::{AnvilNode, DEVELOPMENT_ACCOUNTS};
+use eigenshift_chain::{EthereumChain, TransactionRequest, Wallet, registry};
+use eigenshift_env::Env;
+use eigenshift_node::local::{deploy_registry, setup};
+use eigenshift_release::Release;
+use eigenshift_testing::components;
+use eigenshift_testing::process::{Finished, Running, compiled, finish, free_port, private_folder};
+use eigenshift_testing::registry::Server;
+use eigenshift_types::{Address, B256, Bundle, Service, Stake, sha256};
+
+use crate::nodes::STEP_TIMEOUT;
+use crate::operators::{printed, start_chain, write};
+use crate::program::eigenshift;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOOPBACK: [&str; 2] = ["--channel-addresses", "127.0.0.1=127.0.0.1"];
+
+fn publisher() -> Wallet {
+    Wallet::from_bytes(&[9; 32]).unwrap()
+}
+
+/// Returns the rest of the last complete line that starts with `name`.
+fn shown<'a>(said: &'a str, name: &str) -> Option<&'a str> {
+    said.split_inclusive('\n').rev().find_map(|line| line.strip_prefix(name)?.strip_suffix('\n')).map(str::trim)
+}
+
+/// An AVS's chain and web server, and the folders of its operators.
+struct Team {
+    env: Env,
+    anvil: AnvilNode,
+    chain: EthereumChain,
+    owner: Wallet,
+    operator: Wallet,
+    registry: Address,
+    server: Server,
+    folder: tempfile::TempDir,
+}
+
+impl Team {
+    async fn new() -> Self {
+        let env = Env::real();
+        let (anvil, chain, owner, operator) = start_chain(&env).await;
+        let registry = deploy_registry(&setup(&chain, &env, &owner), Curve::Bn254).await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        Self { env, anvil, chain, owner, operator, registry, server: Server::registry(), folder }
+    }
+
+    fn service(&self) -> Service {
+        Service { avs: "squares".parse().unwrap(), chain_id: 31_337, service_manager: self.registry }
+    }
+
+    /// Serves a release whose manifest has `imports`, and returns its pinned URL.
+    fn publish(&self, signer: &Wallet, service: Service, imports: &str) -> String {
+        let component = fs::read(components().join("incredible-squaring.wasm")).unwrap();
+        let manifest = fs::read_to_string(components().join("incredible-squaring.avs.toml")).unwrap();
+        let bundle = Bundle::new(component, manifest.replace("imports = [\"log\"]", imports));
+        let file = Release::sign(bundle, service, 0, None, |hash| signer.sign_hash(hash)).unwrap().encode();
+        let digest = hex::encode(sha256(&file));
+        let path = format!("/{digest}.wasm");
+        self.server.put(&path, file);
+        format!("{}#sha256={digest}", self.server.url(&path))
+    }
+
+    fn release(&self) -> String {
+        self.publish(&publisher(), self.service(), "imports = [\"log\"]")
+    }
+
+    fn descriptor(&self, plugin: &str) -> String {
+        format!(
+            "format = 1\nid = \"squares\"\nchain-id = 31337\nservice-manager = \"{0}\"\nregistry = \"{0}\"\npublishers = [\"{1}\"]\n\
+             plugin = \"{plugin}\"\n",
+            self.registry,
+            publisher().address()
+        )
+    }
+
+    fn machine(&self, name: &str) -> Machine {
+        let folder = self.folder.path().join(name);
+        fs::create_dir(&folder).unwrap();
+        let [raft, http, admin] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let url = format!("http://{http}");
+        let operator = self.operator.address().to_string();
+        let flags =
+            ["--rpc", self.anvil.url(), "--operator", &operator, "--raft", &raft, "--http", &http, "--admin", &admin];
+        Machine { folder, url, flags: flags.map(str::to_owned).to_vec() }
+    }
+
+    /// Waits until `probe` finds something in the log of `command`.
+    async fn wait_for<T>(&self, machine: &Machine, command: &mut Running, probe: impl Fn(&str) -> Option<T>) -> T {
+        let began = Instant::now();
+        loop {
+            let has_ended = command.wait(Duration::ZERO).is_some();
+            let said = machine.read("log");
+            if let Some(found) = probe(&said) {
+                return found;
+            }
+            assert!(!has_ended && began.elapsed() < STEP_TIMEOUT, "{said}");
+            self.env.clock.sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+struct Machine {
+    folder: PathBuf,
+    url: String,
+    flags: Vec<String>,
+}
+
+impl Machine {
+    fn command(&self, words: &[&str]) -> Command {
+        let mut command = eigenshift(&self.folder, words);
+        command.args(["--config", "node.toml"]);
+        command
+    }
+
+    fn join_command(&self, descriptor: &str, more: &[&str]) -> Command {
+        let path = self.folder.with_extension("join.toml");
+        fs::write(&path, descriptor).unwrap();
+        let mut command = self.command(&["avs", "join", path.to_str().unwrap()]);
+        command.args(&self.flags).args(more);
+        command
+    }
+
+    fn join(&self, descriptor: &str, more: &[&str]) -> Finished {
+        finish(&mut self.join_command(descriptor, more), STEP_TIMEOUT)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.folder.join(name)).unwrap()
+    }
+
+    /// Checks that joining fails with `expected`, and that the machine's folder gets no file.
+    fn refuses(&self, descriptor: &str, more: &[&str], expected: &str) {
+        let count = || fs::read_dir(&self.folder).unwrap().count();
+        let before = count();
+        let finished = self.join(descriptor, more);
+        assert!(finished.code == Some(1) && finished.err.contains(expected), "{expected}: {finished:#?}");
+        assert_eq!(count(), before, "{expected}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_input_is_refused_before_any_write() {
+    let team = Team::new().await;
+    let machine = team.machine("operator");
+    let good = team.descriptor(&team.release());
+    let with = |line: &str| format!("{good}{line}\n");
+    let signed_by = |signer: &Wallet, service| team.descriptor(&team.publish(signer, service, "imports = [\"log\"]"));
+    let needs_secret = "imports = [\"log\", \"secrets\"]\nsecrets = [\"api-key\"]";
+    let known_publisher = good.replace(&publisher().address().to_string(), &DEVELOPMENT_ACCOUNTS[0].to_string());
+    let bootstrap = [&LOOPBACK[..], &["--bootstrap"]].concat();
+    for (descriptor, expected) in [
+        (with("bls-key = \"other.key\""), "descriptor-key: descriptor line 8: a descriptor cannot set `bls-key`"),
+        (with("max-spending-per-day = \"9 ether\""), "descriptor-key: descriptor line 8"),
+        (with("[cluster]\nallocate = 100"), "descriptor-key: descriptor line 9"),
+        (team.descriptor(&team.server.oci("team/squares:main")), "descriptor-invalid: descriptor line 7 (plugin)"),
+        (good.replace("chain-id = 31337", "chain-id = 1"), "join-endpoint"),
+        (known_publisher.replace("chain-id = 31337", "chain-id = 1"), "join-known-publisher"),
+        (good.replace(&team.registry.to_string(), &Address::repeat_byte(7).to_string()), "join-no-contract"),
+        (signed_by(&team.owner, team.service()), "release-untrusted"),
+        (signed_by(&publisher(), Service { chain_id: 1, ..team.service() }), "release-other-avs"),
+        (with(&format!("cluster-id = \"{}\"", B256::repeat_byte(1))), "join-cluster-exists"),
+        (team.descriptor(&team.publish(&publisher(), team.service(), needs_secret)), "join-needs"),
+        (good.clone(), "join-no-consent"),
+    ] {
+        machine.refuses(&descriptor, &bootstrap, expected);
+    }
+    machine.refuses(&good, &LOOPBACK, "join-no-member");
+
+    // Consent covers the descriptor and the release.
+    let said = machine.join(&good, &[&bootstrap[..], &["--check"]].concat()).success();
+    assert!(said.contains("the import log") && said.contains(&publisher().address().to_string()), "{said}");
+    let accept = [&bootstrap[..], &["--accept", shown(&said, "digest").unwrap()]].concat();
+    let wider = team.publish(&publisher(), team.service(), "imports = [\"log\", \"chain\"]");
+    for changed in [with("events-only = true"), team.descriptor(&wider)] {
+        machine.refuses(&changed, &accept, "join-no-consent: --accept is for another");
+    }
+
+    // A descriptor reaches no private address that the operator has not named.
+    let requests = team.server.requests().len();
+    machine.refuses(&good, &["--bootstrap"], "eigenshift: source-");
+    machine.refuses(&with(&format!("join = [\"http://{}\"]", team.server.address())), &[], "join-private-member");
+    assert_eq!(team.server.requests().len(), requests);
+    assert_eq!(fs::read_dir(&machine.folder).unwrap().count(), 0);
+
+    let other_service = include_str!("../../../../examples/price-oracle/operator-2.toml");
+    write(&machine.folder, "node.toml", other_service);
+    machine.refuses(&good.replace("\"squares\"", "\"price-oracle\""), &accept, "join-id-in-use");
+    assert_eq!(machine.read("node.toml"), other_service);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itself() {
+    let team = Team::new().await;
+    let account = team.operator.address();
+    let by_owner = setup(&team.chain, &team.env, &team.owner);
+    by_owner.send(team.registry, registry::allow_calldata(&[account])).await.unwrap();
+    let machine = team.machine("first");
+    private_folder(&machine.folder.join("data"));
+    std::os::unix::fs::symlink(compiled(), machine.folder.join("data/plugins")).unwrap();
+    let release = team.release();
+    let descriptor = team.descriptor(&release) + "[cluster]\nwindow = \"1s\"\n";
+    let flags = [&LOOPBACK[..], &["--bootstrap"]].concat();
+    let said = machine.join(&descriptor, &[&flags[..], &["--check"]].concat()).success();
+    assert_eq!(shown(&said, "setting"), Some("window = \"1s\""));
+    let flags = [&flags[..], &["--accept", shown(&said, "digest").unwrap()]].concat();
+    let start = || Running::start(&mut machine.join_command(&descriptor, &flags), &machine.folder.join("log"));
+
+    let mut join = start();
+    let request = team.wait_for(&machine, &mut join, |said| printed(said).pop()).await;
+    join.kill();
+    let written = || ["node.toml", "squares.avs/bls.key", "squares.avs/sender.key"].map(|name| machine.read(name));
+    let before = written();
+    setup(&team.chain, &team.env, &team.operator).run(&request).await.unwrap();
+    let stakes = registry::set_stakes_calldata(account, &[(0, Stake::from(100))]);
+    by_owner
+        .run(&TransactionRequest { gas: Some(2_000_000), ..TransactionRequest::call(team.registry, stakes) })
+        .await
+        .unwrap();
+
+    let mut join = start();
+    let hash = team.wait_for(&machine, &mut join, |said| shown(said, "signing hash")?.parse::<B256>().ok()).await;
+    let signature = team.operator.sign_hash(hash).unwrap().to_string();
+    let mut sign = machine.command(&["operator", "authorize", "squares.avs/join.json", "--signature", &signature]);
+    finish(&mut sign, STEP_TIMEOUT).success();
+    let describe = ["avs", "describe", "--member", &machine.url, "--id", "squares", "--plugin", &release];
+    let described =
+        |_: &str| Some(finish(&mut machine.command(&describe), STEP_TIMEOUT)).filter(|done| done.code == Some(0));
+    let published = team.wait_for(&machine, &mut join, described).await.out;
+    assert!(written() == before, "the second run changed the configuration or a key");
+    assert!(published.contains("cluster-id") && published.contains("first-bundle"), "{published}");
+
+    let second = team.machine("second");
+    let said = second.join(&published, &[&LOOPBACK[..], &["--check"]].concat()).success();
+    let cluster = shown(&said, "cluster").unwrap();
+    second.refuses(&published.replace(cluster, &B256::repeat_byte(1).to_string()), &LOOPBACK, "differ in `cluster-id`");
+    let more_publishers = published.replace("publishers = [", &format!("publishers = [\"{account}\", "));
+    second.refuses(&more_publishers, &LOOPBACK, "differ in `publishers`");
+    second.refuses(&descriptor, &[&flags[..], &["--member", &machine.url]].concat(), "join-cluster-exists");
+}
