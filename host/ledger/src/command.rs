@@ -178,6 +178,11 @@ pub enum Command {
         /// Voters with their signatures over [`Claim::SettingsWithDeadline`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
+    /// The author cannot run the bundle yet, usually because its operator must act. Replaces the author's previous report on the bundle.
+    BundleWaiting {
+        digest: B256,
+        why: String,
+    },
 }
 
 impl Command {
@@ -253,6 +258,7 @@ impl Command {
             | Self::UpdateQueue { .. }
             | Self::Abandon(_)
             | Self::SettingsWithDeadline { .. }
+            | Self::BundleWaiting { .. }
             | Self::Fitness {
                 obstacle:
                     Some(

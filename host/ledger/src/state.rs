@@ -178,12 +178,24 @@ pub struct Complaints {
     pub by: BTreeMap<NodeId, String>,
 }
 
+/// The members' reports on one bundle. A member is in at most one of the three collections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleReports {
     /// Members that have loaded the bundle.
     pub ready: BTreeSet<NodeId>,
     /// Members that will not run the bundle, with their reasons.
     pub refused: BTreeMap<NodeId, String>,
+    /// Members that cannot run the bundle yet, with their reasons. Empty before version 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub waiting: BTreeMap<NodeId, String>,
+}
+
+impl BundleReports {
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.ready.remove(&node);
+        self.refused.remove(&node);
+        self.waiting.remove(&node);
+    }
 }
 
 /// A proposed bundle.

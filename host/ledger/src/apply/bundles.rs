@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{B256, U256};
 use eigenshift_types::{NodeId, NodeSignature, OperatorSet, Outcome, ResponseKey, Stake, TaskIndex};
+use serde::{Deserialize, Serialize};
 
 use super::members::check_approvals;
 use super::{ACCEPTED, Context, agreed, check_text};
@@ -23,7 +24,7 @@ pub const MAX_COMPONENT_BYTES: u32 = 64 << 20;
 pub const MAX_MANIFEST_BYTES: u32 = 256 << 10;
 
 /// A proposed bundle is activated only after operators with enough stake have reported it ready. The required stake is each quorum's
-/// threshold plus this many percentage points, capped at 100 percent.
+/// threshold plus this many percentage points, capped at 100 percent. For the exception, see [`is_ready_without`].
 const READY_MARGIN_PERCENT: u8 = 10;
 
 fn invalid(why: &'static str) -> Refusal {
@@ -80,35 +81,63 @@ fn forget_unused(state: &mut State) {
     publications.retain(|digest, _| was_active(digest));
 }
 
-/// Records whether a member will run a bundle. `refused` is `None` if the bundle is ready, and otherwise holds the member's reason for
-/// refusing it.
-pub(super) fn report(
-    state: &mut State,
-    context: Context,
-    digest: B256,
-    refused: Option<String>,
-) -> Result<Reply, Refusal> {
-    check_text(refused.as_deref().unwrap_or_default(), "the reason")?;
+/// Whether a member runs a bundle, and if not, why.
+pub(super) enum Report {
+    Ready,
+    Waiting(String),
+    Refused(String),
+}
+
+/// Records a member's report. Before version 4, the first report is final. From version 4 on, a report replaces the previous one, unless it
+/// says nothing new, or refuses a bundle that the member has ready.
+pub(super) fn report(state: &mut State, context: Context, digest: B256, report: Report) -> Result<Reply, Refusal> {
+    if let Report::Waiting(why) | Report::Refused(why) = &report {
+        check_text(why, "the reason")?;
+    }
     let known = digest == state.bundle || state.proposals.contains_key(&digest);
     if !known && !state.former_bundles.contains(&digest) {
         return Err(invalid("nobody proposed the bundle"));
     }
+    let author = context.author;
+    let is_replaceable = state.version() >= 4;
     let reports = state.bundle_reports.entry(digest).or_default();
-    if reports.ready.contains(&context.author) || reports.refused.contains_key(&context.author) {
+    let is_repeated = match &report {
+        Report::Ready if is_replaceable => reports.ready.contains(&author),
+        Report::Ready | Report::Refused(_) => reports.ready.contains(&author) || reports.refused.contains_key(&author),
+        Report::Waiting(why) => reports.waiting.get(&author) == Some(why),
+    };
+    if is_repeated {
         return Err(invalid("this member has reported on the bundle before"));
     }
-    match refused {
-        None => drop(reports.ready.insert(context.author)),
-        Some(why) => drop(reports.refused.insert(context.author, why)),
+    reports.forget(author);
+    match report {
+        Report::Ready => drop(reports.ready.insert(author)),
+        Report::Waiting(why) => drop(reports.waiting.insert(author, why)),
+        Report::Refused(why) => drop(reports.refused.insert(author, why)),
     }
     Ok(ACCEPTED)
 }
 
-/// Checks whether a bundle may be activated, given the stakes in `set`. Each voter calls this with the stakes it reads on chain.
+/// Like [`check_activation_without`], if every member is up.
 pub fn check_activation(state: &State, digest: B256, set: &OperatorSet) -> Result<(), Refusal> {
+    check_activation_without(state, digest, set, &BTreeSet::new())
+}
+
+/// Checks whether a bundle may be activated. Each voter calls this with the stakes that it reads on chain (`set`), and with the members that
+/// do not reply to it (`down`). [`Member::down`](crate::Member::down) is no evidence, because the leader alone sets it.
+pub fn check_activation_without(
+    state: &State,
+    digest: B256,
+    set: &OperatorSet,
+    down: &BTreeSet<NodeId>,
+) -> Result<(), Refusal> {
     check_candidate(state, digest)?;
     if state.proposals.contains_key(&digest) {
-        if is_ready(state, digest, set) { Ok(()) } else { Err(invalid("too little stake has the bundle ready")) }
+        if is_ready(state, digest, set) || is_ready_without(state, digest, set, down) {
+            Ok(())
+        } else {
+            Err(invalid("too little stake has the bundle ready"))
+        }
     } else if active_bundle_fails(state, set) {
         Ok(())
     } else {
@@ -228,6 +257,7 @@ pub fn dissents(state: &State, weigh: impl Fn(&NodeId) -> U256) -> BTreeMap<Node
 
 /// The stakes in one quorum. The sum of the members' stakes is at most the total.
 struct QuorumStakes {
+    number: u8,
     threshold: u8,
     total: Stake,
     members: BTreeMap<NodeId, U256>,
@@ -242,12 +272,17 @@ impl QuorumStakes {
             let stake = |member: &crate::Member| Some(set.by_address(member.operator())?.stakes.get(position)?.get());
             let members = state.members.iter();
             Some(Self {
+                number: *number,
                 threshold: *threshold,
                 total: set.quorums.get(position)?.total_stake,
                 members: members.filter_map(|(node, member)| Some((*node, stake(member)?))).collect(),
             })
         };
         quorums.map(of_quorum).collect()
+    }
+
+    fn threshold_with_margin(&self) -> u8 {
+        self.threshold.saturating_add(READY_MARGIN_PERCENT).min(100)
     }
 
     fn weigh(&self, node: &NodeId) -> U256 {
@@ -267,9 +302,58 @@ pub fn is_ready(state: &State, digest: B256, set: &OperatorSet) -> bool {
     let reports = state.bundle_reports.get(&digest);
     let has_enough_stake = |stakes: QuorumStakes| {
         let ready = stakes.sum(reports.iter().flat_map(|reports| &reports.ready));
-        Stake::from(ready).reaches(stakes.total, stakes.threshold.saturating_add(READY_MARGIN_PERCENT).min(100))
+        Stake::from(ready).reaches(stakes.total, stakes.threshold_with_margin())
     };
     QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(has_enough_stake))
+}
+
+/// Returns whether all members except those in `down` have reported a bundle ready, and reach the threshold in every quorum. The margin is
+/// not needed then, because the activation loses no member that signs now. Always false before version 4.
+#[must_use]
+pub fn is_ready_without(state: &State, digest: B256, set: &OperatorSet, down: &BTreeSet<NodeId>) -> bool {
+    let (Some(settings), Some(reports)) = (&state.settings, state.bundle_reports.get(&digest)) else { return false };
+    let up = || state.members.keys().filter(|node| !down.contains(*node));
+    let has_enough_stake = |stakes: QuorumStakes| Stake::from(stakes.sum(up())).reaches(stakes.total, stakes.threshold);
+    state.version() >= 4
+        && up().all(|node| reports.ready.contains(node))
+        && QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(has_enough_stake))
+}
+
+/// How much of a quorum's stake has a bundle ready, and how much its activation needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadyStake {
+    pub quorum: u8,
+    /// Rounded down.
+    pub ready_percent: u8,
+    pub needed_percent: u8,
+    /// The share that is enough if every member that is up is ready. None before version 4.
+    #[serde(default)]
+    pub needed_if_all_up_percent: Option<u8>,
+}
+
+/// Returns the ready stake in each quorum, according to [`known_set`]. Empty if the ledger has no such set.
+#[must_use]
+pub fn ready_stakes(state: &State, digest: B256) -> Vec<ReadyStake> {
+    let reports = state.bundle_reports.get(&digest);
+    let ready_stake = |stakes: QuorumStakes| {
+        let ready = stakes.sum(reports.iter().flat_map(|reports| &reports.ready));
+        ReadyStake {
+            quorum: stakes.number,
+            ready_percent: Stake::from(ready).percent_of(stakes.total),
+            needed_percent: stakes.threshold_with_margin(),
+            needed_if_all_up_percent: (state.version() >= 4).then_some(stakes.threshold),
+        }
+    };
+    let quorums = || QuorumStakes::of(state, state.settings.as_ref()?, known_set(state)?);
+    quorums().into_iter().flatten().map(ready_stake).collect()
+}
+
+/// Returns an operator set in the ledger that has all configured quorums, preferably the latest one.
+#[must_use]
+pub fn known_set(state: &State) -> Option<&OperatorSet> {
+    let needed = || state.settings.iter().flat_map(|settings| &settings.quorums.numbers);
+    let mut sets = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().chain(state.sets.values());
+    sets.find(|set| needed().all(|number| set.quorums.iter().any(|has| has.number == *number)))
 }
 
 /// Returns whether the active bundle fails for members that hold at least a third of the stake in some quorum. The bundle fails for a

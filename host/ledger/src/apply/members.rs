@@ -205,8 +205,7 @@ fn drop_member(state: &mut State, context: Context, node: NodeId) {
     }
     state.no_answers.remove(&node);
     for reports in state.bundle_reports.values_mut() {
-        reports.ready.remove(&node);
-        reports.refused.remove(&node);
+        reports.forget(node);
     }
 }
 

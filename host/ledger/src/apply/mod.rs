@@ -23,6 +23,7 @@ use crate::rotation;
 use crate::settings::{Mode, Order, Settings};
 use crate::state::{Cluster, State};
 use crate::window::Seen;
+use bundles::Report;
 
 /// The reply to an accepted command that creates neither a member nor a task.
 const ACCEPTED: Reply = Reply::Accepted(Accepted::Plain);
@@ -182,8 +183,9 @@ fn apply(
         Command::RetryTask { task, created_at } => tasks::retry(state, context, (task, created_at)),
         Command::UpdateQueue { update, approvals } => questions::update(state, context, update, &approvals),
         Command::Abandon(id) => questions::abandon(state, context, id),
-        Command::BundleReady { digest } => bundles::report(state, context, digest, None),
-        Command::BundleRefused { digest, why } => bundles::report(state, context, digest, Some(why)),
+        Command::BundleReady { digest } => bundles::report(state, context, digest, Report::Ready),
+        Command::BundleRefused { digest, why } => bundles::report(state, context, digest, Report::Refused(why)),
+        Command::BundleWaiting { digest, why } => bundles::report(state, context, digest, Report::Waiting(why)),
         Command::ProposeBundle(bundle) => bundles::propose(state, context, *bundle),
         Command::Activate { digest, approvals } => bundles::activate(state, context, digest, &approvals),
         Command::NoAnswer { task, reason } => bundles::no_answer(state, context, task, reason),

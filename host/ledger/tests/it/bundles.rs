@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use alloy_primitives::B256;
-use eigenshift_ledger::apply::bundles::check_activation;
+use eigenshift_ledger::apply::bundles::{check_activation, check_activation_without};
 use eigenshift_ledger::command::{Claim, ProposeBundle, Publication, Shadow, activation_hash, shadow_hash};
 use eigenshift_ledger::settings::{Mode, TrialSettings};
 use eigenshift_ledger::{Command, Machine};
@@ -381,5 +381,81 @@ proptest! {
         let mut again = Machine::default();
         again.apply(&sim.log);
         prop_assert_eq!(again.snapshot(), sim.machine.snapshot());
+    }
+}
+
+/// A cluster of this ledger version in which `NEW` is proposed.
+fn proposed_on(version: u32) -> Sim {
+    let publishers = vec![Sim::empty().operators[3].address()];
+    let mut sim = Sim::with(|settings| {
+        settings.publishers = publishers;
+        settings.ledger_version = version;
+    });
+    let propose = proposal(&sim, NEW, 3, 0);
+    must(&mut sim, 1, &propose);
+    sim
+}
+
+fn waiting(why: &str) -> Command {
+    Command::BundleWaiting { digest: NEW, why: why.to_owned() }
+}
+
+#[test]
+fn a_report_replaces_the_previous_one_only_from_version_4() {
+    let ready = || Command::BundleReady { digest: NEW };
+    let refused = || Command::BundleRefused { digest: NEW, why: "no component".into() };
+    // Each command, with its outcome before version 4 and on it.
+    let steps = [
+        (waiting("no secret"), "unknown-command", "accepted"),
+        (waiting("no secret"), "unknown-command", "invalid-bundle"),
+        (waiting("no grant"), "unknown-command", "accepted"),
+        (waiting(&"x".repeat(1025)), "unknown-command", "too-large"),
+        (refused(), "accepted", "accepted"),
+        (refused(), "invalid-bundle", "invalid-bundle"),
+        (ready(), "invalid-bundle", "accepted"),
+        (ready(), "invalid-bundle", "invalid-bundle"),
+        (refused(), "invalid-bundle", "invalid-bundle"),
+        (waiting("no secret"), "unknown-command", "accepted"),
+    ];
+    for version in [2, 3, 4] {
+        let mut sim = proposed_on(version);
+        for (command, before, on_4) in &steps {
+            let expected = if version < 4 { before } else { on_4 };
+            assert_eq!(outcome(&sim.log_as(1, command)), *expected, "version {version}: {command:?}");
+            let reports = sim.state().bundle_reports.get(&NEW).cloned().unwrap_or_default();
+            assert!(reports.ready.len() + reports.refused.len() + reports.waiting.len() <= 1, "{reports:?}");
+        }
+    }
+}
+
+#[test]
+fn a_reason_for_waiting_survives_a_snapshot_and_leaves_with_its_member() {
+    let mut sim = proposed_on(4);
+    must(&mut sim, 1, &waiting("no secret"));
+    let restored = eigenshift_ledger::State::restore(&sim.state().snapshot()).unwrap();
+    assert_eq!(restored.bundle_reports[&NEW].waiting[&sim.operators[1].node], "no secret");
+    let remove = sim.remove(1);
+    must(&mut sim, 0, &remove);
+    assert!(sim.state().bundle_reports[&NEW].waiting.is_empty());
+}
+
+#[test]
+fn from_version_4_the_members_that_are_up_suffice_if_all_are_ready_and_reach_the_threshold() {
+    for (name, version, operators, down, expected) in [
+        ("the only unready member is down", 4, 3, vec![3_usize], true),
+        ("the same on version 3", 3, 3, vec![3], false),
+        ("the same on version 2", 2, 3, vec![3], false),
+        ("the unready member is up", 4, 3, vec![], false),
+        ("half of the stake is down", 4, 2, vec![2, 3], false),
+        ("a ready member is down too", 4, 3, vec![2, 3], false),
+        ("the margin is reached", 4, 4, vec![2, 3], true),
+    ] {
+        let mut sim = proposed_on(version);
+        ready(&mut sim, NEW, operators);
+        // The leader's word has no effect.
+        let node = sim.operators[3].node;
+        must(&mut sim, 0, &Command::Down { node });
+        let down: BTreeSet<_> = down.iter().map(|operator| sim.operators[*operator].node).collect();
+        assert_eq!(check_activation_without(sim.state(), NEW, &sim.set, &down).is_ok(), expected, "{name}");
     }
 }

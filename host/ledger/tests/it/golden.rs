@@ -117,6 +117,7 @@ fn every_command() {
         ),
         ("BundleReady", Command::BundleReady { digest: bundle }, "54da994a96f6b5fc"),
         ("BundleRefused", Command::BundleRefused { digest: bundle, why: "fuel".into() }, "996ce71bc6366aaa"),
+        ("BundleWaiting", Command::BundleWaiting { digest: bundle, why: "secret".into() }, "0d4b32d3f633c2ab"),
         ("Activate", Command::Activate { digest: bundle, approvals: approvals.clone() }, "d7bddc647f0aed56"),
         ("NoAnswer", Command::NoAnswer { task: 1, reason: "trap".into() }, "c128bfd4a68ca4a4"),
         ("Disagreement", Command::Disagreement { task: 1, key: key("k"), digest: digest(2) }, "ad66289dced051df"),
