@@ -1,5 +1,7 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
+mod rollout;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,6 +22,8 @@ use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::SpendingStatus;
 use crate::telemetry::times::{TaskTimes, millis};
+pub use eigenshift_ledger::apply::bundles::ReadyStake;
+pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, ProposedStatus, Readiness};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
@@ -229,18 +233,6 @@ pub struct ObservationStatus {
     pub value: Bytes,
 }
 
-/// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProposedStatus {
-    pub digest: B256,
-    /// The member that proposed it.
-    pub by: NodeId,
-    /// Members that have it loaded.
-    pub ready: Vec<NodeId>,
-    /// Members that refuse to run it, with their reasons.
-    pub refused: BTreeMap<NodeId, String>,
-}
-
 /// Progress of a shadow run, which compares a proposed bundle with the active one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShadowStatus {
@@ -290,6 +282,15 @@ pub struct BundlesStatus {
     /// The permissions and limits that each unapproved bundle requests.
     #[serde(default)]
     pub asks: BTreeMap<B256, Asks>,
+    /// What this node's configuration lacks for each bundle that waits. A bundle may also be unapproved.
+    #[serde(default)]
+    pub waiting: BTreeMap<B256, String>,
+    /// The former bundles that this node saw rolled back.
+    #[serde(default)]
+    pub rolled_back: Vec<B256>,
+    /// None if this node follows no release channel.
+    #[serde(default)]
+    pub channel: Option<ChannelStatus>,
     /// Proposed bundles that are in a shadow run on this node.
     pub shadows: BTreeMap<B256, ShadowStatus>,
     /// Members for which the active bundle produced no response, with the reasons.
@@ -299,12 +300,10 @@ pub struct BundlesStatus {
 }
 
 impl BundlesStatus {
-    /// Adds the replicated state to this node's local view.
-    pub(crate) fn with(self, state: &State) -> Self {
+    /// Adds the replicated state to this node's local view. `own_reasons` says why bundles wait on this node (`own`).
+    pub(crate) fn with(self, state: &State, own: NodeId, own_reasons: &BTreeMap<B256, String>) -> Self {
         let proposed = |(digest, proposal): (&B256, &eigenshift_ledger::state::Proposal)| {
-            let reports = state.bundle_reports.get(digest).cloned().unwrap_or_default();
-            let ready = reports.ready.into_iter().collect();
-            ProposedStatus { digest: *digest, by: proposal.by, ready, refused: reports.refused }
+            ProposedStatus::of(state, *digest, proposal.by, own_reasons.get(digest).map(|why| (own, why.clone())))
         };
         Self {
             active: state.bundle,

@@ -33,7 +33,7 @@ use eigenshift_aggregation::Evidence;
 use eigenshift_consensus::Group;
 use eigenshift_ledger::command::{Intent, Publication};
 use eigenshift_ledger::{Accepted, Command, State};
-use eigenshift_types::{B256, Bytes, NodeId, ResponseEnvelope, Service, TaskIndex};
+use eigenshift_types::{Address, B256, Bytes, NodeId, ResponseEnvelope, Service, TaskIndex};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -48,6 +48,7 @@ use crate::replication::replica::Replica;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::signing::evidence::EvidenceStore;
+use crate::status::ChannelStatus;
 use crate::tasks::aggregate::collect::Ack;
 use crate::tasks::aggregate::collect::{Collector, Rejection};
 use crate::tasks::common::observe::ObservationService;
@@ -80,6 +81,7 @@ pub struct AvsHandle {
     endings: Arc<EndingApprover>,
     queue: Arc<Queue>,
     backlog: Arc<Backlog>,
+    channel: Arc<Mutex<Option<ChannelStatus>>>,
     /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// The tracing span in which the AVS was started. Later calls on the handle run in the same span.
@@ -153,6 +155,21 @@ impl AvsHandle {
     /// Persists this operator's approval of a pending bundle. The node then loads the bundle.
     pub async fn approve_bundle(&self, digest: B256) -> Result<(), RequestError> {
         propose::approve(&self.bundles, digest).await
+    }
+
+    /// Tells the AVS that the operator's configuration has changed. Replaces [`AvsOptions::publishers`] and [`AvsOptions::first_bundle`],
+    /// and loads all waiting bundles again. Bundles that are loaded stay loaded.
+    pub fn configuration_changed(&self, publishers: Vec<Address>, first_bundle: Option<B256>) {
+        let mut trust = self.bundles.trust.lock();
+        trust.publishers = publishers;
+        trust.first_bundle = first_bundle;
+        drop(trust);
+        self.bundles.retry();
+    }
+
+    /// Sets the state of the release channel, which the status and the warnings show. The engine does not follow the channel itself.
+    pub fn set_channel(&self, channel: Option<ChannelStatus>) {
+        *self.channel.lock() = channel;
     }
 
     /// Proposes a settings change, with the approval of this node's operator. Returns the digest that other operators use to approve it.

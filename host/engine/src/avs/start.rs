@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::Group;
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::{Address, Amount, NodeKey, Service, SignedJoin};
+use eigenshift_types::{Address, Amount, B256, NodeKey, Service, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,6 +17,7 @@ use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
 use super::{AvsHandle, HostServices};
 use crate::bundles::shadow::{self, Shadows};
+use crate::bundles::trust::Trust;
 use crate::bundles::{Bundles, activate, disagreements};
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
@@ -78,6 +79,8 @@ pub struct AvsOptions {
     pub bundles: Option<Arc<dyn BundleStore>>,
     /// Trusted publishers: this node runs bundles that these accounts signed, in addition to the bundle that the operator configured.
     pub publishers: Vec<Address>,
+    /// One more trusted bundle: the cluster's first, which no publisher signed. Its permissions are still reviewed.
+    pub first_bundle: Option<B256>,
     /// How other members reach this node.
     pub urls: Urls,
     /// A join authorization that the operator signed in a wallet. The engine uses it only to publish new URLs.
@@ -173,8 +176,12 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ctx: ctx.clone(),
         store: options.bundles,
         configured,
-        publishers: options.publishers,
-        unapproved: Mutex::default(),
+        trust: Mutex::new(Trust {
+            publishers: options.publishers,
+            first_bundle: options.first_bundle,
+            configured: [configured].into(),
+        }),
+        waiting: Mutex::default(),
         shadows: Shadows::new(),
         reason: Mutex::default(),
         failure: Mutex::default(),
@@ -209,6 +216,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         endings: Arc::new(EndingApprover::new(outbox.clone())),
         queue: queue.clone(),
         backlog: backlog.clone(),
+        channel: Arc::default(),
         rotations: Arc::default(),
         span: Span::current(),
     };

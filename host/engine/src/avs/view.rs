@@ -9,7 +9,7 @@ use tracing::Instrument;
 
 use super::AvsHandle;
 use crate::logic::observed::Entry;
-use crate::status::{AvsStatus, BundlesStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
+use crate::status::{AvsStatus, BundlesStatus, ChannelStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
 use crate::telemetry::counters::Counters;
 use crate::telemetry::times::{Histogram, millis};
 
@@ -48,10 +48,14 @@ impl AvsHandle {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let endpoints = self.ctx.chain.endpoints().into_iter();
+        let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
+        let channel = self.channel.lock().as_ref().and_then(ChannelStatus::warning);
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
             .chain(self.queue.unreadable_block().map(archive_advice))
+            .chain(waiting.into_iter().map(|(digest, why)| format!("bundle {digest} waits: {why}")))
+            .chain(channel)
             .collect()
     }
 
@@ -83,6 +87,11 @@ impl AvsHandle {
         let own = ctx.identity.node;
         let now = ctx.now();
         let logic = ctx.active_logic();
+        let asks = self.bundles.waiting.lock().collect(|wait| wait.asks.clone());
+        let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
+        let own_reasons = self.bundles.waiting.lock().collect(|wait| Some(wait.reason()));
+        let rolled_back = ctx.versions.rolled_back.lock().iter().copied().collect();
+        let channel = self.channel.lock().clone();
         let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
@@ -90,7 +99,10 @@ impl AvsHandle {
             active_why: self.bundles.reason.lock().clone(),
             names: ctx.versions.names(),
             loaded: ctx.versions.digests(),
-            asks: self.bundles.unapproved.lock().clone(),
+            asks,
+            waiting,
+            rolled_back,
+            channel,
             shadows: self.bundles.shadows.progress(),
             ..BundlesStatus::default()
         };
@@ -117,7 +129,7 @@ impl AvsHandle {
             settings: state.settings.clone(),
             settings_revision: state.settings_revision,
             proposed_settings: self.ballot.proposed(state),
-            bundles: local.with(state),
+            bundles: local.with(state, own, &own_reasons),
             hand_over_due: state.rotation.due,
             live_tasks: state.live_tasks().count(),
             ended_tasks: state.ended.len(),

@@ -6,24 +6,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_ledger::apply::bundles as rules;
 use eigenshift_ledger::command::{Claim, Shadow};
-use eigenshift_ledger::state::BundleReports;
 use eigenshift_ledger::{Command, Refusal, State};
 use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
 
+use super::attendance::down_members;
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::shadow::{Shadows, Verdict};
 use super::trial::{History, reason, rollback_target};
-use super::{Bundles, is_revoked, last_approved, proposed, wanted};
+use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::rpc::requests;
 use crate::rpc::requests::RequestError;
 use crate::util::json_file::JsonFile;
+
+/// Minimum time between two reports of this node that a bundle waits.
+const WAITING_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a member reports while it compares a loaded bundle with the active one.
+const IN_SHADOW_RUN: &str = "its shadow run has not finished";
 
 /// This node's bundle state that is not in the ledger.
 struct LocalState {
@@ -35,8 +42,8 @@ struct LocalState {
     loading: BTreeSet<B256>,
     /// Bundles that this node will never run, with the reason.
     refused: BTreeMap<B256, String>,
-    /// Bundles that await approval by this node's operator.
-    unapproved: BTreeSet<B256>,
+    /// Bundles that wait for this node's operator, with the reason.
+    waiting: BTreeMap<B256, String>,
     /// Proposed bundles that are in a shadow run: they run alongside the active bundle, and their responses are compared.
     in_shadow_run: BTreeSet<B256>,
     /// Verdicts of the shadow runs that have finished.
@@ -46,9 +53,9 @@ struct LocalState {
 }
 
 impl LocalState {
-    /// Whether a bundle is refused or unapproved on this node.
+    /// Whether a bundle is refused or waiting on this node.
     fn will_not_load(&self, digest: &B256) -> bool {
-        self.refused.contains_key(digest) || self.unapproved.contains(digest)
+        self.refused.contains_key(digest) || self.waiting.contains_key(digest)
     }
 }
 
@@ -59,6 +66,7 @@ enum Action {
     Shadow(B256, Shadow),
     Drop(B256),
     ReportReady(B256),
+    ReportWaiting(B256, String),
     ReportRefused(B256, String),
     Activate(B256),
     /// Transfer leadership to a member that has loaded a bundle that this leader lacks.
@@ -97,24 +105,37 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     // A node that loads the active bundle late still reports it, because leadership is transferred only to members that have it.
     let active = state.bundle_reports.contains_key(&state.bundle).then_some((&state.bundle, None));
     let proposed = state.proposals.iter().map(|(digest, proposal)| (digest, proposal.publication.shadow));
-    let has_reported =
-        |reports: &BundleReports| reports.ready.contains(&local.node) || reports.refused.contains_key(&local.node);
-    let unreported =
-        proposed.chain(active).filter(|(digest, _)| !state.bundle_reports.get(*digest).is_some_and(has_reported));
-    let action = |(digest, shadow): (&B256, Option<Shadow>)| {
-        if let Some(why) = local.refused.get(digest) {
-            return Some(Action::ReportRefused(*digest, why.clone()));
-        }
-        if !local.loaded.contains(digest) {
-            return None;
-        }
-        match (shadow, local.verdicts.get(digest)) {
-            (Some(_), None) => None,
-            (Some(_), Some(Verdict::Failed(why))) => Some(Action::ReportRefused(*digest, why.clone())),
-            (None, _) | (Some(_), Some(Verdict::Passed)) => Some(Action::ReportReady(*digest)),
-        }
+    let due = proposed.chain(active).filter_map(|(digest, shadow)| report(state, local, *digest, shadow.is_some()));
+    shadows.chain(due).collect()
+}
+
+/// Returns the report on one bundle that the ledger lacks. Before ledger version 4, a member's first report is final, so a member that
+/// waits reports nothing.
+fn report(state: &State, local: &LocalState, digest: B256, has_shadow: bool) -> Option<Action> {
+    let reports = state.bundle_reports.get(&digest);
+    let has_reported_ready = reports.is_some_and(|reports| reports.ready.contains(&local.node));
+    let has_reported = has_reported_ready || reports.is_some_and(|reports| reports.refused.contains_key(&local.node));
+    if has_reported && state.version() < 4 {
+        return None;
+    }
+    let refuse = |why: &str| (!has_reported).then(|| Action::ReportRefused(digest, why.to_owned()));
+    let wait = |why: &str| {
+        let why: String = why.chars().take(MAX_REASON_CHARS).collect();
+        let is_new = reports.and_then(|reports| reports.waiting.get(&local.node)) != Some(&why);
+        (state.version() >= 4 && local.caught_up && is_new).then_some(Action::ReportWaiting(digest, why))
     };
-    shadows.chain(unreported.filter_map(action)).collect()
+    if let Some(why) = local.refused.get(&digest) {
+        return refuse(why);
+    }
+    if !local.loaded.contains(&digest) {
+        return wait(local.waiting.get(&digest)?);
+    }
+    match (has_shadow, local.verdicts.get(&digest)) {
+        (true, None) if has_reported => None,
+        (true, None) => wait(IN_SHADOW_RUN),
+        (true, Some(Verdict::Failed(why))) => refuse(why),
+        (false, _) | (true, Some(Verdict::Passed)) => (!has_reported_ready).then_some(Action::ReportReady(digest)),
+    }
 }
 
 /// The leader's next action: activate another bundle, or transfer leadership. A leader that has not loaded the active bundle cannot create
@@ -125,9 +146,7 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     }
     // Voters approve an activation based on the current on-chain stakes. The stakes in the ledger only determine when the leader asks for
     // approval.
-    let needed = || state.settings.iter().flat_map(|settings| &settings.quorums.numbers);
-    let mut sets = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().chain(state.sets.values());
-    let Some(set) = sets.find(|set| needed().all(|number| set.quorums.iter().any(|has| has.number == *number))) else {
+    let Some(set) = rules::known_set(state) else {
         return (!state.proposals.is_empty()).then_some(Action::ProposeOperatorSet);
     };
     // The ledger still counts reports from an earlier shadow run as ready, so this node waits for its own verdict in the current run.
@@ -135,10 +154,9 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
     };
-    let is_ready = |digest: &B256| {
-        rules::is_ready(state, *digest, set) && !awaits_shadow_verdict(digest) && !is_revoked(state, *digest)
-    };
-    let ready = proposed(state).into_iter().find(is_ready);
+    let candidates =
+        || proposed(state).into_iter().filter(|digest| !awaits_shadow_verdict(digest) && !is_revoked(state, *digest));
+    let ready = candidates().find(|digest| rules::is_ready(state, *digest, set));
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
     let is_reloading = |digest: &B256| {
@@ -152,7 +170,13 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     // Prefer a proposed bundle to a rollback: it may contain the fix. `rollback_target` scans all retained tasks, so it runs last.
     let fails = || !state.former_bundles.is_empty() && rules::active_bundle_fails(state, set);
     let roll_back = || fails().then(|| rollback_target(state, &local.rolled_back)).flatten();
-    match ready.or_else(roll_back) {
+    // This comes last: the voters may still reach a member that is marked as down, and their objection must not block a rollback.
+    let ready_without_down_members = || {
+        let down = state.members.iter().filter(|(node, member)| member.down && **node != local.node);
+        let down: BTreeSet<NodeId> = down.map(|(node, _)| *node).collect();
+        candidates().find(|digest| local.loaded.contains(digest) && rules::is_ready_without(state, *digest, set, &down))
+    };
+    match ready.or_else(roll_back).or_else(ready_without_down_members) {
         Some(digest) if local.loaded.contains(&digest) => Some(Action::Activate(digest)),
         Some(digest) => find_voter_with_bundle(state, local, digest).map(Action::TransferLeadership),
         None if local.loaded.contains(&state.bundle) => None,
@@ -202,6 +226,8 @@ struct Driver {
     cleaned_at: Option<CleanUpMarker>,
     /// The activation count at the last audit trail entry.
     audited: Option<u64>,
+    /// The earliest time for the next report that a bundle waits (monotonic).
+    next_waiting_report: Duration,
 }
 
 /// Bundles become unneeded only when one of these changes.
@@ -226,8 +252,10 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         clean_up: CleanUp::default(),
         cleaned_at: None,
         audited: None,
+        next_waiting_report: Duration::ZERO,
     };
     let mut history: History = file.read().await.unwrap_or_default();
+    driver.bundles.trust.lock().configured.extend(&history.configured);
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
     let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
@@ -244,7 +272,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         let activations = ctx.ledger.read(|state| state.cluster.as_ref().map(|_| state.activations));
         if caught_up && activations > recorded_activations {
             recorded_activations = activations;
-            update_history(&ctx, &mut history, &file).await;
+            update_history(&driver.bundles, &mut history, &file).await;
         }
         let all_done = driver.perform_actions(caught_up).await;
         if caught_up {
@@ -264,9 +292,14 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
 }
 
 /// Adds the active bundle to this node's history.
-async fn update_history(ctx: &AvsContext, history: &mut History, file: &JsonFile) {
+async fn update_history(bundles: &Bundles, history: &mut History, file: &JsonFile) {
+    let ctx = &bundles.ctx;
     let before = history.clone();
-    ctx.ledger.read(|state| history.update(state));
+    ctx.ledger.read(|state| {
+        history.update(state);
+        history.configured.insert(bundles.configured);
+        history.configured.retain(|digest| state.publications.contains_key(digest));
+    });
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
     if *history != before
         && let Err(why) = file.write(history).await
@@ -292,7 +325,7 @@ impl Driver {
 
     /// Performs the actions from [`next`]. Returns whether all succeeded.
     async fn perform_actions(&mut self, caught_up: bool) -> bool {
-        let unapproved = self.forget_unwanted();
+        let waiting = self.forget_unwanted();
         let ctx = &self.ctx;
         ctx.ledger.read(|state| self.bundles.shadows.retain(state));
         let local = LocalState {
@@ -302,7 +335,7 @@ impl Driver {
             loaded: ctx.versions.digests().into_iter().collect(),
             loading: self.loads.digests().clone(),
             refused: self.refused.clone(),
-            unapproved,
+            waiting,
             in_shadow_run: self.bundles.shadows.digests(),
             verdicts: self.bundles.shadows.verdicts(),
             rolled_back: ctx.versions.rolled_back.lock().clone(),
@@ -326,6 +359,11 @@ impl Driver {
                 Action::ReportReady(digest) => {
                     propose_and_count(ctx, Command::BundleReady { digest }, "bundle-ready").await
                 }
+                Action::ReportWaiting(..) if ctx.now() < self.next_waiting_report => false,
+                Action::ReportWaiting(digest, why) => {
+                    self.next_waiting_report = ctx.now() + WAITING_REPORT_INTERVAL;
+                    propose_and_count(ctx, Command::BundleWaiting { digest, why }, "bundle-waiting").await
+                }
                 Action::ReportRefused(digest, why) => {
                     propose_and_count(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
                 }
@@ -337,19 +375,19 @@ impl Driver {
         all_done
     }
 
-    /// Drops refusals and pending approvals that are obsolete. Returns the bundles that still await approval.
-    fn forget_unwanted(&mut self) -> BTreeSet<B256> {
-        let ctx = &self.ctx;
-        let store = self.store.as_ref();
-        let wanted = ctx.ledger.read(wanted);
-        let before = last_approved(&self.bundles, store);
+    /// Drops refusals and waits that are obsolete. Returns the bundles that still wait, with the reasons.
+    fn forget_unwanted(&mut self) -> BTreeMap<B256, String> {
+        let bundles = &self.bundles;
+        let wanted = self.ctx.ledger.read(wanted);
         self.refused.retain(|digest, _| wanted.contains(digest));
-        let mut unapproved = self.bundles.unapproved.lock();
-        unapproved.retain(|digest, asks| {
-            // If the last approved bundle has changed, the waiting bundle may no longer request any new permission, so review it again.
-            wanted.contains(digest) && asks.before == before && !store.is_approved(*digest)
-        });
-        unapproved.keys().copied().collect()
+        // Recovering a publisher is slow, and this runs after each change of the ledger, so it is done only for waiting bundles.
+        let is_waiting = |digest: &B256| bundles.waiting.lock().get(*digest).is_some();
+        let signatures: BTreeMap<B256, _> =
+            wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature(digest))).collect();
+        let before = last_approved(bundles, self.store.as_ref());
+        let mut waiting = bundles.waiting.lock();
+        waiting.retain(&signatures, before);
+        waiting.collect(|wait| Some(wait.reason()))
     }
 
     fn loaded(&mut self, digest: B256, loaded: Loaded) {
@@ -360,7 +398,7 @@ impl Driver {
                 self.ctx.ledger.notify_watchers();
             }
             Loaded::Refused(why) => drop(self.refused.insert(digest, why)),
-            Loaded::Unapproved(asks) => drop(self.bundles.unapproved.lock().insert(digest, asks)),
+            Loaded::Waiting(attempt, wait) => self.bundles.waiting.lock().insert(digest, attempt, wait),
             Loaded::NotWanted => {}
         }
     }
@@ -448,14 +486,15 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
     }
 }
 
-/// Runs at a voter: approves a bundle's activation, based on the stakes at this node's chain head.
+/// Runs at a voter: approves a bundle's activation, based on the stakes at this node's chain head, and on which members reply to it.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSignature, RequestError> {
     let Bundles { ctx, shadows, .. } = bundles;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
+    let down = down_members(ctx, digest, &set).await;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
     let was_rolled_back = ctx.versions.rolled_back.lock().contains(&digest);
     let checked = ctx.ledger.read(|state| {
-        rules::check_activation(state, digest, &set)?;
+        rules::check_activation_without(state, digest, &set, &down)?;
         if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_rolled_back) {
             return Err(Refusal::InvalidBundle { why });
         }

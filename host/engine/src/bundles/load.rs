@@ -3,17 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eigenshift_types::{Address, B256};
+use eigenshift_types::B256;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use super::fetch::fetch;
+use super::trust::UntrustedBundle;
+use super::waiting::{Attempt, Wait};
 use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
 use crate::context::Backoff;
 use crate::logic::Callbacks;
-use crate::logic::versions::{Asks, BundleStore, LoadFailure};
+use crate::logic::versions::{BundleStore, LoadFailure};
 
 /// The result of loading a bundle.
 #[derive(Clone)]
@@ -21,8 +23,8 @@ pub(super) enum Loaded {
     Logic(Arc<dyn Callbacks>),
     /// This node will never run the bundle, for this reason.
     Refused(String),
-    /// This node's operator must approve the bundle first. None of its code has run.
-    Unapproved(Asks),
+    /// This node's operator must act first.
+    Waiting(Attempt, Wait),
     /// The bundle is no longer needed, or loading it panicked.
     NotWanted,
 }
@@ -61,47 +63,27 @@ impl Loads {
     }
 }
 
-/// Why this node's operator does not trust a bundle.
-#[derive(Debug, thiserror::Error)]
-enum UntrustedBundle {
-    #[error("publisher {0} is not among the publishers in this node's configuration")]
-    UnknownPublisher(Address),
-    #[error("its publisher's signature is not valid")]
-    InvalidSignature,
-    #[error(
-        "no publisher signed it: it is the cluster's first bundle, and this node is configured with a different one; configure the cluster's bundle"
-    )]
-    FirstBundleMismatch,
-}
-
-/// Checks that the operator configured the bundle, or that a publisher trusted by the operator signed it. The ledger's list of publishers
-/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which has no publisher signature: the caller
-/// must then check that this bundle matches the configured bundle.
-fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, UntrustedBundle> {
-    let ctx = &bundles.ctx;
-    if digest == bundles.configured {
-        return Ok(true);
-    }
-    let publication = ctx.ledger.read(|state| state.publication(digest).cloned());
-    match publication.map(|publication| publication.publisher(&ctx.service, digest)) {
-        Some(Some(publisher)) if bundles.publishers.contains(&publisher) => Ok(true),
-        Some(Some(publisher)) => Err(UntrustedBundle::UnknownPublisher(publisher)),
-        Some(None) => Err(UntrustedBundle::InvalidSignature),
-        None => Ok(false),
-    }
-}
-
-/// Retries until the bundle is loaded, is refused, awaits approval, or is no longer needed.
+/// Retries until the bundle is loaded, is refused, waits for the operator, or is no longer needed.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
-    let refuse_untrusted = |why: UntrustedBundle| {
-        ctx.counters.count("bundle-load", "untrusted");
-        tracing::error!(bundle = %digest, "bundle refused: {why}");
-        Loaded::Refused(why.to_string())
+    let signature = bundles.signature(digest);
+    let attempt = bundles.waiting.lock().attempt(signature);
+    let wait_for_configuration = |code: &'static str, why: String| {
+        ctx.counters.count("bundle-load", code);
+        tracing::warn!(bundle = %digest, "the bundle waits until you change this node's configuration: {why}");
+        Loaded::Waiting(attempt, Wait { asks: None, missing: Some(why) })
     };
-    let is_trusted = match check_publisher(bundles, digest) {
-        Ok(is_trusted) => is_trusted,
-        Err(why) => return refuse_untrusted(why),
+    let refuse = |why: String| {
+        ctx.counters.count("bundle-load", "refused");
+        tracing::error!(bundle = %digest, "bundle refused: {why}");
+        Loaded::Refused(why.chars().take(MAX_REASON_CHARS).collect())
+    };
+    let is_trusted = match bundles.check_trust(store, digest) {
+        Ok(()) => true,
+        // It may still match the configured bundle, which only its bytes can show.
+        Err(UntrustedBundle::FirstBundleMismatch) => false,
+        Err(why @ UntrustedBundle::UnknownPublisher(_)) => return wait_for_configuration("untrusted", why.to_string()),
+        Err(why @ UntrustedBundle::InvalidSignature) => return refuse(why.to_string()),
     };
     let mut backoff = Backoff::new(&ctx.timeouts);
     while ctx.ledger.read(|state| wanted(state).contains(&digest)) {
@@ -112,7 +94,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
             }
             if !is_trusted {
                 if !store.is_configured(digest).await? {
-                    return Ok(refuse_untrusted(UntrustedBundle::FirstBundleMismatch));
+                    return Ok(wait_for_configuration("untrusted", UntrustedBundle::FirstBundleMismatch.to_string()));
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
                 store.approve(digest).await?;
@@ -120,35 +102,29 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
             if !store.is_approved(digest)
                 && let Some(asks) = store.review(digest, last_approved(bundles, store)).await?
             {
-                return Ok(Loaded::Unapproved(asks));
-            }
-            store.load(digest).await.map(Loaded::Logic)
-        };
-        match loaded.await {
-            Ok(refused @ Loaded::Refused(_)) => return refused,
-            Ok(Loaded::Unapproved(asks)) => {
+                let missing = store.missing(digest).await;
                 ctx.counters.count("bundle-load", "unapproved");
                 tracing::warn!(
                     bundle = %digest,
+                    missing = missing.as_deref(),
                     "this node will not run the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
                 );
-                return Loaded::Unapproved(asks);
+                return Ok(Loaded::Waiting(attempt, Wait { asks: Some(asks), missing }));
             }
-            Ok(loaded) => {
-                ctx.counters.count("bundle-load", "loaded");
-                tracing::info!(bundle = %digest, "bundle loaded");
-                return loaded;
-            }
+            let logic = store.load(digest).await?;
+            ctx.counters.count("bundle-load", "loaded");
+            tracing::info!(bundle = %digest, "bundle loaded");
+            Ok::<Loaded, LoadFailure>(Loaded::Logic(logic))
+        };
+        match loaded.await {
+            Ok(loaded) => return loaded,
             Err(LoadFailure::NotNow(why)) => {
                 ctx.counters.count("bundle-load", "will-retry");
                 tracing::warn!(bundle = %digest, "bundle not loaded yet: {why}");
                 ctx.env.clock.sleep(backoff.next()).await;
             }
-            Err(LoadFailure::Refused(why)) => {
-                ctx.counters.count("bundle-load", "refused");
-                tracing::error!(bundle = %digest, "bundle refused: {why}");
-                return Loaded::Refused(why.chars().take(MAX_REASON_CHARS).collect());
-            }
+            Err(LoadFailure::Waiting(why)) => return wait_for_configuration("waiting", why),
+            Err(LoadFailure::Refused(why)) => return refuse(why),
         }
     }
     Loaded::NotWanted

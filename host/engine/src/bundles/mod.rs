@@ -3,14 +3,17 @@
 //! # Layout
 //! - [`propose`]: an operator proposes a bundle, restores a previous one, or approves one.
 //! - [`fetch`], `load`: a member fetches a bundle from another member, and loads its plugin.
+//! - [`trust`]: whose bundles the operator trusts. [`waiting`]: the bundles that wait for the operator.
 //! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
 //! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
+//! - `attendance`: a voter checks who is down before it approves an activation without them.
 //! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when the bundle produces no
 //!   response.
 //! - [`trial`]: whether a new bundle performs worse than its predecessor, and why the current bundle became active.
 //! - `clean_up`: finds the bundles that may be deleted from disk.
 
 pub(crate) mod activate;
+mod attendance;
 mod clean_up;
 pub(crate) mod disagreements;
 pub(crate) mod failures;
@@ -19,17 +22,20 @@ mod load;
 pub(crate) mod propose;
 pub(crate) mod shadow;
 pub(crate) mod trial;
+pub(crate) mod trust;
+pub(crate) mod waiting;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eigenshift_ledger::State;
-use eigenshift_types::{Address, B256};
+use eigenshift_types::B256;
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
-use crate::logic::versions::{Asks, BundleStore};
+use crate::logic::versions::BundleStore;
 use shadow::Shadows;
+use trust::{Signature, Trust, UntrustedBundle};
+use waiting::Waiting;
 
 /// This node's bundle state, apart from the loaded versions.
 pub(crate) struct Bundles {
@@ -38,10 +44,9 @@ pub(crate) struct Bundles {
     pub store: Option<Arc<dyn BundleStore>>,
     /// Digest of the bundle that the operator configured.
     pub configured: B256,
-    /// Trusted publishers: this node runs the bundles that these accounts signed.
-    pub publishers: Vec<Address>,
-    /// Bundles that await approval by this node's operator. None of their code runs on this node.
-    pub unapproved: Mutex<BTreeMap<B256, Asks>>,
+    pub trust: Mutex<Trust>,
+    /// Bundles that wait for this node's operator. Never read the ledger while holding this lock.
+    pub waiting: Mutex<Waiting>,
     pub shadows: Shadows,
     /// Why the active bundle is active.
     pub reason: Mutex<Option<String>>,
@@ -50,6 +55,24 @@ pub(crate) struct Bundles {
 }
 
 impl Bundles {
+    /// Loads all waiting bundles again, because the operator has changed something.
+    pub fn retry(&self) {
+        self.waiting.lock().retry_all();
+        self.ctx.ledger.notify_watchers();
+    }
+
+    fn signature(&self, digest: B256) -> Signature {
+        let publication = self.ctx.ledger.read(|state| state.publication(digest).cloned());
+        publication.map_or(Signature::Missing, |publication| {
+            publication.publisher(&self.ctx.service, digest).map_or(Signature::Invalid, Signature::By)
+        })
+    }
+
+    fn check_trust(&self, store: &dyn BundleStore, digest: B256) -> Result<(), UntrustedBundle> {
+        let signature = self.signature(digest);
+        self.trust.lock().check(digest, signature, store.is_approved(digest))
+    }
+
     fn record_failure(&self, state: &State) {
         if let Some(failure) = trial::failure(state) {
             *self.failure.lock() = Some(failure);

@@ -68,17 +68,19 @@ pub(crate) async fn propose_former(
 }
 
 /// Persists this operator's approval of a bundle. Fails until the node has fetched the bundle, because the operator cannot know before then
-/// which permissions the bundle requests.
+/// which permissions the bundle requests. All waiting bundles are then loaded again.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
     let ctx = &bundles.ctx;
     let store = store(bundles)?;
     if !ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         return Err(RequestCode::UnknownBundle.error(format!("nobody proposed bundle {digest}")));
     }
+    // The approval of an unsigned bundle would make it trusted, although the operator has not seen what it requests.
+    bundles.check_trust(store.as_ref(), digest).map_err(|why| RequestCode::UntrustedBundle.error(why.to_string()))?;
     if !store.has(digest).await {
         return Err(RequestError::not_now(format_args!("this node has not fetched bundle {digest} yet: try again")));
     }
     store.approve(digest).await.map_err(RequestError::not_now)?;
-    ctx.ledger.notify_watchers();
+    bundles.retry();
     Ok(())
 }

@@ -48,6 +48,10 @@ pub(super) struct History {
     /// Versions that the cluster has rolled back.
     #[serde(rename = "left")]
     pub rolled_back: BTreeSet<B256>,
+    /// Signed versions that the operator had configured while they were active or a rollback target. They stay trusted when the operator
+    /// configures another one, whoever signed them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub configured: BTreeSet<B256>,
 }
 
 impl History {

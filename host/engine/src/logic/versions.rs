@@ -72,7 +72,11 @@ pub enum LoadFailure {
     /// Transient: a retry may succeed.
     #[error("{0}")]
     NotNow(String),
-    /// This node will never run the bundle.
+    /// This node's operator can fix it: a secret, configuration value or grant is missing, or a limit is too low. The text is public, so it
+    /// must not contain values or paths.
+    #[error("{0}")]
+    Waiting(String),
+    /// No operator can fix it: this node will never run the bundle.
     #[error("{0}")]
     Refused(String),
 }
@@ -132,6 +136,11 @@ pub trait BundleStore: Send + Sync + 'static {
     /// by this node's operator. If the operator delegates upgrades to the publishers, this call approves a bundle that requests no more
     /// than the bundle `before`.
     async fn review(&self, digest: B256, before: B256) -> Result<Option<Asks>, LoadFailure>;
+
+    /// Describes what the operator's configuration lacks for a stored bundle, as [`LoadFailure::Waiting`] does. Runs none of its code.
+    async fn missing(&self, _digest: B256) -> Option<String> {
+        None
+    }
 
     /// Validates, compiles and test-runs an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure>;

@@ -105,6 +105,9 @@ pub(crate) enum RequestCode {
     MalformedBundle,
     /// A publisher that has since been removed proposed the same bundle. Raise `version` in its `avs.toml`.
     RevokedBundle,
+    /// This node does not trust the bundle, and an approval does not change that. Add its publisher to `publishers`, or name the cluster's
+    /// first bundle in `first-bundle`. Then approve it again.
+    UntrustedBundle,
     /// The node does not have the bundle, nobody proposed it, or it is not among the last 16 active bundles. Deploy it.
     UnknownBundle,
     /// An HTTP error reply has no code and message. It may come from a proxy, or from a server that is not an EigenShift node.
@@ -112,7 +115,7 @@ pub(crate) enum RequestCode {
 }
 
 impl RequestCode {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::NotNow,
         Self::NoLeader,
         Self::Stopping,
@@ -131,6 +134,7 @@ impl RequestCode {
         Self::NoBundles,
         Self::MalformedBundle,
         Self::RevokedBundle,
+        Self::UntrustedBundle,
         Self::UnknownBundle,
         Self::NoReason,
     ];
@@ -155,6 +159,7 @@ impl RequestCode {
             Self::NoBundles => "no-bundles",
             Self::MalformedBundle => "no-bundle",
             Self::RevokedBundle => "invalid-bundle",
+            Self::UntrustedBundle => "untrusted-bundle",
             Self::UnknownBundle => "unknown-bundle",
             Self::NoReason => "unknown",
         }
@@ -180,6 +185,7 @@ impl RequestCode {
             | Self::NoBundles
             | Self::MalformedBundle
             | Self::RevokedBundle
+            | Self::UntrustedBundle
             | Self::UnknownBundle
             | Self::NoReason => false,
         }

@@ -28,11 +28,15 @@ fn local(loaded: &[B256]) -> LocalState {
         loaded: loaded.iter().copied().collect(),
         loading: BTreeSet::new(),
         refused: BTreeMap::new(),
-        unapproved: BTreeSet::new(),
+        waiting: BTreeMap::new(),
         in_shadow_run: BTreeSet::new(),
         verdicts: BTreeMap::new(),
         rolled_back: BTreeSet::new(),
     }
+}
+
+fn new_waits(why: &str) -> BTreeMap<B256, String> {
+    [(NEW, why.to_owned())].into()
 }
 
 /// [`next`] only checks whether the member exists, so nothing here is signed.
@@ -89,7 +93,7 @@ fn a_bundle_that_is_loading_or_waits_for_the_operator_is_not_loaded() {
     state.proposals.insert(NEW, proposed(1));
     assert_eq!(next(&state, &local(&[OLD])), [Action::Load(NEW)]);
     assert_eq!(next(&state, &LocalState { loading: [NEW].into(), ..local(&[OLD]) }), []);
-    assert_eq!(next(&state, &LocalState { unapproved: [NEW].into(), ..local(&[OLD]) }), []);
+    assert_eq!(next(&state, &LocalState { waiting: new_waits("no approval"), ..local(&[OLD]) }), []);
 }
 
 /// Log entries that the node has not received yet may activate the bundle.
@@ -183,7 +187,7 @@ fn the_leader_activates_a_bundle_when_enough_stake_has_it_and_its_own_trial_has_
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
     let passed = LocalState { verdicts: [(NEW, Verdict::Passed)].into(), ..leading(&[OLD, NEW]) };
     assert_eq!(leaders_action(&state, &passed), Some(Action::Activate(NEW)));
-    let unapproved = LocalState { unapproved: [NEW].into(), ..leading(&[OLD]) };
+    let unapproved = LocalState { waiting: new_waits("no approval"), ..leading(&[OLD]) };
     assert!(
         matches!(leaders_action(&state, &unapproved), Some(Action::TransferLeadership(_))),
         "it has no trial to wait for"
@@ -198,7 +202,10 @@ fn a_leader_without_the_bundle_transfers_leadership_to_a_healthy_holder_unless_i
     let others: Vec<NodeId> = state.voters.iter().copied().filter(|node| *node != ME).collect();
     let transfer_to = |to: usize| others.get(to).copied().map(Action::TransferLeadership);
     assert_eq!(leaders_action(&state, &leading(&[OLD])), None, "it has restarted");
-    assert_eq!(leaders_action(&state, &LocalState { unapproved: [NEW].into(), ..leading(&[OLD]) }), transfer_to(0));
+    assert_eq!(
+        leaders_action(&state, &LocalState { waiting: new_waits("no approval"), ..leading(&[OLD]) }),
+        transfer_to(0)
+    );
     // The other three have enough stake.
     state.settings.as_mut().unwrap().quorums.thresholds = vec![51];
     state.bundle_reports.get_mut(&NEW).unwrap().ready.remove(&ME);
@@ -244,4 +251,62 @@ fn a_removed_publishers_bundle_is_never_run_activated_or_approved() {
     assert!(objection(&state, NEW, ME, true, false).is_some());
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(reports(&state, &local(&[OLD, NEW])), []);
+}
+
+fn ready_on(version: u32) -> State {
+    let mut state = ready();
+    state.settings.as_mut().unwrap().ledger_version = version;
+    state
+}
+
+#[test]
+fn a_waiting_member_never_refuses_and_reports_each_reason_once_from_version_4() {
+    let waiting = |why: &str| LocalState { waiting: new_waits(why), ..local(&[OLD]) };
+    let report = |why: &str| [Action::ReportWaiting(NEW, why.to_owned())];
+    for version in [2, 3] {
+        let mut state = ready_on(version);
+        state.bundle_reports.remove(&NEW);
+        assert_eq!(next(&state, &waiting("no secret")), []);
+        assert_eq!(next(&state, &local(&[OLD, NEW])), [Action::ReportReady(NEW)]);
+    }
+    let mut state = ready_on(4);
+    assert_eq!(next(&state, &waiting("no secret")), report("no secret"), "it was ready before its restart");
+    state.bundle_reports.remove(&NEW);
+    state.bundle_reports.entry(NEW).or_default().waiting.insert(ME, "no secret".to_owned());
+    assert_eq!(next(&state, &waiting("no secret")), []);
+    assert_eq!(next(&state, &waiting(&"x".repeat(2000))), report(&"x".repeat(MAX_REASON_CHARS)));
+    assert_eq!(next(&state, &LocalState { caught_up: false, ..waiting("no grant") }), []);
+    assert_eq!(next(&state, &local(&[OLD, NEW])), [Action::ReportReady(NEW)]);
+    state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
+    assert_eq!(next(&state, &LocalState { in_shadow_run: [NEW].into(), ..local(&[OLD, NEW]) }), report(IN_SHADOW_RUN));
+}
+
+#[test]
+fn a_member_that_refused_reports_ready_only_from_version_4() {
+    let actions = [3, 4].map(|version| {
+        let mut state = ready_on(version);
+        state.bundle_reports.remove(&NEW);
+        state.bundle_reports.entry(NEW).or_default().refused.insert(ME, "no secret".to_owned());
+        next(&state, &local(&[OLD, NEW]))
+    });
+    assert_eq!(actions, [vec![], vec![Action::ReportReady(NEW)]]);
+}
+
+#[test]
+fn from_version_4_the_leader_activates_without_a_member_that_is_down_unless_a_rollback_is_due() {
+    let former = B256::repeat_byte(3);
+    let leader = leading(&[former, OLD, NEW]);
+    let one_unready = |version, is_down| {
+        let mut state = ready_on(version);
+        let last = state.bundle_reports.get_mut(&NEW).unwrap().ready.pop_last().unwrap();
+        state.members.get_mut(&last).unwrap().down = is_down;
+        state
+    };
+    assert_eq!(leaders_action(&one_unready(3, true), &leader), None);
+    assert_eq!(leaders_action(&one_unready(4, false), &leader), None);
+    let mut state = one_unready(4, true);
+    assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(NEW)));
+    state.former_bundles.push_back(former);
+    state.no_answers = state.voters.iter().map(|node| (*node, Default::default())).collect();
+    assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(former)));
 }

@@ -195,13 +195,15 @@ impl Responder {
         let index = task.spec.index;
         let bundle = task.spec.bundle_digest;
         let refused = |state: &State| state.bundle_reports.get(&bundle)?.refused.get(&ctx.identity.node).cloned();
+        let wait = self.bundles.waiting.lock().get(bundle);
         let (text, should_warn) = match why {
-            NoResponse::NotLoaded if self.bundles.unapproved.lock().contains_key(&bundle) => {
+            NoResponse::NotLoaded if wait.as_ref().is_some_and(|wait| wait.asks.is_some()) => {
                 (format!("its operator has not approved the task's bundle: `eigenshift plugin approve {bundle}`"), true)
             }
-            NoResponse::NotLoaded => match ctx.ledger.read(refused) {
-                Some(why) => (format!("it refuses the task's bundle {bundle}: {why}"), true),
-                None => (format!("it has not loaded the task's bundle {bundle} yet"), false),
+            NoResponse::NotLoaded => match (wait, ctx.ledger.read(refused)) {
+                (Some(wait), _) => (format!("the task's bundle {bundle} waits: {}", wait.reason()), true),
+                (None, Some(why)) => (format!("it refuses the task's bundle {bundle}: {why}"), true),
+                (None, None) => (format!("it has not loaded the task's bundle {bundle} yet"), false),
             },
             NoResponse::UnknownBlock(block) => (format!("its chain endpoint does not know block {block}"), false),
             NoResponse::Answered => ("the contract already has an answer".to_owned(), false),

@@ -1,0 +1,188 @@
+//! The progress of a new plugin version: from the release channel to its activation.
+
+use std::collections::BTreeMap;
+
+use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
+use eigenshift_ledger::{Member, State};
+use eigenshift_types::{B256, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Longer reasons are truncated for display.
+const MAX_REASON_CHARS: usize = 256;
+
+/// Prepares text from another party for a terminal: truncates it, and replaces characters that start a line or reorder one.
+fn printable(text: &str) -> String {
+    let is_unsafe = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars().take(MAX_REASON_CHARS).map(|c| if is_unsafe(c) { ' ' } else { c }).collect()
+}
+
+/// Whether a member can run a proposed bundle. The reasons are the member's own words.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub enum Readiness {
+    Ready,
+    /// Before ledger version 4, a node knows this only about itself.
+    Waiting {
+        why: String,
+    },
+    Refused {
+        why: String,
+    },
+    /// The leader has marked the member as down, and the member is not ready and has not refused.
+    Down,
+    /// Also stands for a state that only a later release knows.
+    #[serde(other)]
+    Unreported,
+}
+
+/// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProposedStatus {
+    pub digest: B256,
+    /// The member that proposed it.
+    pub by: NodeId,
+    /// Members that have it loaded.
+    pub ready: Vec<NodeId>,
+    /// Members that refuse to run it, with their reasons.
+    pub refused: BTreeMap<NodeId, String>,
+    /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none, and from release 0.2 or earlier.
+    #[serde(default)]
+    pub stakes: Vec<ReadyStake>,
+    /// All members. Empty from release 0.2 or earlier.
+    #[serde(default)]
+    pub members: BTreeMap<NodeId, Readiness>,
+}
+
+impl ProposedStatus {
+    /// `own_wait` is this node and its reason, if the bundle waits here.
+    pub(super) fn of(state: &State, digest: B256, by: NodeId, own_wait: Option<(NodeId, String)>) -> Self {
+        let mut reports = state.bundle_reports.get(&digest).cloned().unwrap_or_default();
+        reports.waiting.extend(own_wait);
+        let readiness = |(node, member): (&NodeId, &Member)| {
+            let readiness = match (reports.refused.get(node), reports.waiting.get(node)) {
+                _ if reports.ready.contains(node) => Readiness::Ready,
+                (Some(why), _) => Readiness::Refused { why: printable(why) },
+                _ if member.down => Readiness::Down,
+                (None, Some(why)) => Readiness::Waiting { why: printable(why) },
+                (None, None) => Readiness::Unreported,
+            };
+            (*node, readiness)
+        };
+        let members = state.members.iter().map(readiness).collect();
+        let stakes = ready_stakes(state, digest);
+        Self { digest, by, ready: reports.ready.into_iter().collect(), refused: reports.refused, stakes, members }
+    }
+
+    /// Says how much stake is ready, and who is missing and why. The text is one line, and safe to print.
+    #[must_use]
+    pub fn progress(&self) -> String {
+        let mut parts: Vec<String> =
+            self.stakes.iter().map(|stake| describe_stake(stake, self.stakes.len() > 1)).collect();
+        if parts.is_empty() {
+            parts.push(match self.ready.len() {
+                1 => "1 member is ready".to_owned(),
+                count => format!("{count} members are ready"),
+            });
+        }
+        // Release 0.2 lists only the refusals.
+        let refusals = self.refused.iter().map(|(node, why)| (*node, Readiness::Refused { why: why.clone() }));
+        let members: BTreeMap<NodeId, Readiness> = refusals.chain(self.members.clone()).collect();
+        parts.extend(members.into_iter().filter_map(|(node, readiness)| match readiness {
+            Readiness::Ready => None,
+            Readiness::Waiting { why } => Some(format!("node {node} waits: {}", printable(&why))),
+            Readiness::Refused { why } => Some(format!("node {node} refuses it: {}", printable(&why))),
+            Readiness::Down => Some(format!("node {node} is down")),
+            Readiness::Unreported => Some(format!("node {node} has not reported")),
+        }));
+        parts.join("; ")
+    }
+}
+
+fn describe_stake(stake: &ReadyStake, names_quorum: bool) -> String {
+    let ReadyStake { quorum, ready_percent, needed_percent, needed_if_all_up_percent } = *stake;
+    let place = if names_quorum { format!(" in quorum {quorum}") } else { String::new() };
+    let alternative = needed_if_all_up_percent
+        .filter(|lower| *lower < needed_percent)
+        .map(|lower| format!(" ({lower} % if every member that is up is ready)"))
+        .unwrap_or_default();
+    format!("{ready_percent} % of the stake{place} is ready, {needed_percent} % is needed{alternative}")
+}
+
+/// The release channel that this node follows. Anybody can read it, so it must not contain credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChannelStatus {
+    /// A registry reference or a URL.
+    pub source: String,
+    /// Unix time of the last check. None before the first one.
+    pub checked_at_ms: Option<u64>,
+    /// None if the last check succeeded.
+    pub error: Option<ChannelError>,
+    /// The last release that the channel offered.
+    pub seen: Option<ChannelRelease>,
+}
+
+impl ChannelStatus {
+    pub(crate) fn warning(&self) -> Option<String> {
+        let ChannelError { code, message } = self.error.as_ref()?;
+        Some(format!("the channel {} fails: {code}: {}", printable(&self.source), printable(message)))
+    }
+}
+
+/// Why the last check of a channel failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChannelError {
+    pub code: String,
+    pub message: String,
+}
+
+/// A release that a channel offered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChannelRelease {
+    /// The digest of its bundle.
+    pub digest: B256,
+    /// The number of activations for which it is signed.
+    pub sequence: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    const NEW: B256 = B256::repeat_byte(2);
+
+    /// A cluster of four in which all but the returned member have `NEW` ready.
+    fn three_ready(version: u32) -> (State, NodeId) {
+        let mut state = Sim::with(|settings| settings.ledger_version = version).state().clone();
+        let mut ready = state.voters.clone();
+        let last = ready.pop_last().unwrap();
+        state.bundle_reports.entry(NEW).or_default().ready = ready;
+        (state, last)
+    }
+
+    #[test]
+    fn progress_names_the_stakes_and_who_is_missing() {
+        let (mut state, last) = three_ready(3);
+        let progress = |state: &State, own_wait| ProposedStatus::of(state, NEW, last, own_wait).progress();
+        let stakes = "75 % of the stake is ready, 77 % is needed";
+        assert_eq!(progress(&state, None), format!("{stakes}; node {last} has not reported"));
+        let own_wait = Some((last, "no secret".to_owned()));
+        assert_eq!(progress(&state, own_wait), format!("{stakes}; node {last} waits: no secret"));
+        state.members.get_mut(&last).unwrap().down = true;
+        assert_eq!(progress(&state, None), format!("{stakes}; node {last} is down"));
+
+        let (mut state, _) = three_ready(4);
+        state.bundle_reports.get_mut(&NEW).unwrap().waiting.insert(last, "no\nsecret".to_owned());
+        let expected = format!("{stakes} (67 % if every member that is up is ready); node {last} waits: no secret");
+        assert_eq!(progress(&state, None), expected);
+    }
+
+    #[test]
+    fn the_status_of_another_release_is_read_and_printed_without_control_characters() {
+        let json = format!(r#"{{"digest":"{NEW}","by":1,"ready":[1,2],"refused":{{"3":"no\u001bfuel"}}}}"#);
+        let status: ProposedStatus = serde_json::from_str(&json).unwrap();
+        assert_eq!(status.progress(), "2 members are ready; node 3 refuses it: no fuel");
+        assert_eq!(serde_json::from_str::<Readiness>(r#"{"state":"later"}"#).unwrap(), Readiness::Unreported);
+    }
+}
