@@ -234,6 +234,9 @@ pub struct Versions {
     pub oracle: Oracle,
 }
 
+/// While this file exists, the operator lacks a secret that all versions but the first one need.
+pub const LACKS_SECRET: &str = "/versions/lacks-secret";
+
 fn path(digest: B256) -> std::path::PathBuf {
     format!("/versions/{digest:x}").into()
 }
@@ -277,6 +280,10 @@ impl BundleStore for Versions {
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
         if self.read(digest).is_none() {
             return Err(not_now("not on disk"));
+        }
+        let lacks_secret = matches!(self.oracle.env.disk.read(LACKS_SECRET.as_ref(), 1), Ok(Some(_)));
+        if lacks_secret && digest != version(0).digest() {
+            return Err(LoadFailure::Waiting("a secret is not set".to_owned()));
         }
         Ok(Arc::new(Oracle { digest, ..self.oracle.clone() }))
     }

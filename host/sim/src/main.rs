@@ -13,7 +13,7 @@
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
-//! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back.
+//! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back. `rollouts`: activation without a member.
 //! - `neighbour`: two AVSs with one account, cancelled workers, and deep reorgs.
 //! - `rounds`: counts the network round trips that a task takes. `rotations`: compares the rotation modes.
 //! - `truth`: the invariants that are checked continuously. `recorder`: reads the log lines. `report`: what a run prints.
@@ -33,6 +33,7 @@ mod ports;
 mod questions;
 mod recorder;
 mod report;
+mod rollouts;
 mod rotations;
 mod rounds;
 mod scenarios;
@@ -181,6 +182,8 @@ async fn simulate(options: &Options) -> String {
     let (kind, nodes) = if options.scenario.is_some_and(|(name, _)| name.starts_with("outbound-only")) {
         let mode = if options.seed.is_multiple_of(2) { Mode::Assignment } else { Mode::Leadership };
         (Kind::OutboundOnly(mode), ports::OPERATORS)
+    } else if options.scenario.is_some_and(|(name, _)| name == "activation-with-a-member-down") {
+        (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
     } else {
         (kind, nodes)
     };

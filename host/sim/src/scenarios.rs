@@ -20,7 +20,7 @@ use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{neighbour, observations, ports, settings, statements, votes};
+use crate::{neighbour, observations, ports, rollouts, settings, statements, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -65,6 +65,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("settings-of-a-liar", |cluster| settings::of_byzantine_member(cluster).boxed()),
     ("upgrade-while-away", |cluster| settings::upgrade_while_away(cluster).boxed()),
     ("publisher-removed", |cluster| settings::publisher_removed(cluster).boxed()),
+    ("activation-with-a-member-down", |cluster| rollouts::member_down(cluster).boxed()),
     ("false-cluster", |cluster| settings::false_cluster(cluster).boxed()),
     ("observed-with-one-liar", |cluster| observations::one_byzantine_observer(cluster).boxed()),
     ("observed-by-the-chosen", |cluster| observations::chosen(cluster).boxed()),

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, EVERYTHING, Operator, Order, until};
 use crate::contract::THRESHOLD;
 use crate::report::{fail, untested};
+use crate::rollouts::{set_secret, withhold_secret};
 use crate::storm::{finish_one, isolate, publish, recover};
 use crate::truth::SETTINGS_DELAY;
 
@@ -173,16 +174,15 @@ pub async fn upgrade_while_away(cluster: Arc<Cluster>) {
 /// loaded the version.
 pub async fn publisher_removed(cluster: Arc<Cluster>) {
     let all @ [one, two, late] = cluster.settled().await;
-    isolate(&cluster, late.number, 0, true);
-    sleep(Duration::from_secs(15)).await;
+    withhold_secret(late);
     publish(&cluster, one, 1).await;
     agree(&cluster, &[one, two], |settings| settings.publishers.clear()).await;
     until_revision(&[one, two], 1).await;
     if one.avs().read(|state| state.proposals.is_empty()) {
         untested("a version waits for its activation");
     }
-    isolate(&cluster, late.number, 0, false);
     until_revision(&all, 1).await;
+    set_secret(&cluster, late);
     sleep(Duration::from_secs(30)).await;
     let bundles = one.avs().status().bundles;
     if bundles.activations != 0 || bundles.loaded.len() != 1 {

@@ -243,6 +243,11 @@ fn a_waiting_version_of_a_removed_publisher_does_not_become_active() {
 }
 
 #[test]
+fn a_version_becomes_active_without_a_member_only_if_the_voters_find_it_down() {
+    passes("activation-with-a-member-down");
+}
+
+#[test]
 fn an_operator_without_a_disk_joins_no_cluster_with_another_id() {
     passes("false-cluster");
 }

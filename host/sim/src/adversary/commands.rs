@@ -87,6 +87,7 @@ generators! {
     },
     BundleReady: 1 => |view| Some(Command::BundleReady { digest: view.state.bundle }),
     BundleRefused: 1 => |view| Some(Command::BundleRefused { digest: view.state.bundle, why: INVENTED.to_owned() }),
+    BundleWaiting: 1 => |view| Some(Command::BundleWaiting { digest: view.state.bundle, why: INVENTED.to_owned() }),
     Activate: 1 => |view| Some(Command::Activate { digest: view.hash(), approvals: Vec::new() }),
     NoAnswer: 1 => |view| Some(Command::NoAnswer { task: view.any_task()?.spec.index, reason: INVENTED.to_owned() }),
     Disagreement: 1 => |view| {
