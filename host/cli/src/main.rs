@@ -7,6 +7,7 @@ macro_rules! println {
 
 mod authorize;
 mod avs;
+mod channel;
 mod check;
 mod client;
 mod config;
@@ -15,6 +16,7 @@ mod doctor;
 #[path = "../tests/forms/mod.rs"]
 mod forms;
 mod help;
+mod join;
 mod keys;
 mod logs;
 mod lookalikes;
@@ -75,7 +77,7 @@ enum Command {
     /// Write completions for bash, zsh and fish, and manual pages.
     #[command(hide = true)]
     HelpFiles(help::HelpFilesArgs),
-    /// Manage the AVSs of a running node: list, add, pause, resume, remove, logs.
+    /// Manage the AVSs of a running node: join, describe, list, add, pause, resume, remove, logs.
     Avs {
         #[command(subcommand)]
         command: avs::AvsCommand,
@@ -87,7 +89,7 @@ enum Command {
     },
     /// Show an AVS on a running node: members, leader, newest tasks.
     Status(status::StatusArgs),
-    /// Create, build and test plugins, and deploy them to a cluster.
+    /// Create, build and test plugins, release them, and deploy them to a cluster.
     Plugin {
         #[command(subcommand)]
         command: plugin::PluginCommand,
@@ -141,6 +143,18 @@ pub(crate) enum CliError {
     Operator(#[from] operator::OperatorError),
     #[error(transparent)]
     NotYet(#[from] operator::NotYet),
+    #[error("{code}: {0}", code = .0.code())]
+    Plugin(#[from] plugin::PluginError),
+    #[error("{code}: {0}", code = .0.code())]
+    Release(#[from] eigenshift_release::ReleaseError),
+    #[error("{code}: {0}", code = .0.code())]
+    Source(#[from] eigenshift_release::SourceError),
+    #[error("{code}: {0}", code = .0.code())]
+    Join(#[from] join::JoinError),
+    #[error("{code}: {0}", code = .0.code())]
+    Descriptor(#[from] eigenshift_release::DescriptorError),
+    #[error("{code}: {0}", code = .0.code())]
+    Edit(#[from] config::edit::EditError),
     /// Holds one line for each configuration error.
     #[error("{}", .0.join("\neigenshift: "))]
     InvalidConfig(Vec<String>),

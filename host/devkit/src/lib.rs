@@ -5,11 +5,11 @@
 //! # Layout
 //! - [`demo`]: `eigenshift demo` and `eigenshift devnet`.
 //! - [`dev`]: `eigenshift dev` runs a plugin with three operators.
-//! - [`author`]: `eigenshift plugin new`, `build`, `test` and `inspect`.
+//! - [`author`]: `eigenshift plugin new`, `build`, and `test`, and the report of `inspect`.
 //! - [`cluster`]: operators in this process, with a chain.
 //!
 //! # Not here
-//! Deploying a plugin to a cluster: that is an operator's request to a running node (`host/cli`).
+//! Releasing a plugin and deploying it to a cluster: these need keys and the network (`host/cli`).
 
 /// Prints a line with [`say`].
 macro_rules! println {

@@ -1,30 +1,28 @@
 //! `eigenshift plugin inspect`: show what a component imports and may do.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::inspect::{Interface, Report, inspect};
 use eigenshift_plugin::{Grants, Import, Manifest, files};
-use eigenshift_types::Bundle;
+use eigenshift_types::{Bundle, Bytes};
 
 #[derive(Args, Debug)]
-pub struct InspectArgs {
-    /// The component, a .wasm file.
-    component: PathBuf,
+pub struct InspectOptions {
     /// The component's avs.toml. With it, the command also shows which imports are granted, which transactions the plugin
-    /// may send from the operator's account, and which hosts, secrets and resources it may use.
+    /// may send from the operator's account, and which hosts, secrets and resources it may use. A release contains its own.
     #[arg(long, value_name = "FILE")]
-    manifest: Option<PathBuf>,
+    pub manifest: Option<PathBuf>,
     /// The imports that the operator would grant, separated by commas. [default: all]
-    #[arg(long, value_name = "IMPORT", value_delimiter = ',', value_parser = import)]
+    #[arg(long, value_name = "IMPORT", value_delimiter = ',', value_parser = parse_import)]
     grants: Option<Vec<Import>>,
 }
 
-/// A value of `--grants` that names no import.
+/// A value of `--grants` or `--grant` that names no import.
 #[derive(Debug, thiserror::Error)]
 #[error("there is no import {name:?}; the imports are {}", import_names())]
-struct UnknownImport {
+pub struct UnknownImport {
     name: String,
 }
 
@@ -32,26 +30,35 @@ fn import_names() -> String {
     Import::ALL.map(|import| import.as_str()).join(", ")
 }
 
-fn import(text: &str) -> Result<Import, UnknownImport> {
+/// Parses the name of an import on the command line.
+pub fn parse_import(text: &str) -> Result<Import, UnknownImport> {
     Import::ALL
         .into_iter()
         .find(|import| import.as_str() == text.trim())
         .ok_or_else(|| UnknownImport { name: text.to_owned() })
 }
 
-pub fn show(args: &InspectArgs) -> Result<(), FileError> {
-    let component = files::component(&args.component)?;
-    let report = inspect(&component).map_err(|error| file_error(&args.component, error))?;
+/// Prints the report on the component from `origin`. `own_manifest` is the `avs.toml` of a release. Blocks the thread.
+pub fn show_component(
+    origin: &Path,
+    component: Bytes,
+    own_manifest: Option<&str>,
+    options: &InspectOptions,
+) -> Result<(), FileError> {
+    let report = inspect(&component).map_err(|error| file_error(origin, error))?;
     println!("{report}");
-    let Some(path) = &args.manifest else { return Ok(()) };
-    let text = files::manifest(path)?;
+    let (path, text) = match (own_manifest, &options.manifest) {
+        (Some(text), _) => (origin, text.to_owned()),
+        (None, Some(path)) => (path.as_path(), files::manifest(path)?),
+        (None, None) => return Ok(()),
+    };
     let manifest = Manifest::parse(&text).map_err(|error| file_error(path, error.without_file()))?;
     // Only warn: a cluster may still run a manifest that would be rejected in a new bundle.
     if let Err(why) = Manifest::parse_new(&text) {
         eprintln!("warning: {}", file_error(path, why.without_file()));
     }
     println!("bundle {}: {} {}", Bundle::new(component, text).digest(), manifest.name, manifest.version);
-    let grants = args.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());
+    let grants = options.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());
     print_permissions(&report, &manifest, &grants);
     println!("  it asks for");
     for ask in manifest.uses() {

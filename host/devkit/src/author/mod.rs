@@ -34,6 +34,7 @@ use clap::Subcommand;
 
 pub use error::AuthorError;
 pub use hosts::RecordedHosts;
+pub use inspect::{InspectOptions, UnknownImport, parse_import, show_component};
 pub use lines::log;
 pub use runner::{host, store};
 pub use schema::{InputError, Schema, format_fields};
@@ -47,9 +48,6 @@ pub enum AuthorCommand {
     Build(build::BuildArgs),
     /// Run each recorded task twice, and compare the results with the recorded ones, or between several versions.
     Test(test::TestArgs),
-    /// Show what a component imports and exports, which imports a node would grant, and what the plugin may send, read and
-    /// use.
-    Inspect(inspect::InspectArgs),
 }
 
 pub async fn run(command: AuthorCommand) -> Result<(), crate::Error> {
@@ -57,7 +55,6 @@ pub async fn run(command: AuthorCommand) -> Result<(), crate::Error> {
         AuthorCommand::New(args) => new::new(&args)?,
         AuthorCommand::Build(args) => tokio::task::block_in_place(|| build::build(&args))?,
         AuthorCommand::Test(args) => test::test(args).await?,
-        AuthorCommand::Inspect(args) => inspect::show(&args)?,
     }
     Ok(())
 }

@@ -1,0 +1,55 @@
+//! The errors of the commands that release and deploy plugins.
+
+use std::time::Duration;
+
+use eigenshift_types::B256;
+
+/// Why a plugin version cannot be released, deployed or watched.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PluginError {
+    /// `plugin deploy` got a plain component, and no key to sign it with.
+    #[error("this component is not signed: pass --publisher-key, or deploy the file from `eigenshift plugin release`")]
+    Unsigned,
+    /// The cluster would refuse the shadow test.
+    #[error("--shadow must be 1 to {max}, and --differences at most as many")]
+    Shadow { max: u32 },
+    /// The release is for a later activation than the next one.
+    #[error(
+        "the release has sequence {sequence}, but this node has seen {activations} activations: if the node lags, wait for it; \
+         otherwise ask the publisher for a release with sequence {activations}"
+    )]
+    Future { sequence: u64, activations: u64 },
+    /// The members report different numbers of activations, or too few of them replied to confirm one.
+    #[error(
+        "the members do not confirm one sequence ({replies}): try again, or find the right number and pass --sequence"
+    )]
+    SequenceUnknown { replies: String },
+    /// A member serves another AVS or another cluster than the descriptor or the release names.
+    #[error("{member} serves {found}, not {expected}: check that you have the current descriptor and the right member")]
+    OtherCluster { member: String, found: String, expected: String },
+    /// No member sent its status.
+    #[error("no member replied ({replies}): check the URLs of the members' public listeners")]
+    NoMember { replies: String },
+    /// `plugin rollout --wait` got no release, and there is not exactly one proposed version to wait for.
+    #[error("{proposed} versions are proposed: name the release to wait for")]
+    NoTarget { proposed: usize },
+    /// The version did not become active in time. The release stays valid.
+    #[error("{digest} is not active after {timeout:?}, but can still become active: {why}")]
+    Timeout { digest: B256, timeout: Duration, why: String },
+}
+
+impl PluginError {
+    /// The stable code, for scripts.
+    pub(crate) const fn code(&self) -> &'static str {
+        match self {
+            Self::Unsigned => "no-release",
+            Self::Shadow { .. } => "shadow-invalid",
+            Self::Future { .. } => "release-future",
+            Self::SequenceUnknown { .. } => "sequence-unknown",
+            Self::OtherCluster { .. } => "member-other-cluster",
+            Self::NoMember { .. } => "members-unreachable",
+            Self::NoTarget { .. } => "rollout-no-release",
+            Self::Timeout { .. } => "rollout-timeout",
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! `eigenshift plugin`: create, build, test, release and deploy plugins.
+//!
+//! - A publisher needs no node: `release` signs, `transfer` pushes, pulls and inspects, and `rollout` watches. `members` reads the
+//!   members' public listeners, and `verdict` decides from their replies whether a rollout has ended.
+//! - An operator talks to its own node: `list`, and `deploy`, which also rolls back and approves.
+//! - `artifact` reads and writes the files, and `text` prints what others wrote.
+
+mod artifact;
+mod deploy;
+mod error;
+mod list;
+mod members;
+mod release;
+mod rollout;
+mod text;
+mod transfer;
+mod verdict;
+
+use clap::Subcommand;
+use eigenshift_devkit::author::{self, AuthorCommand};
+
+pub(crate) use self::error::PluginError;
+use crate::client::AvsArgs;
+use crate::{CliError, avs};
+
+#[derive(Subcommand, Debug)]
+pub enum PluginCommand {
+    #[command(flatten)]
+    Author(AuthorCommand),
+    /// Show what a component imports and exports, which imports a node would grant, and what the plugin may send, read and
+    /// use. For a release, also show its AVS, sequence and publisher.
+    Inspect(transfer::InspectArgs),
+    /// Sign a plugin version for one activation in one AVS, and write it as one file. Needs no node. To roll back, release the old
+    /// version again.
+    Release(release::ReleaseArgs),
+    /// Upload a release to an OCI registry, and print its pinned reference.
+    Push(transfer::PushArgs),
+    /// Download a release from an OCI registry or a web server.
+    Pull(transfer::PullArgs),
+    /// Show how far a version is from being active, through the members' public listeners. Needs no node.
+    Rollout(rollout::RolloutArgs),
+    /// Show the plugin versions of an AVS on a running node: active, proposed and previous ones.
+    List(AvsArgs),
+    /// Propose a new plugin version to the cluster. It becomes active when enough operators have loaded it.
+    Deploy(deploy::DeployArgs),
+    /// Roll back: propose a previous plugin version again.
+    Rollback(deploy::RollbackArgs),
+    /// Stop the AVS on this node. The same as `eigenshift avs pause`.
+    Pause(AvsArgs),
+    /// Approve a plugin version, so that this node may run it. First adds the given secrets, values and grants to the configuration.
+    Approve(deploy::ApproveArgs),
+}
+
+pub async fn run(command: PluginCommand) -> Result<(), CliError> {
+    match command {
+        PluginCommand::Author(command) => Ok(author::run(command).await?),
+        PluginCommand::Inspect(args) => transfer::inspect(&args).await,
+        PluginCommand::Release(args) => release::release(&args).await,
+        PluginCommand::Push(args) => transfer::push(&args).await,
+        PluginCommand::Pull(args) => transfer::pull(&args).await,
+        PluginCommand::Rollout(args) => rollout::rollout(&args).await,
+        PluginCommand::List(args) => list::list(&args).await,
+        PluginCommand::Deploy(args) => deploy::deploy(&args).await,
+        PluginCommand::Rollback(args) => deploy::rollback(&args).await,
+        PluginCommand::Pause(args) => {
+            let (node, id) = args.connect()?;
+            avs::pause(&node.admin()?, &id).await
+        }
+        PluginCommand::Approve(args) => deploy::approve(&args).await,
+    }
+}

@@ -1,0 +1,187 @@
+//! `eigenshift plugin release`: sign a plugin version, without a node.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use eigenshift_chain::Wallet;
+use eigenshift_chain::development::{Key, known_keys};
+use eigenshift_config::{number_parser, parse_address};
+use eigenshift_release::{Release, Shadow, Source};
+use eigenshift_types::{Address, AvsId, Service};
+use tokio::task::block_in_place;
+
+use super::PluginError;
+use super::artifact::{self, RELEASE_FILE, RegistryArgs};
+use super::members::{Members, Replies};
+use super::text::show;
+use crate::keys::{self, KeyError, Password, PasswordArgs};
+use crate::{CliError, join, logs};
+
+/// The longest shadow test that the ledger accepts.
+const MAX_SHADOW_TASKS: u32 = 10_000;
+
+/// How many members must report the sequence, if the descriptor lists as many. A single malicious member could otherwise obtain a
+/// signature for a future activation while the others are down.
+const MIN_CONFIRMATIONS: usize = 2;
+
+#[derive(Args, Debug)]
+pub struct ReleaseArgs {
+    /// What to sign: a project's folder, a component (.wasm), or an earlier release from any source.
+    #[arg(default_value = ".")]
+    component: Source,
+    /// The component's manifest. [default: NAME.avs.toml beside NAME.wasm, or else avs.toml]
+    #[arg(long, value_name = "FILE")]
+    manifest: Option<PathBuf>,
+    /// The AVS's descriptor: a file or an https URL.
+    #[arg(long = "for", value_name = "DESCRIPTOR", required_unless_present = "id", conflicts_with_all = ["id", "chain_id", "service_manager"])]
+    descriptor: Option<String>,
+    /// The AVS's id. Use it instead of --for while there is no descriptor yet.
+    #[arg(long, value_name = "ID", requires_all = ["chain_id", "service_manager", "sequence"])]
+    id: Option<AvsId>,
+    /// The id of the AVS's chain, with --id.
+    #[arg(long, value_name = "NUMBER", value_parser = number_parser::<u64>(1, None))]
+    chain_id: Option<u64>,
+    /// The address of the AVS's service manager, with --id.
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    service_manager: Option<Address>,
+    /// The cluster's number of activations so far; 0 for the first version. With it, the command works offline. [default: ask the
+    /// descriptor's members]
+    #[arg(long, value_name = "NUMBER", value_parser = number_parser::<u64>(0, None))]
+    sequence: Option<u64>,
+    #[command(flatten)]
+    publisher: PublisherArgs,
+    #[command(flatten)]
+    shadow: ShadowArgs,
+    /// The file to write. An earlier release in it is replaced.
+    #[arg(long, value_name = "FILE", default_value = RELEASE_FILE)]
+    out: PathBuf,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct PublisherArgs {
+    /// File with the secret key of a publisher's account: a key file, or 64 hexadecimal digits.
+    #[arg(long, value_name = "FILE")]
+    pub publisher_key: PathBuf,
+    #[command(flatten)]
+    pub password: PasswordArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ShadowArgs {
+    /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's responses are
+    /// used only for this comparison.
+    #[arg(long, value_name = "TASKS", requires = "publisher_key", value_parser = number_parser::<u32>(0, None))]
+    shadow: Option<u32>,
+    /// Number of --shadow tasks in which the responses may differ. An operator that sees differences in more tasks rejects the new version.
+    #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = number_parser::<u32>(0, None))]
+    differences: u32,
+}
+
+impl ShadowArgs {
+    pub(super) fn checked(&self) -> Result<Option<Shadow>, PluginError> {
+        let Some(tasks) = self.shadow else { return Ok(None) };
+        if !(1..=MAX_SHADOW_TASKS).contains(&tasks) || self.differences > tasks {
+            return Err(PluginError::Shadow { max: MAX_SHADOW_TASKS });
+        }
+        Ok(Some(Shadow { tasks, differences: self.differences }))
+    }
+}
+
+/// Opens a publisher's key, and warns if everybody has it.
+pub(super) fn open_key(path: &Path, password: &PasswordArgs, service: &Service) -> Result<Wallet, KeyError> {
+    let wallet = block_in_place(|| keys::account(path, Password::Command(password)))?;
+    for key in known_keys(service.chain_id, [Key::Publisher(wallet.address())]) {
+        logs::warn(&key.to_string());
+    }
+    Ok(wallet)
+}
+
+/// What a release is signed for.
+struct Destination {
+    service: Service,
+    sequence: u64,
+    /// Who may sign. None if neither a descriptor nor a member says.
+    publishers: Option<Vec<Address>>,
+}
+
+pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
+    let shadow = args.shadow.checked()?;
+    artifact::check_replaceable(&args.out)?;
+    let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
+    let Destination { service, sequence, publishers } = destination(args).await?;
+    artifact::print_terms(&bundle, &service, sequence, shadow);
+    for ask in manifest.uses() {
+        show(&format!("asks for         {ask}"));
+    }
+    let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &service)?;
+    let account = wallet.address();
+    println!("publisher        {account}");
+    if publishers.is_some_and(|publishers| !publishers.contains(&account)) {
+        logs::warn(&format!("{account} is not among the AVS's publishers: nodes refuse this release until it is"));
+    }
+    let release = Release::sign(bundle, service, sequence, shadow, |hash| wallet.sign_hash(hash))?;
+    block_in_place(|| artifact::write(&args.out, &release.encode()))?;
+    println!("wrote {}; whoever has this file can have it proposed", args.out.display());
+    Ok(())
+}
+
+async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
+    if let (Some(avs), Some(chain_id), Some(service_manager), Some(sequence)) =
+        (&args.id, args.chain_id, args.service_manager, args.sequence)
+    {
+        warn_about_sequence(sequence, None);
+        let service = Service { avs: avs.clone(), chain_id, service_manager };
+        return Ok(Destination { service, sequence, publishers: None });
+    }
+    // The parser demands --for unless all of the above are given.
+    let descriptor = join::read_descriptor(args.descriptor.as_deref().unwrap_or_default()).await?;
+    let members = Members::of(&descriptor);
+    let mut replies = members.ask().await;
+    let confirmed = confirmed_sequence(&mut replies, members.urls.len());
+    let sequence = match args.sequence {
+        None => confirmed?,
+        Some(sequence) => {
+            if let Err(error @ PluginError::OtherCluster { .. }) = &confirmed {
+                logs::warn(&error.to_string());
+            }
+            warn_about_sequence(sequence, confirmed.ok());
+            sequence
+        }
+    };
+    let service = descriptor.service();
+    // The cluster may have changed its publishers since the descriptor was written.
+    let current = replies.views.into_iter().find_map(|(_, view)| view.settings);
+    let publishers = current.map_or(descriptor.publishers, |settings| settings.publishers);
+    Ok(Destination { service, sequence, publishers: Some(publishers) })
+}
+
+/// Returns the number of activations, if enough of the `listed` members report it, and none reports anything else.
+fn confirmed_sequence(replies: &mut Replies, listed: usize) -> Result<u64, PluginError> {
+    if let Some(error) = replies.other_cluster.take() {
+        return Err(error);
+    }
+    let mut numbers = replies.views.iter().map(|(_, view)| view.bundles.activations);
+    let agreed = numbers.next().filter(|first| numbers.all(|number| number == *first));
+    agreed
+        .filter(|_| replies.views.len() >= listed.min(MIN_CONFIRMATIONS))
+        .ok_or_else(|| PluginError::SequenceUnknown { replies: replies.summary() })
+}
+
+/// Warns about a `--sequence` that is not known to be the current one.
+fn warn_about_sequence(sequence: u64, activations: Option<u64>) {
+    const DANGER: &str = "any member can keep a release for a future activation, and bring this version back with it";
+    match activations {
+        Some(current) if sequence > current => {
+            logs::warn(&format!("sequence {sequence} is in the future, the members report {current}: {DANGER}"));
+        }
+        Some(current) if sequence < current => {
+            logs::warn(&format!(
+                "sequence {sequence} is stale, the members report {current}: they refuse this release"
+            ));
+        }
+        None if sequence > 0 => logs::warn(&format!("the members have not confirmed sequence {sequence}: {DANGER}")),
+        _ => {}
+    }
+}

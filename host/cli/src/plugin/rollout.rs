@@ -1,0 +1,164 @@
+//! `eigenshift plugin rollout`, and `--wait`: watch a version become active, through the members' public listeners.
+
+use std::time::Duration;
+
+use clap::Args;
+use eigenshift_config::{FromText, ValueError, listener_url};
+use eigenshift_env::Env;
+use eigenshift_release::{Release, ReleaseError, Source};
+use eigenshift_types::{AvsId, Service};
+
+use super::PluginError;
+use super::artifact::RegistryArgs;
+use super::members::{Members, Replies, View};
+use super::text::excerpt;
+use super::verdict::{self, Target, Verdict};
+use crate::{CliError, join};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The ledger keeps no more proposals, so only a malicious member lists more.
+const MAX_PROPOSALS: usize = 8;
+
+#[derive(Args, Debug)]
+pub struct RolloutArgs {
+    /// The release to watch: a file, an oci:// reference, or an https URL. [default: the proposed versions]
+    release: Option<Source>,
+    /// The AVS's descriptor, a file or an https URL. The command asks the members that it lists.
+    #[arg(long = "for", value_name = "DESCRIPTOR", required_unless_present = "member", conflicts_with_all = ["member", "id"])]
+    descriptor: Option<String>,
+    /// A member's public listener, instead of --for. Repeat it to ask several.
+    #[arg(long, value_name = "URL", requires = "id", value_parser = member_url)]
+    member: Vec<String>,
+    /// The AVS's id, with --member.
+    #[arg(long, value_name = "ID")]
+    id: Option<AvsId>,
+    #[command(flatten)]
+    waiting: WaitArgs,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct WaitArgs {
+    /// Wait until the version is active. Fail if it can no longer become active, or at the timeout, and say who is missing and why.
+    #[arg(long)]
+    pub wait: bool,
+    /// How long --wait waits.
+    #[arg(long, value_name = "DURATION", requires = "wait", default_value = "10m", value_parser = Duration::from_text)]
+    pub timeout: Duration,
+}
+
+fn member_url(text: &str) -> Result<String, ValueError> {
+    listener_url(text, &["http"])
+}
+
+/// Returns the activation that a release permits. Refuses a release for another AVS than `expected`.
+pub(super) fn target(release: &Release, expected: Option<&Service>) -> Result<Target, ReleaseError> {
+    let publisher = release.publisher()?;
+    if let Some(expected) = expected {
+        // Only the cluster knows its current publishers.
+        release.verify(expected, &[publisher])?;
+    }
+    Ok(Target { digest: release.bundle.digest(), sequence: release.publication.sequence, publisher: Some(publisher) })
+}
+
+pub(super) async fn rollout(args: &RolloutArgs) -> Result<(), CliError> {
+    let mut members = match &args.id {
+        Some(avs) => Members { urls: args.member.clone(), avs: avs.clone(), service: None, cluster_id: None },
+        // The parser demands --for unless --member and --id are given.
+        None => Members::of(&join::read_descriptor(args.descriptor.as_deref().unwrap_or_default()).await?),
+    };
+    let Some(source) = &args.release else { return watch_proposals(&members, &args.waiting).await };
+    let release = args.registry.pull(source).await?.release;
+    let target = target(&release, members.service.as_ref())?;
+    members.service = Some(release.service);
+    if args.waiting.wait {
+        return wait(&members, &target, args.waiting.timeout).await;
+    }
+    let replies = ask(&members).await?;
+    if replies.views.is_empty() {
+        return Err(PluginError::NoMember { replies: replies.summary() }.into());
+    }
+    if let Some(why) = assess(&target, &replies)? {
+        println!("waiting   {}  {why}", target.digest);
+    }
+    Ok(())
+}
+
+/// Shows the active and the proposed versions. With `--wait`, waits for the only proposed one.
+async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), CliError> {
+    let replies = ask(members).await?;
+    let mut views: Vec<_> = replies.views.iter().collect();
+    // Take the median, so that neither a lagging nor a malicious member is shown if there are enough others.
+    views.sort_by_key(|(_, view)| view.bundles.activations);
+    let Some((url, view)) = views.get(views.len() / 2) else {
+        return Err(PluginError::NoMember { replies: replies.summary() }.into());
+    };
+    let bundles = &view.bundles;
+    if waiting.wait {
+        let [proposal] = bundles.proposed.as_slice() else {
+            return Err(PluginError::NoTarget { proposed: bundles.proposed.len() }.into());
+        };
+        let target = Target { digest: proposal.digest, sequence: bundles.activations, publisher: None };
+        return wait(members, &target, waiting.timeout).await;
+    }
+    println!("member    {}", excerpt(url));
+    println!("active    {}  {} activations so far", bundles.active, bundles.activations);
+    for proposal in bundles.proposed.iter().take(MAX_PROPOSALS) {
+        println!("proposed  {}  {}", proposal.digest, verdict::progress(view, proposal));
+    }
+    Ok(())
+}
+
+/// Waits until the target is active. Prints what it waits for whenever that changes.
+pub(super) async fn wait(members: &Members, target: &Target, timeout: Duration) -> Result<(), CliError> {
+    let clock = Env::real().clock;
+    let deadline = clock.monotonic().saturating_add(timeout);
+    let mut shown = String::new();
+    loop {
+        let Some(why) = assess(target, &ask(members).await?)? else { return Ok(()) };
+        let remaining = deadline.saturating_sub(clock.monotonic());
+        if remaining.is_zero() {
+            return Err(PluginError::Timeout { digest: target.digest, timeout, why }.into());
+        }
+        if why != shown {
+            println!("waiting   {}  {why}", target.digest);
+            shown = why;
+        }
+        clock.sleep(POLL_INTERVAL.min(remaining)).await;
+    }
+}
+
+/// Asks the members. Fails if waiting cannot help: none is listed, or all of them serve another cluster.
+async fn ask(members: &Members) -> Result<Replies, PluginError> {
+    let mut replies = members.ask().await;
+    if !replies.views.is_empty() {
+        return Ok(replies);
+    }
+    match (replies.other_cluster.take(), replies.failures.is_empty()) {
+        (Some(error), true) => return Err(error),
+        (None, true) => return Err(PluginError::NoMember { replies: replies.summary() }),
+        (Some(error), false) => replies.failures.push(error.to_string()),
+        (None, false) => {}
+    }
+    Ok(replies)
+}
+
+/// Returns what the target waits for. If it is active, prints that and returns None. Fails if it can no longer become active.
+fn assess(target: &Target, replies: &Replies) -> Result<Option<String>, ReleaseError> {
+    let views: Vec<&View> = replies.views.iter().map(|(_, view)| view).collect();
+    let sequence = target.sequence;
+    match verdict::decide(target, &views) {
+        Verdict::Active => {
+            println!("active    {}", target.digest);
+            Ok(None)
+        }
+        Verdict::Stale { activations } => Err(ReleaseError::Stale { sequence, activations }),
+        Verdict::RolledBack { activations } => Err(ReleaseError::RolledBack { sequence, activations }),
+        Verdict::Pending => Ok(Some(verdict::obstacle(target, &views).unwrap_or_else(|| {
+            let state = if views.is_empty() { "no member replied" } else { "the members disagree" };
+            format!("{state} ({})", replies.summary())
+        }))),
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides from the members' replies whether a rollout has ended, and says who is missing. Does no I/O.
+
+use eigenshift_engine::status::ProposedStatus;
+use eigenshift_types::{Address, B256};
+
+use super::members::View;
+use super::text::excerpt;
+
+/// The activation to wait for.
+pub(super) struct Target {
+    pub digest: B256,
+    pub sequence: u64,
+    /// None if the version is known only from its proposal.
+    pub publisher: Option<Address>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Active,
+    Pending,
+    /// Another activation has used the release's sequence.
+    Stale {
+        activations: u64,
+    },
+    /// The version was active, and the cluster has rolled it back.
+    RolledBack {
+        activations: u64,
+    },
+}
+
+/// Returns the verdict of more than half of the members that replied, so that one of several cannot end the wait.
+pub(super) fn decide(target: &Target, views: &[&View]) -> Verdict {
+    let verdicts: Vec<Verdict> = views.iter().map(|view| of_member(target, view)).collect();
+    let has_majority =
+        |verdict: &Verdict| 2 * verdicts.iter().filter(|other| *other == verdict).count() > verdicts.len();
+    verdicts.iter().copied().find(has_majority).unwrap_or(Verdict::Pending)
+}
+
+fn of_member(target: &Target, view: &View) -> Verdict {
+    let bundles = &view.bundles;
+    let activations = bundles.activations;
+    if activations < target.sequence {
+        // A lagging member may show an earlier activation of the same bundle.
+        Verdict::Pending
+    } else if bundles.active == target.digest {
+        Verdict::Active
+    } else if activations == target.sequence {
+        Verdict::Pending
+    } else if bundles.rolled_back.contains(&target.digest) || looks_rolled_back(target, view) {
+        Verdict::RolledBack { activations }
+    } else {
+        Verdict::Stale { activations }
+    }
+}
+
+/// Members of 0.2 do not list rolled-back bundles. A rollback is a second activation, and moves the failed bundle to the front of
+/// `former`. The oldest version is there too if two others have followed it, and then `former` has grown with each activation.
+fn looks_rolled_back(target: &Target, view: &View) -> bool {
+    let bundles = &view.bundles;
+    bundles.former.first() == Some(&target.digest)
+        && bundles.activations.saturating_sub(target.sequence) >= 2
+        && (bundles.former.len() as u64) < bundles.activations
+}
+
+/// Says why the target is not active yet, as printable text. Uses the member that knows most.
+pub(super) fn obstacle(target: &Target, views: &[&View]) -> Option<String> {
+    let pending = || views.iter().copied().filter(|view| of_member(target, view) == Verdict::Pending);
+    let proposals = pending().filter_map(|view| {
+        Some((view, view.bundles.proposed.iter().find(|proposal| proposal.digest == target.digest)?))
+    });
+    if let Some((view, proposal)) = proposals.max_by_key(|(_, proposal)| !proposal.members.is_empty()) {
+        return Some(progress(view, proposal));
+    }
+    let view = pending().max_by_key(|view| view.bundles.activations)?;
+    let activations = view.bundles.activations;
+    if activations < target.sequence {
+        return Some(format!("it has sequence {}, but a member reports {activations} activations", target.sequence));
+    }
+    if let (Some(publisher), Some(settings)) = (target.publisher, &view.settings)
+        && !settings.publishers.contains(&publisher)
+    {
+        return Some(format!("its signer {publisher} is not among the cluster's publishers"));
+    }
+    let failed_channel = pending().find_map(|view| view.bundles.channel.as_ref()?.error.as_ref());
+    Some(match failed_channel {
+        Some(error) => {
+            excerpt(&format!("no member has proposed it; a member's channel failed: {}: {}", error.code, error.message))
+        }
+        None => {
+            "no member has proposed it: wait until one polls its channel, or ask an operator to deploy it".to_owned()
+        }
+    })
+}
+
+/// Says who is ready for a proposed version, who is missing and why, as printable text.
+pub(super) fn progress(view: &View, proposal: &ProposedStatus) -> String {
+    if !proposal.members.is_empty() {
+        return excerpt(&proposal.progress());
+    }
+    // Members of 0.2 report only who is ready and who refuses.
+    let mut parts = vec![format!("{} of {} members are ready", proposal.ready.len(), view.members.len())];
+    for member in view.members.iter().filter(|member| !proposal.ready.contains(&member.node)) {
+        let node = member.node;
+        parts.push(match proposal.refused.get(&node) {
+            Some(why) => format!("node {node} refuses it: {why}"),
+            None if member.down => format!("node {node} is down"),
+            None => format!("node {node} has not reported; its operator may have to approve the version"),
+        });
+    }
+    excerpt(&parts.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const OLD: B256 = B256::repeat_byte(1);
+    const NEW: B256 = B256::repeat_byte(2);
+    const OTHER: B256 = B256::repeat_byte(3);
+    const TARGET: Target = Target { digest: NEW, sequence: 1, publisher: Some(Address::repeat_byte(7)) };
+
+    /// A status with the fields of 0.2, and `more` among those of its bundles.
+    fn view(active: B256, activations: u64, more: &Value) -> View {
+        let mut status = json!({
+            "service": { "avs": "oracle", "chain_id": 1, "service_manager": Address::ZERO },
+            "cluster_id": B256::ZERO,
+            "members": [
+                { "node": 1, "down": false }, { "node": 5, "down": false },
+                { "node": 7, "down": false }, { "node": 9, "down": true },
+            ],
+            "settings": { "publishers": [TARGET.publisher] },
+            "bundles": {
+                "active": active, "activations": activations, "former": [], "loaded": [], "proposed": [],
+                "unapproved": [], "shadows": {}, "no_answers": {}, "disagreements": {},
+            },
+        });
+        status["bundles"].as_object_mut().unwrap().extend(more.as_object().cloned().unwrap_or_default());
+        serde_json::from_str(&status.to_string()).unwrap()
+    }
+
+    #[test]
+    fn the_wait_ends_when_the_version_is_active_or_can_no_longer_be() {
+        for (active, activations, more, verdict) in [
+            (OLD, 1, json!({}), Verdict::Pending),
+            (NEW, 2, json!({}), Verdict::Active),
+            (NEW, 1, json!({}), Verdict::Active),
+            // The member lags: it shows the activation before the one that the release returns to.
+            (NEW, 0, json!({}), Verdict::Pending),
+            // A version that was rolled back is released again.
+            (OLD, 1, json!({ "former": [NEW], "rolled_back": [NEW] }), Verdict::Pending),
+            (OTHER, 2, json!({ "former": [OLD] }), Verdict::Stale { activations: 2 }),
+            (OTHER, 3, json!({ "former": [OLD, NEW] }), Verdict::Stale { activations: 3 }),
+            (OLD, 3, json!({ "former": [OTHER, NEW], "rolled_back": [NEW] }), Verdict::RolledBack { activations: 3 }),
+            (OLD, 3, json!({ "former": [NEW, OTHER] }), Verdict::RolledBack { activations: 3 }),
+        ] {
+            assert_eq!(decide(&TARGET, &[&view(active, activations, &more)]), verdict, "{activations} {more}");
+        }
+    }
+
+    #[test]
+    fn a_minority_of_the_members_cannot_end_the_wait() {
+        let pending = view(OLD, 1, &Value::Null);
+        let active = view(NEW, 2, &Value::Null);
+        let stale = view(OTHER, u64::MAX, &Value::Null);
+        assert_eq!(decide(&TARGET, &[]), Verdict::Pending);
+        assert_eq!(decide(&TARGET, &[&active, &pending]), Verdict::Pending);
+        assert_eq!(decide(&TARGET, &[&stale, &pending, &pending]), Verdict::Pending);
+        assert_eq!(decide(&TARGET, &[&stale, &active, &active]), Verdict::Active);
+    }
+
+    #[test]
+    fn the_obstacle_names_who_is_missing_although_the_member_is_of_0_2() {
+        let proposal = json!({ "digest": NEW, "by": 1, "ready": [1], "refused": { "5": "no\u{1b}[2J" } });
+        let said = obstacle(&TARGET, &[&view(OLD, 1, &json!({ "proposed": [proposal] }))]).unwrap();
+        for part in ["1 of 4 members", "node 5 refuses it: no\\u{1b}[2J", "node 7 has not reported", "node 9 is down"] {
+            assert!(said.contains(part), "{said}");
+        }
+    }
+
+    #[test]
+    fn the_obstacle_says_why_nobody_has_proposed_the_version() {
+        let said = |target: &Target, view: View| obstacle(target, &[&view]).unwrap();
+        assert!(said(&TARGET, view(OLD, 1, &Value::Null)).contains("polls its channel"));
+        assert!(said(&TARGET, view(OLD, 0, &Value::Null)).contains("reports 0 activations"));
+        let unknown = Target { publisher: Some(Address::ZERO), ..TARGET };
+        assert!(said(&unknown, view(OLD, 1, &Value::Null)).contains("not among the cluster's publishers"));
+        let channel =
+            json!({ "channel": { "source": "", "error": { "code": "source-unavailable", "message": "401" } } });
+        assert!(said(&TARGET, view(OLD, 1, &channel)).contains("source-unavailable: 401"));
+    }
+}
