@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use eigenshift_chain::Wallet;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::docs::markdown;
-use eigenshift_testing::process::alone;
+use eigenshift_testing::process::{alone, finish};
 use eigenshift_testing::releases::{self, Release, V0_1};
 use eigenshift_testing::{components, root};
 
 use crate::cluster::Cluster;
-use crate::nodes::{OPERATORS, Workspace};
-use crate::program::PROGRAM;
+use crate::nodes::{OPERATORS, STEP_TIMEOUT, Workspace};
+use crate::program::{PROGRAM, eigenshift};
 
 const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
 const DEPLOY: &str = "eigenshift plugin deploy plugin.wasm --manifest avs.toml --publisher-key new.key";
@@ -256,6 +256,34 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     let page = std::fs::read_to_string(root().join("docs/change-a-cluster.md")).unwrap();
     let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
     assert_eq!(blocks.flat_map(|block| block.lines).collect::<BTreeSet<_>>(), readers.done);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of release 0.2: `cargo xtask mixed`"]
+async fn members_on_0_2_accept_a_release_that_a_newer_member_proposes() {
+    let _alone = alone();
+    let mut readers = Readers::with_selected_release().await;
+    readers.upgrade_node(1).await;
+    readers.run(1, "eigenshift cluster upgrade");
+    readers.until_ledger_version(3).await;
+    let workspace = &readers.cluster.workspace;
+    let manifest = workspace.folder.path().join("avs.toml");
+    let mut next: toml::Table = std::fs::read_to_string(&manifest).unwrap().parse().unwrap();
+    next["version"] = "9.0.0".into();
+    std::fs::write(manifest, next.to_string()).unwrap();
+    let service = workspace.status(1).await.unwrap().service;
+    let publisher =
+        |line: String| finish(&mut eigenshift(workspace.folder.path(), line.split(' ')), STEP_TIMEOUT).success();
+    publisher(format!(
+        "plugin release --id {} --chain-id {} --service-manager {} --sequence 0 --publisher-key old.key",
+        service.avs, service.chain_id, service.service_manager
+    ));
+    workspace.command(1, &["plugin", "deploy", "release.wasm"]).success();
+    // The publisher watches through a member of the old release.
+    publisher(format!("plugin rollout release.wasm --member {} --id {} --wait", workspace.url(2), service.avs));
+    readers.until_all("the release is active", |status| status.bundles.activations == 1).await;
+    readers.cluster.ask().await;
+    assert_eq!(readers.cluster.all_answered(2).await.len(), readers.cluster.asked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

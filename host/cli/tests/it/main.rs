@@ -9,6 +9,7 @@
 
 mod author;
 mod changes;
+mod channels;
 mod cluster;
 mod commands;
 mod crates;
@@ -18,6 +19,7 @@ mod documents;
 mod encodings;
 mod forms;
 mod hosting;
+mod joining;
 mod keyless;
 mod keys;
 mod modules;
@@ -25,6 +27,7 @@ mod nodes;
 mod operators;
 mod outbound_only;
 mod program;
+mod publishing;
 mod questions;
 mod requests;
 mod service;
