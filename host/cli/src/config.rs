@@ -5,12 +5,14 @@
 //! - this module: the keys of the node and of its AVSs.
 //! - `cluster`: the keys under `[avs.cluster]`, and their conversion to settings.
 //! - `connections`: endpoints, their headers, and proxies.
+//! - `edit`: changes the file, and keeps its comments.
 //! - `file`: locates, reads and validates the file.
 //! - `provided`: the values, secrets and permissions that a plugin receives.
 //! - `validate`: the rules for valid values.
 
 mod cluster;
 mod connections;
+pub(crate) mod edit;
 mod file;
 pub(crate) mod provided;
 pub(crate) mod validate;
@@ -21,15 +23,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
-use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
 use eigenshift_chain::{EthereumOptions, RpcUrl};
 use eigenshift_config::{ValueError, listener_url, text};
+use eigenshift_env::files::FileError;
 use eigenshift_node::Approval;
-use eigenshift_plugin::Import;
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
+use eigenshift_plugin::{Import, files};
+use eigenshift_release::Source;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
-use eigenshift_types::{Address, Amount, AvsId, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry};
+use eigenshift_types::{
+    Address, Amount, AvsId, B256, Bundle, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry,
+};
 use serde::{Deserialize, Deserializer, de};
 
 use crate::logs::LogFormat;
@@ -38,10 +43,11 @@ pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
 pub(crate) use file::parse;
 pub use file::{FILE, has_run, read, read_unchecked, tolerated_errors};
+pub(crate) use file::{locate, parse_text};
 use provided::AddressException;
 
-/// The default chain ids of anvil and Hardhat, and of `geth --dev`.
-const DEVELOPMENT_CHAINS: [u64; 2] = [31_337, 1337];
+/// The default for `channel-every`.
+const DEFAULT_CHANNEL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// A duration in the configuration: `2s`, `500ms`, `1m`, `1h`, `1d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -181,8 +187,8 @@ pub struct AvsConfig {
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,
-    /// HTTP proxy for `rpc`, `source-rpc` and `sender-signer`: its URL, or `environment` to follow `HTTPS_PROXY`, `HTTP_PROXY`,
-    /// `ALL_PROXY` and `NO_PROXY`.
+    /// HTTP proxy for `rpc`, `source-rpc`, `sender-signer` and `channel`: its URL, or `environment` to follow `HTTPS_PROXY`,
+    /// `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
     /// Default: none, even if these variables are set.
     /// Example: `proxy = "http://proxy.example.org:3128"`
     pub proxy: Option<ProxySetting>,
@@ -239,14 +245,43 @@ pub struct AvsConfig {
     /// Example: `register = [0, 1]`
     #[serde(default)]
     pub register: Vec<u8>,
-    /// Path of the plugin, a WebAssembly component. A relative path is resolved against the folder of this file.
+    /// Path of the plugin: a WebAssembly component, or a release file from `eigenshift plugin release`. A relative path is resolved
+    /// against the folder of this file. Once the AVS has run on this node, it runs the cluster's active version whatever this file holds.
     /// Required.
     /// Example: `component = "price-oracle.wasm"`
     pub component: PathBuf,
     /// Path of the plugin's manifest, `avs.toml`. A relative path is resolved against the folder of this file.
-    /// Required.
+    /// Default: none; `component` must then be a release file, which contains the manifest.
     /// Example: `manifest = "price-oracle.avs.toml"`
-    pub manifest: PathBuf,
+    pub manifest: Option<PathBuf>,
+    /// Digest of the bundle with which the cluster was bootstrapped. No publisher's signature covers that bundle, so a node whose
+    /// `component` is a later version needs this key to run it, for example after a rollback. `bundle-approval` still applies.
+    /// Default: none; the node trusts the first bundle only if `component` holds it, or once held it.
+    /// Example: `first-bundle = "0x3b1f6c0d8e2a4957b6c1d0e9f8a7b6c5d4e3f2a1908f7e6d5c4b3a2918070605"`
+    #[serde(default, with = "text")]
+    pub first_bundle: Option<B256>,
+    /// Where the AVS's team publishes releases: a tag in an OCI registry, or an `https://` URL. The node proposes each new release that
+    /// one of its `publishers` has signed. A proposal affects the whole cluster, so all members must follow the same channel, or none. If
+    /// the channel fails, the AVS keeps running.
+    /// Default: none; an operator hands in releases with `eigenshift plugin deploy`.
+    /// Example: `channel = "oci://registry.example.org/team/oracle:mainnet"`
+    #[serde(default, with = "text")]
+    pub channel: Option<Source>,
+    /// How often the node polls `channel`, `1s` to `1d`. It adds a random delay of up to a quarter, and backs off after failures.
+    /// Default: `5m`.
+    /// Example: `channel-every = "1m"`
+    pub channel_every: Option<Span>,
+    /// File with the credentials for `channel`, in the format of Docker's `config.json`. The node runs no credential helpers. A relative
+    /// path is resolved against the folder of this file.
+    /// Default: none; the node pulls anonymously.
+    /// Example: `channel-credentials = "registry.json"`
+    pub channel_credentials: Option<PathBuf>,
+    /// Private address ranges that the hosts of `channel`, of its redirects and of its token server may resolve to. All other private
+    /// addresses are refused. Only a loopback address that is listed here may use plain HTTP.
+    /// Default: none.
+    /// Example: `channel-addresses = ["registry.internal=10.1.0.0/16"]`
+    #[serde(default, with = "text")]
+    pub channel_addresses: Vec<AddressException>,
     /// Host interfaces that the plugin may use: `chain`, `log`, `config`, `keyvalue`, `http`, `secrets`. The node
     /// refuses a plugin whose manifest requests any other interface.
     /// Required.
@@ -265,7 +300,8 @@ pub struct AvsConfig {
     /// Example: `events-only = true`
     #[serde(default)]
     pub events_only: bool,
-    /// Values for the configuration keys that the plugin's manifest declares: text, a whole number, true or false.
+    /// Values for the configuration keys that the plugin's manifest declares: text, a whole number, true or false. A version of the
+    /// plugin receives only the keys that it declares, so you can set a key before the version that needs it arrives.
     /// Default: empty.
     /// Example: `config = { feed = "EUR/USD", depth = 3 }`
     #[serde(default)]
@@ -479,15 +515,17 @@ impl AvsConfig {
         self.publishers.clone().or_else(cluster_publishers).unwrap_or_default()
     }
 
-    /// Returns a publisher whose secret key is publicly known, from `publishers` in `[[avs]]` or in `[avs.cluster]`. Always `None` on a
-    /// development chain.
-    pub fn development_publisher(&self) -> Option<Address> {
-        if DEVELOPMENT_CHAINS.contains(&self.chain_id) {
-            return None;
+    /// Reads the configured version of the plugin. Blocks.
+    pub fn bundle(&self) -> Result<Bundle, FileError> {
+        match &self.manifest {
+            Some(manifest) => files::bundle(&self.component, manifest),
+            None => files::release(&self.component),
         }
-        let cluster_publishers = self.cluster.as_ref().and_then(|cluster| cluster.publishers.as_ref());
-        let mut publishers = self.publishers.iter().chain(cluster_publishers).flatten().copied();
-        publishers.find(|publisher| DEVELOPMENT_ACCOUNTS.contains(publisher))
+    }
+
+    /// Returns how often the node polls the channel.
+    pub fn channel_interval(&self) -> Duration {
+        self.channel_every.map_or(DEFAULT_CHANNEL_INTERVAL, |span| span.0)
     }
 
     /// Parses `raft-urls`.
@@ -509,7 +547,11 @@ impl AvsConfig {
         let keys = keys.into_iter().filter_map(|(key, password)| password.as_ref().or(key));
         let headers =
             self.endpoints().flat_map(|(_, list)| &list.0).flat_map(|endpoint| endpoint.header_files.values());
-        keys.chain(self.secrets.values()).chain(headers).map(PathBuf::as_path).collect()
+        keys.chain(self.secrets.values())
+            .chain(headers)
+            .chain(&self.channel_credentials)
+            .map(PathBuf::as_path)
+            .collect()
     }
 
     /// Returns the highest fee that the node pays for gas, in wei.
@@ -543,6 +585,42 @@ mod tests {
     fn in_place_of_raft(lines: &str) -> Result<Config, String> {
         let raft = EXAMPLE.lines().find(|line| line.starts_with("raft =")).unwrap();
         parse(&EXAMPLE.replacen(raft, lines, 1))
+    }
+
+    fn with_avs_keys(lines: &str) -> Result<Config, String> {
+        parse(&EXAMPLE.replacen("[[avs]]\n", &format!("[[avs]]\n{lines}\n"), 1))
+    }
+
+    #[test]
+    fn a_channel_is_a_tag_or_url_that_can_change_and_has_publishers() {
+        const PUBLISHERS: &str = "publishers = [\"0x1111111111111111111111111111111111111111\"]";
+        let with_channel = |source: &str, more: &str| with_avs_keys(&format!("channel = \"{source}\"\n{more}"));
+        let tag = "oci://registry.example.org/team/oracle:main";
+        for source in [tag, "https://example.org/release.wasm"] {
+            assert_eq!(with_channel(source, PUBLISHERS).unwrap().avss[0].channel_interval(), Duration::from_secs(300));
+        }
+        let pinned = format!("oci://registry.example.org/team/oracle@sha256:{}", "ab".repeat(32));
+        for (config, expected) in [
+            (with_channel("release.wasm", PUBLISHERS), "(channel): a file is no channel"),
+            (with_channel(&pinned, PUBLISHERS), "(channel): a pinned release never changes"),
+            (with_channel("oci://127.0.0.1:5000/oracle:main", PUBLISHERS), "(channel): this machine is blocked"),
+            (with_channel(tag, ""), "(channel): the node would trust no release"),
+            (with_channel(tag, &format!("{PUBLISHERS}\nchannel-every = \"999ms\"")), "(channel-every): give 1s to 1d"),
+            (with_channel(tag, &format!("{PUBLISHERS}\nchannel-every = \"2d\"")), "(channel-every): give 1s to 1d"),
+            (with_avs_keys("channel-credentials = \"docker.json\""), "(channel-credentials): it needs channel"),
+        ] {
+            let error = config.unwrap_err();
+            assert!(error.starts_with("line ") && error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_plain_component_needs_a_manifest() {
+        let folder = tempfile::tempdir().unwrap();
+        let component = folder.path().join("plugin.wasm");
+        std::fs::write(&component, b"\0asm\x0d\0\x01\0").unwrap();
+        let avs = AvsConfig { component, manifest: None, ..parse(EXAMPLE).unwrap().avss.remove(0) };
+        assert!(avs.bundle().err().unwrap().to_string().contains("not a release"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 
 /// Why the text of a configuration file is rejected.
 #[derive(Debug, thiserror::Error)]
-enum ParseError {
+pub(crate) enum ParseError {
     /// Holds the diagnosis of [`not_utf8`].
     #[error("{0}")]
     Encoding(String),
@@ -45,23 +45,31 @@ pub const FILE: &str = "eigenshift.toml";
 /// The fallback if the current folder has no configuration. The packaged services use this path.
 const SYSTEM_FILE: &str = "/etc/eigenshift/eigenshift.toml";
 
+/// A path that this user cannot access does not count as missing, so that reading it reports the permission error.
+fn is_missing(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
+/// Returns the file that a value of `--config` stands for.
+pub(crate) fn locate(path: &Path) -> &Path {
+    let is_system = path == Path::new(FILE) && is_missing(path) && !is_missing(Path::new(SYSTEM_FILE));
+    if is_system { Path::new(SYSTEM_FILE) } else { path }
+}
+
 /// Reads a configuration file without validating it, and also returns its text. Relative paths are resolved against the file's
 /// folder.
 pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
-    // A path that this user cannot access does not count as missing, so that reading it reports the permission error.
-    let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
-    let is_system = path == Path::new(FILE) && is_missing(path) && !is_missing(Path::new(SYSTEM_FILE));
-    let path = if is_system { Path::new(SYSTEM_FILE) } else { path };
+    let path = locate(path);
     if is_missing(path) {
         return Err(file_error(path, "there is no such file: name the configuration with --config, or write one"));
     }
     let text = read_text(path, MAX_CONFIG_BYTES)?;
-    let mut config = deserialize(&text).map_err(|why| file_error(path, why))?;
+    let mut config = parse_text(&text).map_err(|why| file_error(path, why))?;
     let base = path.parent().unwrap_or(Path::new("."));
     let resolve = |path: &mut PathBuf| *path = resolve_path(base, path);
     resolve(&mut config.node.data_dir);
     for avs in &mut config.avss {
-        for path in [&mut avs.component, &mut avs.manifest, &mut avs.bls_key] {
+        for path in [&mut avs.component, &mut avs.bls_key] {
             resolve(path);
         }
         avs.secrets.values_mut().for_each(resolve);
@@ -69,7 +77,8 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
         endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
         let passwords = [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password];
         let others = [&mut avs.operator_key, &mut avs.operator_join, &mut avs.sender_key];
-        passwords.into_iter().chain(others).flatten().for_each(resolve);
+        let plugin_files = [&mut avs.manifest, &mut avs.channel_credentials];
+        passwords.into_iter().chain(others).chain(plugin_files).flatten().for_each(resolve);
     }
     Ok((text, config))
 }
@@ -103,7 +112,8 @@ fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
     is_cause.then_some(ParseError::Lookalike { line, column, lookalike })
 }
 
-fn deserialize(text: &str) -> Result<Config, ParseError> {
+/// Parses the text of a configuration file. Neither validates it nor resolves its paths.
+pub(crate) fn parse_text(text: &str) -> Result<Config, ParseError> {
     let explain = |error: TomlError| hidden_cause(text, &error).unwrap_or(ParseError::Toml(error));
     let mut config: Config = from_str(text).map_err(explain)?;
     // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
@@ -133,7 +143,7 @@ pub fn has_run(data_dir: &Path, avs: &AvsId) -> bool {
 /// Parses and checks the text of a configuration file.
 #[cfg(test)]
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    deserialize(text).and_then(|config| validate_config(text, config)).map_err(|error| error.to_string())
+    parse_text(text).and_then(|config| validate_config(text, config)).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use super::{AvsConfig, Span, TransactionConfig};
 /// Lowest value of `http-timeout`.
 const MIN_HTTP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// An entry of `http-addresses`: a host name, and a range of private addresses to which it may resolve.
+/// An entry of `http-addresses` or `channel-addresses`: a host name, and a range of private addresses to which it may resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressException(Pattern, Network);
 
@@ -42,6 +42,12 @@ impl FromText for AddressException {
         let range = range.parse().map_err(|error| InvalidText::new(text, ExceptionError::Range(error)))?;
         Ok(Self(rule.pattern, range))
     }
+}
+
+/// Returns the policy that blocks all private addresses except these.
+pub(crate) fn address_policy(exceptions: &[AddressException]) -> Policy {
+    let allow = exceptions.iter().map(|AddressException(host, range)| (host.clone(), *range)).collect();
+    Policy { allow, ..Policy::default() }
 }
 
 /// Reads a secret's file, without the line break that editors add at the end.
@@ -116,10 +122,7 @@ pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions
     let max = HttpPolicy::default();
     let http = HttpPolicy {
         allow: avs.http_allow.clone(),
-        addresses: Policy {
-            allow: avs.http_addresses.iter().map(|AddressException(host, range)| (host.clone(), *range)).collect(),
-            ..Policy::default()
-        },
+        addresses: address_policy(&avs.http_addresses),
         concurrency: avs.http_concurrency.unwrap_or(max.concurrency),
         timeout: avs.http_timeout.map_or(max.timeout, |Span(given)| given),
         request_bytes: avs.http_request_bytes.unwrap_or(max.request_bytes),

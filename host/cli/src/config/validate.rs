@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::Path;
+use std::time::Duration;
 
 use eigenshift_bls::Curve;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, keys};
@@ -17,6 +19,9 @@ use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
 use super::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig, contradiction, provided};
+
+/// The allowed values of `channel-every`.
+const CHANNEL_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60);
 
 /// Returns the keys of each section.
 pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
@@ -191,8 +196,10 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
     for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         let function_errors = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
-        let files = [("component", &avs.component), ("manifest", &avs.manifest), ("bls-key", &avs.bls_key)];
+        let files = [("component", &avs.component), ("bls-key", &avs.bls_key)];
         let optional = [
+            ("manifest", &avs.manifest),
+            ("channel-credentials", &avs.channel_credentials),
             ("operator-key", &avs.operator_key),
             ("operator-password", &avs.operator_password),
             ("operator-join", &avs.operator_join),
@@ -284,8 +291,35 @@ fn account_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     errors.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
 }
 
+fn channel_errors(avs: &AvsConfig) -> Vec<ConfigError> {
+    let Some(source) = &avs.channel else {
+        // `channel-addresses` may stand alone: `eigenshift avs join` also uses it for the pinned release.
+        let keys = [
+            ("channel-every", avs.channel_every.is_some()),
+            ("channel-credentials", avs.channel_credentials.is_some()),
+        ];
+        let given = keys.into_iter().filter(|(_, is_given)| *is_given);
+        return given.map(|(key, _)| format!("{key}: it needs channel; add that key, or delete this line")).collect();
+    };
+    let errors = [
+        (source.is_file(), "channel: a file is no channel; write oci://HOST/NAME:TAG or an https:// URL"),
+        (source.is_pinned(), "channel: a pinned release never changes; write a tag, or the URL without #sha256="),
+        (
+            source.is_loopback() && avs.channel_addresses.is_empty(),
+            "channel: this machine is blocked; allow it with channel-addresses, like [\"127.0.0.1=127.0.0.1\"]",
+        ),
+        (
+            avs.publishers().is_empty(),
+            "channel: the node would trust no release; name the team's accounts in publishers",
+        ),
+        (!CHANNEL_INTERVALS.contains(&avs.channel_interval()), "channel-every: give 1s to 1d"),
+    ];
+    errors.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
+}
+
 fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     let mut found = account_errors(avs);
+    found.extend(channel_errors(avs));
     if avs.chain_id == 0 {
         found.push("chain-id: give the chain's number, for example 1 for Ethereum".to_owned());
     }
@@ -303,7 +337,7 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
         ));
     }
     found.extend(avs.raft_urls().err().map(|why| format!("raft-urls: {why}")));
-    if avs.manifest == avs.component {
+    if avs.manifest.as_ref() == Some(&avs.component) {
         found.push("manifest: component names the same file; give the plugin's avs.toml".to_owned());
     }
     if avs.allocate.is_some_and(|percent| !(1..=100).contains(&percent)) {
