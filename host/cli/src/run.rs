@@ -1,7 +1,7 @@
 //! `eigenshift run`: run one node with the AVSs of its configuration.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,20 +16,21 @@ use eigenshift_engine::{AvsHandle, Timeouts, Timer};
 use eigenshift_env::real::{ignore_hangups, termination};
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
-    AvsOptions, AvsSetup, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Snapshots,
-    Source, TransactionOptions,
+    AvsOptions, AvsSetup, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Provided,
+    Snapshots, Source, TransactionOptions,
 };
 use eigenshift_plugin::egress::{Host, Target};
-use eigenshift_plugin::{Compiler, Manifest, TenantOptions, compile, files};
-use eigenshift_types::{AvsId, Bundle, RegistryKind, SignedJoin, U256};
+use eigenshift_plugin::{Compiler, Manifest, TenantOptions, compile};
+use eigenshift_types::{Address, AvsId, Bundle, RegistryKind, SignedJoin, U256};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use crate::config::{self, AvsConfig, NodeConfig, has_run, provided};
 use crate::logs::audit::Trail;
 use crate::operator::{Operator, sorted};
 use crate::shutdown::Shutdown;
-use crate::{CliError, keys, systemd};
+use crate::{CliError, channel, keys, systemd};
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
@@ -106,15 +107,36 @@ impl AvsFiles {
         (self.wallet.clone(), Arc::clone(&self.bls))
     }
 
+    /// The account that pays for the AVS's transactions.
+    pub fn sender(&self) -> Address {
+        self.sender.as_ref().unwrap_or(&self.wallet).address()
+    }
+
     /// Blocks: decrypting the keys takes seconds.
     pub fn read(avs: &AvsConfig) -> Result<Self, CliError> {
+        Self::read_with(avs, || Ok(avs.bundle()?))
+    }
+
+    /// Like [`AvsFiles::read`], but an AVS that has run here starts even if `component` or `manifest` is unusable: its active version is in
+    /// the data directory.
+    pub fn read_to_start(avs: &AvsConfig, data_dir: &Path) -> Result<Self, CliError> {
+        Self::read_with(avs, || match avs.bundle() {
+            Err(why) if has_run(data_dir, &avs.id) => {
+                tracing::warn!(avs = %avs.id, "starting with the stored plugin, because the configured one is unusable: {why}");
+                Ok(PluginOptions::no_bundle())
+            }
+            bundle => Ok(bundle?),
+        })
+    }
+
+    fn read_with(avs: &AvsConfig, read_bundle: impl FnOnce() -> Result<Bundle, CliError>) -> Result<Self, CliError> {
         let (wallet, bls) = keys::open_operator_keys(avs)?;
         let sender = keys::open_sender(avs)?;
         // An existing member needs no join authorization, so an invalid authorization must not prevent it from starting.
         let authorization = crate::authorize::read_configured(avs)
             .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
             .unwrap_or_default();
-        let bundle = files::bundle(&avs.component, &avs.manifest)?;
+        let bundle = read_bundle()?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
         Ok(Self { wallet, authorization, sender, bls: Arc::new(bls), bundle, provided })
@@ -135,10 +157,12 @@ struct SharedContext {
     bootstrap: Arc<Mutex<BTreeSet<AvsId>>>,
     /// Held while an operator registers, so that registrations run sequentially.
     registering: Arc<tokio::sync::Mutex<()>>,
+    /// Tells [`channel::follow_all`] of each AVS that starts, or whose configuration is reread.
+    starts: mpsc::UnboundedSender<AvsConfig>,
 }
 
 /// Returns the hosts of the node's URLs. They are deduplicated, because they are resolved for every HTTP request that a plugin sends.
-fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
+pub(crate) fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
     if raft_url == eigenshift_types::join::OUTBOUND_RAFT_URL {
         return Vec::new();
     }
@@ -178,7 +202,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -
     let SharedContext { env, http_url, own_hosts, data_dir, registering, .. } = shared;
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
-        let why = format!("{}: {}", avs.manifest.display(), why.without_file());
+        let why = format!("{}: {}", avs.manifest.as_ref().unwrap_or(&avs.component).display(), why.without_file());
         // An existing cluster may already have activated this plugin bundle, and its members, including new ones, cannot change the
         // manifest. So the error is fatal only when bootstrapping a new cluster.
         if shared.bootstrap.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
@@ -256,7 +280,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -
     })
 }
 
-/// Extends [`avs_options`] with the less common options.
+/// Extends [`avs_options`] with the less common options, and has the AVS's channel followed. Every start of an AVS passes through here.
 async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsSetup, NodeError> {
     let authorization = files.authorization.clone();
     let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
@@ -266,6 +290,9 @@ async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> 
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
+    setup.first_bundle = avs.first_bundle;
+    // Sending fails only while the node shuts down.
+    let _ = shared.starts.send(avs.clone());
     Ok(setup)
 }
 
@@ -349,6 +376,11 @@ impl ConfigSource {
         });
         read_future.await.unwrap_or(Err(NodeError::Stopping))
     }
+
+    async fn section_with_files(&self, avs: &AvsId) -> Result<(AvsConfig, AvsFiles), NodeError> {
+        let data_dir = self.shared.data_dir.clone();
+        self.section(avs, move |section| AvsFiles::read_to_start(section, &data_dir)).await
+    }
 }
 
 #[async_trait]
@@ -358,13 +390,25 @@ impl Source for ConfigSource {
     }
 
     async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError> {
-        let (section, files) = self.section(avs, AvsFiles::read).await?;
+        let (section, files) = self.section_with_files(avs).await?;
         avs_options(&section, files, &self.shared).await
     }
 
     async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {
-        let (section, files) = self.section(avs, AvsFiles::read).await?;
+        let (section, files) = self.section_with_files(avs).await?;
         avs_setup(&section, files, &self.shared).await
+    }
+
+    async fn provided(&self, avs: &AvsId) -> Result<Option<Provided>, NodeError> {
+        let read = |section: &AvsConfig| -> Result<TenantOptions, CliError> {
+            Ok(provided::options(section, provided::secrets(&section.secrets)?)?)
+        };
+        let (section, mut options) = self.section(avs, read).await?;
+        options.http.own_hosts.extend_from_slice(&self.shared.own_hosts);
+        // The follower must trust the same publishers as the AVS.
+        let _ = self.shared.starts.send(section.clone());
+        let grants = provided::grants(&section);
+        Ok(Some(Provided { grants, options, publishers: section.publishers(), first_bundle: section.first_bundle }))
     }
 
     fn found(&self, avs: &AvsId) {
@@ -372,7 +416,7 @@ impl Source for ConfigSource {
     }
 }
 
-/// Threads that read configurations, and how many reads may wait for them.
+/// Threads that read configurations and store the releases of channels, and how many reads may wait for them.
 const READER_THREADS: usize = 1;
 const READER_QUEUE_CAPACITY: usize = 16;
 
@@ -432,14 +476,15 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     for why in config::tolerated_errors(&args.config) {
         tracing::warn!("continuing despite a configuration error: {why}");
     }
-    for avs in &config.avss {
-        if let Some(why) = crate::check::public_publisher_warning(avs) {
-            tracing::warn!("{}: {why}", avs.id);
+    // Read the files first: if no AVS has usable files, stop before the node creates its data directory.
+    let read =
+        || config.avss.iter().map(|avs| (avs.clone(), AvsFiles::read_to_start(avs, &config.node.data_dir))).collect();
+    let mut avss: Vec<(AvsConfig, Result<AvsFiles, CliError>)> = tokio::task::block_in_place(read);
+    for (avs, files) in &avss {
+        for key in crate::check::known_keys(avs, files.as_ref().ok()) {
+            tracing::warn!("{}: {key}", avs.id);
         }
     }
-    // Read the files first: if no AVS has usable files, stop before the node creates its data directory.
-    let read = || config.avss.iter().map(|avs| (avs.clone(), AvsFiles::read(avs))).collect();
-    let mut avss: Vec<_> = tokio::task::block_in_place(read);
     if avss.iter().all(|(_, files)| files.is_err())
         && let Some((_, Err(why))) = avss.pop()
     {
@@ -450,6 +495,9 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(RunError::OwnPath)?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
     let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
+    let (starts, started) = mpsc::unbounded_channel();
+    let followers =
+        channel::follow_all(node.clone(), env.clone(), files.clone(), config.node.data_dir.clone(), started);
     let shared = SharedContext {
         endpoints: Endpoints::default(),
         env,
@@ -458,6 +506,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         data_dir: config.node.data_dir,
         bootstrap: Arc::new(Mutex::new(args.bootstrap.into_iter().collect())),
         registering: Arc::default(),
+        starts,
     };
     let source = ConfigSource { path: args.config, files, shared: shared.clone() };
     node.configured_by(Arc::new(source));
@@ -467,6 +516,8 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let exit_error = tokio::select! {
         why = start_all(&node, avss, &shared) => Some(CliError::Node(why)),
         () = shutdown.begun() => None,
+        // Never completes, because `shared` holds a sender. The followers stop when this `select!` ends.
+        () = followers => None,
         why = fatal.wait_for(Option::is_some) => {
             let why = why.ok().and_then(|why| why.clone()).unwrap_or_default();
             shutdown.begin();
