@@ -230,3 +230,17 @@ tests:
             exp_annotations:
               summary: "Questions of x were closed without an answer: overflow"
               description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_plugin_channel_up{avs="x",instance="a"}'
+        values: 1 0x70
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: EigenShiftChannelFails
+      - eval_time: 62m
+        alertname: EigenShiftChannelFails
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "The release channel of x has been failing on a for an hour"
+              description: "`eigenshift plugin list` shows why. The active plugin keeps running, but this node proposes no new release. For `source-unavailable`, check `channel`, `channel-credentials` and the network; for a code that begins with `release-`, contact the AVS's team."

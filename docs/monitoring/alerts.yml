@@ -19,6 +19,12 @@ groups:
         annotations:
           summary: "A plugin version of {{ $labels.avs }} awaits approval on {{ $labels.instance }}"
           description: "`eigenshift plugin list` shows what it asks for. Once the other operators run it, this node responds to no task until you approve it."
+      - alert: EigenShiftChannelFails
+        expr: eigenshift_plugin_channel_up == 0
+        for: 1h
+        annotations:
+          summary: "The release channel of {{ $labels.avs }} has been failing on {{ $labels.instance }} for an hour"
+          description: "`eigenshift plugin list` shows why. The active plugin keeps running, but this node proposes no new release. For `source-unavailable`, check `channel`, `channel-credentials` and the network; for a code that begins with `release-`, contact the AVS's team."
       - alert: EigenShiftTasksWithoutAnswer
         expr: sum by (avs) (increase(eigenshift_tasks_total{outcome=~"expired|failed"}[15m])) > 0
         annotations:
