@@ -21,6 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tower::Service;
 
 use super::HttpError;
+use super::pinned::Pinned;
 use super::proxy::Proxies;
 use crate::{Env, Stream};
 
@@ -85,6 +86,8 @@ pub(super) struct Connector {
     pub env: Env,
     pub tls: Option<Tls>,
     pub proxies: Arc<Proxies>,
+    /// If set, the URL's host is not resolved.
+    pub pinned: Option<Pinned>,
 }
 
 impl Connector {
@@ -94,13 +97,15 @@ impl Connector {
         let host = url.host().unwrap_or_default();
         let target = format!("{host}:{}", url.port_u16().unwrap_or(if is_https { 443 } else { 80 }));
         let proxy = self.proxies.of(url);
-        let stream = match proxy {
-            Some(proxy) if is_https => proxy.tunnel(net.as_ref(), clock.as_ref(), &target).await?,
-            Some(proxy) => proxy.connect(net.as_ref()).await?,
-            None => net.connect(&target).await.map_err(|error| HttpError::Connection(error.to_string()))?,
+        let stream = match (&self.pinned, proxy) {
+            (Some(pinned), _) => pinned.connect(&self.env, proxy).await?,
+            (None, Some(proxy)) if is_https => proxy.tunnel(net.as_ref(), clock.as_ref(), &target).await?,
+            (None, Some(proxy)) => proxy.connect(net.as_ref()).await?,
+            (None, None) => net.connect(&target).await.map_err(|error| HttpError::Connection(error.to_string()))?,
         };
         if !is_https {
-            return Ok(Io { stream: TokioIo::new(stream), is_proxy: proxy.is_some(), is_http_2: false });
+            let is_proxy = proxy.is_some() && self.pinned.is_none();
+            return Ok(Io { stream: TokioIo::new(stream), is_proxy, is_http_2: false });
         }
         let tls = self.tls.as_ref().ok_or_else(|| HttpError::Roots("this client has no TLS".to_owned()))?;
         let stream = tls.handshake(host, stream).await?;

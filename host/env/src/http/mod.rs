@@ -3,11 +3,15 @@
 //! It keeps connections open between requests, and never follows a redirect, which could point into the node's own network. It has no
 //! timeout of its own. When a caller abandons a slow request, all connections to that server are replaced: a load balancer can stall them
 //! without closing them.
+//!
+//! [`Client::send_to`] is for servers that another party chooses: it connects only to addresses that the caller has checked.
 
 mod connector;
+mod pinned;
 pub mod proxy;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +26,7 @@ use parking_lot::Mutex;
 
 use self::connector::Connector;
 pub use self::connector::Tls;
+use self::pinned::Pinned;
 use self::proxy::Proxies;
 use crate::Env;
 use crate::dial::KEEPALIVE_INTERVAL;
@@ -97,7 +102,8 @@ impl Client {
     /// If `tls` is `None`, only `http://` URLs work.
     #[must_use]
     pub fn new(env: &Env, tls: Option<Tls>, proxies: Proxies) -> Self {
-        Self { connector: Connector { env: env.clone(), tls, proxies: Arc::new(proxies) }, pools: Arc::default() }
+        let connector = Connector { env: env.clone(), tls, proxies: Arc::new(proxies), pinned: None };
+        Self { connector, pools: Arc::default() }
     }
 
     fn pool(&self, server: &str) -> Arc<Pool> {
@@ -136,6 +142,27 @@ impl Client {
                 Err(proxy.refusal(reply.status()))
             }
             (reply, _) => Ok(reply),
+        }
+    }
+
+    /// Like [`Self::send`], but on a new connection to one of `addresses`. Neither this client nor a proxy resolves the URL's host, because a
+    /// second lookup could return an address that was not checked. Fails if no byte is sent or received for `stall_timeout`.
+    pub async fn send_to(
+        &self,
+        addresses: Vec<SocketAddr>,
+        request: Request<Bytes>,
+        max_bytes: usize,
+        stall_timeout: Duration,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let pinned = Pinned::new(&self.connector.env, addresses);
+        let connector = Connector { pinned: Some(pinned.clone()), ..self.connector.clone() };
+        let pool: Pool = legacy::Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
+        tokio::select! {
+            biased;
+            outcome = exchange(&pool, request, max_bytes) => outcome,
+            () = pinned.stalled(stall_timeout) => {
+                Err(HttpError::Connection(format!("the connection stalled for {stall_timeout:?}")))
+            }
         }
     }
 }
