@@ -4,6 +4,7 @@
 //! | Module | Feature | Content |
 //! |---|---|---|
 //! | [`docs`] | | Markdown parsing, and the reference page of the command line |
+//! | [`registry`] | | an in-memory OCI registry and web server |
 //! | [`releases`] | | the releases, and their frozen files |
 //! | [`usage`] | | memory and CPU time of this process |
 //! | `setup` | `setup` | builds or finds plugins, anvil and EigenLayer's contracts |
@@ -37,6 +38,7 @@ pub mod docs;
 pub mod ledger;
 #[cfg(feature = "setup")]
 pub mod process;
+pub mod registry;
 pub mod releases;
 #[cfg(feature = "sandbox")]
 pub mod sandbox;
