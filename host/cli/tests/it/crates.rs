@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/architecture.md` has the same list.
-const ORDER: [&str; 17] = [
+const ORDER: [&str; 18] = [
     "types",
     "config",
     "env",
@@ -28,6 +28,7 @@ const ORDER: [&str; 17] = [
     "api",
     "node",
     "sim",
+    "release",
     "build",
     "devkit",
     "cli",
