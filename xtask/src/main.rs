@@ -11,6 +11,7 @@
 //!   draws how costs grow with the number of operators.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
+//! - `shipping`: runs the tests that need a real OCI registry.
 //! - `releases`: compares this checkout with earlier releases.
 //!
 //! # Guarantees
@@ -38,6 +39,7 @@ mod page;
 mod parallel;
 mod releases;
 mod scale;
+mod shipping;
 mod sim;
 mod stages;
 mod suite;

@@ -13,7 +13,7 @@ use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
 use crate::suite::{Group, Options, Suite};
 use crate::{
-    chaos, checks, contracts, demo_plugin, docs, fuzz, languages, packaged, page, releases, sim, walkthroughs,
+    chaos, checks, contracts, demo_plugin, docs, fuzz, languages, packaged, page, releases, shipping, sim, walkthroughs,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +60,7 @@ const STAGES: &[Stage] = &[
     stage(Tier::Extended, "licences", checks::licences),
     stage(Tier::Extended, "sim", sim::stage),
     stage(Tier::Extended, "page", page::stage),
+    stage(Tier::Extended, "shipping", shipping::stage),
     stage(Tier::Extended, "long", |workspace| {
         Suite::build(workspace)?.run_group(Group::Long, |_| true, &Options::default())
     }),

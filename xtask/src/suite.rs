@@ -34,6 +34,8 @@ pub enum Group {
     /// Runs the programs of a release.
     Mixed,
     Languages,
+    /// Needs an OCI registry and an independent client.
+    Shipping,
 }
 
 impl Group {
@@ -51,6 +53,8 @@ impl Group {
             Some(Self::Mixed)
         } else if test.starts_with("languages::") || test.starts_with("author::the_template_that_observes") {
             Some(Self::Languages)
+        } else if test.starts_with("shipping::") {
+            Some(Self::Shipping)
         } else {
             None
         }
@@ -234,6 +238,7 @@ mod tests {
             ("testing/member", "messages::leaves_the_messages", Some(Group::Freeze)),
             ("testing/member", "two_releases", Some(Group::Mixed)),
             ("host/plugin", "languages::every_language", Some(Group::Languages)),
+            ("host/cli", "shipping::skopeo_pulls", Some(Group::Shipping)),
             ("host/node", "tasks::a_task_takes_as_long_as_it_must", None),
         ] {
             assert_eq!(Group::of(package, test), group, "{test}");

@@ -31,3 +31,4 @@ mod publishing;
 mod questions;
 mod requests;
 mod service;
+mod shipping;
