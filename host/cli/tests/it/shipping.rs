@@ -431,7 +431,7 @@ async fn a_team_without_a_node_upgrades_and_rolls_back_four_operators_and_no_tas
     for operator in &operators[..3] {
         operator.approve_with_secret(second);
     }
-    until_waiting(&workspace, &team, &nodes[3..], "the secret `api-key` is not set").await;
+    until_waiting(&workspace, &team, &nodes[3..], "waits: the secret `api-key` is not set").await;
     tasks.until_a_new_one_is_answered(&workspace).await;
     let runs = |digest: B256, activations: u64| {
         move |status: &AvsStatus| {
