@@ -50,7 +50,7 @@ impl fmt::Display for Selector {
 }
 
 /// A file on a web server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct WebUrl {
     pub(crate) server: Target,
     /// Path and query.
@@ -165,6 +165,13 @@ impl FromText for Source {
 
     fn from_text(text: &str) -> Result<Self, InvalidSource> {
         text.parse()
+    }
+}
+
+/// Omits path and query, which may contain an access key: `doctor --report` prints this output.
+impl fmt::Debug for WebUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.server.url(""))
     }
 }
 

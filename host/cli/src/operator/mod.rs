@@ -21,7 +21,7 @@ use eigenshift_env::Env;
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
 pub(crate) use self::error::{NotYet, OperatorError};
-pub(crate) use self::readiness::known_keys;
+pub(crate) use self::readiness::Shortfall;
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, NodeConfig};
 use crate::{CliError, authorize, keys, say};

@@ -28,7 +28,7 @@ fn publisher() -> Wallet {
 }
 
 /// Returns the rest of the last complete line that starts with `name`.
-fn shown<'a>(said: &'a str, name: &str) -> Option<&'a str> {
+pub fn shown<'a>(said: &'a str, name: &str) -> Option<&'a str> {
     said.split_inclusive('\n').rev().find_map(|line| line.strip_prefix(name)?.strip_suffix('\n')).map(str::trim)
 }
 

@@ -35,12 +35,12 @@ sol! {
 }
 
 /// Returns the account of an operator. Its key has no pattern that a file could have by chance.
-fn wallet(operator: u8) -> Wallet {
+pub fn wallet(operator: u8) -> Wallet {
     Wallet::from_bytes(&keccak256(format!("operator {operator}")).0).unwrap()
 }
 
 /// Hashes a struct without nested structs as EIP-712 says. Like a wallet, it knows only the file.
-fn hash_struct(typed: &Value, name: &str, values: &Value) -> B256 {
+pub fn hash_struct(typed: &Value, name: &str, values: &Value) -> B256 {
     let mut members = Vec::<String>::new();
     let mut words = Vec::<u8>::new();
     for field in typed["types"][name].as_array().unwrap() {
@@ -123,7 +123,7 @@ impl Machine {
 }
 
 /// Returns the files in a folder and below it. It does not follow the link to the compiled plugins, which all tests share.
-fn files(folder: &Path) -> Vec<PathBuf> {
+pub fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let kind = entry.file_type().unwrap();
@@ -136,24 +136,24 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn files_with_a_key(folder: &Path) -> Vec<PathBuf> {
+pub fn files_with_a_key(folder: &Path) -> Vec<PathBuf> {
     files(folder).into_iter().filter(|path| has_key(&std::fs::read(path).unwrap())).collect()
 }
 
 /// The chain with the AVS, and the folder that holds all machines.
-struct Workspace {
-    env: Env,
-    anvil: AnvilNode,
-    chain: EthereumChain,
-    owner: Wallet,
-    avs: Middleware,
-    forwarder: Address,
-    http: HttpClient,
-    folder: tempfile::TempDir,
+pub struct Workspace {
+    pub env: Env,
+    pub anvil: AnvilNode,
+    pub chain: EthereumChain,
+    pub owner: Wallet,
+    pub avs: Middleware,
+    pub forwarder: Address,
+    pub http: HttpClient,
+    pub folder: tempfile::TempDir,
 }
 
 impl Workspace {
-    async fn new() -> Self {
+    pub async fn new() -> Self {
         let env = Env::real();
         let (node, chain, owner, _) = start_chain(&env).await;
         let by_owner = setup(&chain, &env, &owner);
@@ -177,7 +177,7 @@ impl Workspace {
     }
 
     /// Makes blocks on a timer, too, until the result is dropped.
-    fn mine(&self) -> JoinSet<()> {
+    pub fn mine(&self) -> JoinSet<()> {
         let env = self.env.clone();
         let chain = self.chain.clone();
         let mut mining = JoinSet::new();
@@ -241,7 +241,7 @@ impl Workspace {
     }
 
     /// Waits until `probe` returns a value. A failure shows the nodes' logs.
-    async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
+    pub async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
         let began = Instant::now();
         while began.elapsed() < STEP_TIMEOUT {
             if let Some(found) = probe().await {
