@@ -168,8 +168,8 @@ pub(crate) struct BundleFiles {
     provision: RwLock<Provision>,
     approval: Approval,
     approved: RwLock<BTreeSet<B256>>,
-    /// The bundle that the AVS started with: the configured one, unless that did not load.
-    configured: RwLock<B256>,
+    /// The bundle that the operator configured. None if it did not load.
+    configured: RwLock<Option<B256>>,
     service: Service,
     chain: Arc<dyn Chain>,
 }
@@ -221,7 +221,7 @@ impl BundleFiles {
             provision: RwLock::new(Provision { tenant, grants: options.grants.clone() }),
             approval: options.approval,
             approved: RwLock::default(),
-            configured: RwLock::new(options.bundle.digest()),
+            configured: RwLock::new(Some(options.bundle.digest())),
             service,
             // All versions of the plugin share one RPC quota.
             chain: chain.for_plugin().unwrap_or(chain),
@@ -261,15 +261,15 @@ impl BundleFiles {
                     bundle = %stored,
                     "the configured plugin does not load, so this node starts with a stored version and follows its cluster: {error}"
                 );
-                *self.configured.write() = stored;
+                *self.configured.write() = None;
                 Ok(logic)
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Loads an approved bundle other than `failed`. Prefers the one that was configured before, so that the node trusts exactly what it
-    /// trusted then.
+    /// Loads an approved bundle other than `failed`. Prefers the one that was configured before. Being chosen here does not make a bundle
+    /// trusted.
     async fn load_stored(&self, previous: Option<B256>, failed: B256) -> Option<(B256, Arc<WasmCallbacks>)> {
         let mut candidates: Vec<B256> = self.approved.read().iter().copied().collect();
         candidates.retain(|digest| *digest != failed);
@@ -453,8 +453,12 @@ impl BundleStore for BundleFiles {
         }
     }
 
+    fn starts_with_fallback(&self) -> bool {
+        self.configured.read().is_none()
+    }
+
     async fn is_configured(&self, digest: B256) -> Result<bool, LoadFailure> {
-        let configured = *self.configured.read();
+        let Some(configured) = *self.configured.read() else { return Ok(false) };
         Ok(self.read(digest).await?.means_the_same_as(&self.read(configured).await?))
     }
 

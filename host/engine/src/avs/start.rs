@@ -145,7 +145,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
     let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
     let nonces = host.nonces(service.chain_id, sender.address());
-    let configured = options.callbacks.bundle_digest();
+    let started_with = options.callbacks.bundle_digest();
+    let is_fallback = options.bundles.as_ref().is_some_and(|store| store.starts_with_fallback());
+    let configured = (!is_fallback).then_some(started_with);
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
@@ -156,7 +158,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source),
         chain: options.chain,
         guard: guard.clone(),
-        versions: LoadedVersions::new(options.callbacks),
+        // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
+        versions: if is_fallback { LoadedVersions::default() } else { LoadedVersions::new(options.callbacks) },
         bls_pool: options.bls_pool,
         io_pool: io_pool.clone(),
         timeouts: options.timeouts,
@@ -176,10 +179,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ctx: ctx.clone(),
         store: options.bundles,
         configured,
+        started_with,
         trust: Mutex::new(Trust {
             publishers: options.publishers,
             first_bundle: options.first_bundle,
-            configured: [configured].into(),
+            configured: configured.into_iter().collect(),
         }),
         waiting: Mutex::default(),
         shadows: Shadows::new(),

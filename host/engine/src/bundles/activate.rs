@@ -297,7 +297,7 @@ async fn update_history(bundles: &Bundles, history: &mut History, file: &JsonFil
     let before = history.clone();
     ctx.ledger.read(|state| {
         history.update(state);
-        history.configured.insert(bundles.configured);
+        history.configured.extend(bundles.configured);
         history.configured.retain(|digest| state.publications.contains_key(digest));
     });
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
@@ -413,8 +413,8 @@ impl Driver {
         let Some((now, references)) = due else { return };
         let deleting = async {
             let mut on_disk = self.store.kept().await?;
-            // Keep the configured bundle: the permissions of new bundles may be compared with its permissions.
-            on_disk.retain(|digest| *digest != self.bundles.configured);
+            // Keep the bundle that the AVS started with: the permissions of new bundles may be compared with its permissions.
+            on_disk.retain(|digest| *digest != self.bundles.started_with);
             for digest in self.clean_up.deletable(&on_disk, &references, purged) {
                 self.store.remove(digest).await?;
                 tracing::info!(bundle = %digest, "bundle deleted: nothing refers to it");

@@ -42,8 +42,10 @@ pub(crate) struct Bundles {
     pub ctx: Arc<AvsContext>,
     /// None for native logic, which cannot be replaced while the node runs.
     pub store: Option<Arc<dyn BundleStore>>,
-    /// Digest of the bundle that the operator configured.
-    pub configured: B256,
+    /// Digest of the bundle that the operator configured. None if it did not load.
+    pub configured: Option<B256>,
+    /// The configured bundle, or else an approved one. New permissions are compared with it if no active bundle was approved.
+    pub started_with: B256,
     pub trust: Mutex<Trust>,
     /// Bundles that wait for this node's operator. Never read the ledger while holding this lock.
     pub waiting: Mutex<Waiting>,
@@ -108,7 +110,7 @@ fn wanted(state: &State) -> Vec<B256> {
 fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
-        newest_first.copied().find(|digest| store.is_approved(*digest)).unwrap_or(bundles.configured)
+        newest_first.copied().find(|digest| store.is_approved(*digest)).unwrap_or(bundles.started_with)
     })
 }
 

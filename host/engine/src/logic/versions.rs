@@ -127,6 +127,12 @@ pub trait BundleStore: Send + Sync + 'static {
     /// Persists a bundle. Rejects bytes that do not match the digest.
     async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure>;
 
+    /// Whether the logic that the AVS starts with only stands in for a configured bundle that did not load. The engine then runs it only
+    /// if the operator trusts it like any other bundle.
+    fn starts_with_fallback(&self) -> bool {
+        false
+    }
+
     /// Whether a stored bundle equals the configured one, apart from line endings in its `avs.toml`.
     async fn is_configured(&self, _digest: B256) -> Result<bool, LoadFailure> {
         Ok(false)

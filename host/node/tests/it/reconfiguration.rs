@@ -77,6 +77,10 @@ async fn until_waiting(cluster: &Cluster, number: usize, bundle: &Bundle, words:
     until(&format!("the version waits for {words}"), || reason().is_some_and(|why| why.contains(words))).await;
 }
 
+async fn until_loaded(cluster: &Cluster, number: usize, bundle: &Bundle) {
+    until("the version is loaded", || cluster.handle(number).status().bundles.loaded.contains(&bundle.digest())).await;
+}
+
 /// Runs a task. Returns the version that computed it, and its result.
 async fn run_task(cluster: &Cluster, request: &str) -> (B256, Vec<u8>) {
     cluster.leader().await;
@@ -127,6 +131,7 @@ async fn a_version_that_needs_a_new_secret_waits_takes_over_once_it_is_set_and_c
     cluster.stop(1).await;
     let options = PluginOptions { bundle: first.clone(), grants, approval: Approval::Automatic, provided };
     cluster.run(1, Logic::Plugin(Box::new(options))).await;
+    until_loaded(&cluster, 1, &second).await;
     assert_eq!(run_task(&cluster, "restarted").await.0, second.digest());
     roll_back(&cluster.service, cluster.handle(0), first.digest()).await;
     wait_active(&cluster, first.digest()).await;
@@ -147,6 +152,7 @@ async fn a_key_value_store_that_is_granted_later_opens_without_a_restart_and_per
     assert_eq!(run_task(&cluster, "kept").await, (second.digest(), b"kept".to_vec()));
     cluster.stop(0).await;
     cluster.run(0, Logic::plugin(first, Grants::all())).await;
+    until_loaded(&cluster, 0, &second).await;
     assert_eq!(run_task(&cluster, "restarted").await, (second.digest(), b"kept".to_vec()));
     cluster.end().await;
 }
@@ -164,10 +170,33 @@ async fn a_member_runs_the_active_version_whatever_its_component_file_holds() {
     ] {
         cluster.stop(0).await;
         cluster.run(0, Logic::plugin(configured.clone(), Grants::all())).await;
-        let is_loaded = || cluster.handle(0).status().bundles.loaded.contains(&first.digest());
-        until("the active version is loaded", is_loaded).await;
+        until_loaded(&cluster, 0, &first).await;
         assert_eq!(run_task(&cluster, case).await.0, first.digest(), "{case}");
         assert_eq!(bundles.join(format!("{:x}.approved", configured.digest())).exists(), is_approved, "{case}");
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broken_component_file_does_not_make_the_version_of_a_removed_publisher_trusted() {
+    let first = version(0, 0);
+    let second = version(1, 0);
+    let (mut cluster, _) = start(1, &first, &Grants::all()).await;
+    deploy(&cluster, 0, &second).await;
+    wait_active(&cluster, second.digest()).await;
+    cluster.stop(0).await;
+    // Only the signed version is left to start with.
+    let bundles = cluster.operators[0].directory.join("avs").join(AVS).join("bundles");
+    std::fs::remove_file(bundles.join(format!("{:x}.bundle", first.digest()))).unwrap();
+    cluster.operators[0].trusting = false;
+    // The second start shows that the first one left no trust behind.
+    for configured in [PluginOptions::no_bundle(), first.clone()] {
+        cluster.run(0, Logic::plugin(configured, Grants::all())).await;
+        until_waiting(&cluster, 0, &second, "not among the publishers").await;
+        let has_history = || cluster.handle(0).status().bundles.active_why.is_some();
+        until("the node has caught up, and has written its history", has_history).await;
+        assert!(!cluster.handle(0).status().bundles.loaded.contains(&second.digest()));
+        cluster.stop(0).await;
     }
     cluster.end().await;
 }
@@ -183,7 +212,6 @@ async fn a_newcomer_with_a_later_version_runs_the_first_one_only_if_its_operator
     let refused = cluster.try_run(2, Logic::plugin(PluginOptions::no_bundle(), Grants::all())).await;
     assert!(matches!(refused, Err(NodeError::Plugin(_))), "only a member starts without a plugin");
     cluster.run(2, Logic::plugin(later.clone(), Grants::all())).await;
-    cluster.wait_voters(3).await;
     until_waiting(&cluster, 2, &first, "first").await;
     assert!(!cluster.handle(2).status().bundles.loaded.contains(&first.digest()));
 
@@ -191,7 +219,8 @@ async fn a_newcomer_with_a_later_version_runs_the_first_one_only_if_its_operator
     let digest = first.digest();
     cluster.operators[2].setup = Box::new(move |setup| setup.first_bundle = Some(digest));
     cluster.run(2, Logic::plugin(later, Grants::all())).await;
-    until("the first version is loaded", || cluster.handle(2).status().bundles.loaded.contains(&digest)).await;
+    until_loaded(&cluster, 2, &first).await;
+    cluster.wait_voters(3).await;
     // Now the quorum needs the newcomer.
     cluster.stop(1).await;
     assert_eq!(run_task(&cluster, "with the newcomer").await.0, digest);
