@@ -92,6 +92,27 @@ fn settings() -> Value {
 fn bundles() -> Value {
     let shadow = json!({ "tasks": 100, "differences": 1, "compared": 7, "different": 1, "example": "task 3" });
     let asks = json!({ "all": ["the import log"], "new": [], "before": hash() });
+    let proposed = json!({
+        "digest": hash(),
+        "by": 1,
+        "ready": [1, 3],
+        "refused": { "4": "why" },
+        "stakes": [{ "quorum": 0, "ready_percent": 33, "needed_percent": 77, "needed_if_all_up_percent": 67 }],
+        "members": {
+            "1": { "state": "ready" },
+            "2": { "state": "waiting", "why": "why" },
+            "3": { "state": "ready" },
+            "4": { "state": "refused", "why": "why" },
+            "5": { "state": "down" },
+            "6": { "state": "unreported" },
+        },
+    });
+    let channel = json!({
+        "source": "oci://registry.example.org/team/oracle:mainnet",
+        "checked_at_ms": 9,
+        "error": { "code": "source-unavailable", "message": "why" },
+        "seen": { "digest": hash(), "sequence": 1 },
+    });
     json!({
         "active": hash(),
         "active_ms": 60_000,
@@ -103,7 +124,10 @@ fn bundles() -> Value {
         "activations": 1,
         "former": [hash()],
         "loaded": [hash()],
-        "proposed": [{ "digest": hash(), "by": 1, "ready": [1, 3], "refused": { "4": "why" } }],
+        "proposed": [proposed],
+        "waiting": { B256::repeat_byte(0x11).to_string(): "why" },
+        "rolled_back": [hash()],
+        "channel": channel,
         "unapproved": [hash()],
         "asks": { B256::repeat_byte(0x11).to_string(): asks },
         "shadows": { B256::repeat_byte(0x11).to_string(): shadow },
