@@ -170,9 +170,15 @@ impl Client {
 async fn exchange(pool: &Pool, request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, HttpError> {
     let reply = pool.request(request.map(Full::new)).await.map_err(|error| HttpError::of(&error))?;
     let (head, body) = reply.into_parts();
-    match Limited::new(body, max_bytes).collect().await {
-        Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-        Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge(max_bytes)),
-        Err(error) => Err(HttpError::of(error.as_ref())),
+    let mut body = Limited::new(body, max_bytes);
+    // `collect` would keep every frame, so a reply in one-byte chunks would take over 30 times `max_bytes` of memory.
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        match frame {
+            Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Err(error) if error.is::<LengthLimitError>() => return Err(HttpError::TooLarge(max_bytes)),
+            Err(error) => return Err(HttpError::of(error.as_ref())),
+        }
     }
+    Ok(Response::from_parts(head, Bytes::from(bytes)))
 }
