@@ -160,6 +160,15 @@ fn the_first_version_is_released_offline_and_inspect_shows_its_terms() {
 }
 
 #[test]
+fn files_are_read_although_the_environment_names_an_unsupported_proxy() {
+    let team = Team::new();
+    let proxy = Server::registry();
+    let mut command = eigenshift(team.folder.path(), RELEASE.split(' '));
+    finish(command.env("https_proxy", format!("socks5://{}", proxy.address())), TIMEOUT).success();
+    assert!(proxy.requests().is_empty());
+}
+
+#[test]
 fn the_terms_are_shown_before_the_password_is_needed() {
     let team = Team::new();
     let key = root().join("testing/releases/0.2/config/operator.json");
@@ -360,7 +369,7 @@ fn approving_first_adds_what_the_version_needs_to_the_configuration() {
     team.add_node();
     let approve = format!("plugin approve {FIRST_BUNDLE} --secret api-key=api.key --set feed=EUR --grant secrets");
     let before = team.read("eigenshift.toml");
-    assert!(team.run(&approve).refused().contains("api.key"));
+    assert!(team.run(&approve).refused().contains("config-secret: --secret api-key"));
     assert!(team.read("eigenshift.toml") == before && team.admin_requests().is_empty());
     team.write("api.key", "a secret that is long enough");
     team.run(&approve).success();

@@ -123,6 +123,10 @@ impl Client {
 
     /// Creates a client for a source that the user typed. See [`ClientOptions::for_command`] and [`ClientOptions::allowing`].
     pub fn for_command(env: &Env, typed: &Source, credentials: Option<PathBuf>) -> Result<Self, SourceError> {
+        // An unsupported proxy in the environment must not keep a command from reading a file.
+        if typed.is_file() {
+            return Self::new(env, ClientOptions::default());
+        }
         Self::new(env, ClientOptions::for_command(credentials)?.allowing(typed))
     }
 
