@@ -95,7 +95,7 @@ impl Follower {
                     self.poll().await;
                     self.review().await;
                 }
-            } else if !self.is_starting() {
+            } else if !self.may_run() {
                 return;
             }
             self.shared.env.clock.sleep(REVIEW_INTERVAL).await;
@@ -107,10 +107,10 @@ impl Follower {
         self.shared.node.running(&self.avs.id)
     }
 
-    /// Also true if the start has just completed.
-    fn is_starting(&self) -> bool {
+    /// Whether the AVS can still run without a new start, which would bring a new follower. It keeps running if a pause fails.
+    fn may_run(&self) -> bool {
         let entries = self.shared.node.list();
-        entries.iter().any(|entry| entry.avs == self.avs.id && matches!(entry.phase, Phase::Starting | Phase::Running))
+        entries.iter().any(|entry| entry.avs == self.avs.id && !matches!(entry.phase, Phase::Paused | Phase::Failed))
     }
 
     fn now(&self) -> Duration {

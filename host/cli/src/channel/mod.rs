@@ -18,7 +18,7 @@ use eigenshift_engine::RequestError;
 use eigenshift_engine::status::ChannelError;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::Node;
-use eigenshift_release::{Client, ClientOptions, Credentials, Release, ReleaseError, SourceError};
+use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Release, ReleaseError, SourceError};
 use eigenshift_types::AvsId;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -83,7 +83,16 @@ impl FollowError {
     /// Returns the error as the status and the log show it. A refusal of a proposal is the leader's text, so it is cleaned first.
     fn to_status(&self) -> ChannelError {
         let clean = |text: &str| text.chars().filter(|letter| !letter.is_control()).take(MAX_MESSAGE_CHARS).collect();
-        ChannelError { code: clean(self.code()), message: clean(&self.to_string()) }
+        let message = match self {
+            // The channel's server chooses the host of a redirect. It must not learn that host's private address from the public status.
+            Self::Source(SourceError::Invalid(InvalidSource::AddressBlocked { server, .. })) => {
+                format!(
+                    "{server} has a blocked address: `eigenshift doctor` shows it, and `channel-addresses` allows it"
+                )
+            }
+            error => error.to_string(),
+        };
+        ChannelError { code: clean(self.code()), message: clean(&message) }
     }
 }
 
@@ -149,5 +158,22 @@ pub(crate) async fn follow_all(
         } else if let Some(handle) = shared.node.running(&id) {
             handle.set_channel(None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_plugin::egress::Blocked;
+
+    use super::*;
+
+    #[test]
+    fn the_status_omits_the_private_address_of_a_blocked_host() {
+        let server = "database.internal".to_owned();
+        let blocked = InvalidSource::AddressBlocked { server, address: [10, 1, 2, 3].into(), why: Blocked::Private };
+        let error = FollowError::from(SourceError::from(blocked));
+        let ChannelError { code, message } = error.to_status();
+        assert!(code == "source-invalid" && !message.contains("10.1.2.3"), "{code}: {message}");
+        assert!(error.to_string().contains("10.1.2.3"), "{error}");
     }
 }
