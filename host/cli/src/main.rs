@@ -199,6 +199,9 @@ fn main() -> ExitCode {
 async fn command() -> ExitCode {
     let cli = Cli::parse();
     let is_node = matches!(cli.command, Command::Run(_));
+    // Their errors can quote a member, or a contract that a descriptor names.
+    let quotes_others =
+        matches!(cli.command, Command::Avs { command: avs::AvsCommand::Join(_) | avs::AvsCommand::Describe(_) });
     let result = match cli.command {
         Command::Demo(args) => match demo::run(args).await {
             Ok(summary) if summary.passed() => Ok(()),
@@ -225,6 +228,8 @@ async fn command() -> ExitCode {
         Err(error) => {
             if is_node {
                 logs::print_error(&format!("eigenshift: {error}"));
+            } else if quotes_others {
+                eprintln!("eigenshift: {}", join::one_line(&error.to_string()));
             } else {
                 eprintln!("eigenshift: {error}");
             }

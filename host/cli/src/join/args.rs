@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use eigenshift_config::{FromText, InvalidText, ValueError, listener_url, number_parser, parse_address};
@@ -18,6 +19,9 @@ pub struct JoinArgs {
     /// JSON-RPC endpoint of the AVS's chain. Repeat the flag to add fallbacks.
     #[arg(long, value_name = "URL", required = true)]
     pub(super) rpc: Vec<String>,
+    /// How often the node polls the endpoint for a new block. [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(super) poll: Option<String>,
     /// The operator's account. Its key stays in your wallet.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     pub(super) operator: Address,
@@ -51,6 +55,9 @@ pub struct JoinArgs {
     /// File with the credentials for the team's OCI registry, in the format of Docker's config.json.
     #[arg(long, value_name = "FILE")]
     pub(super) channel_credentials: Option<PathBuf>,
+    /// How often the node polls the descriptor's channel, 1s to 1d. [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(super) channel_every: Option<String>,
     /// The quorums of EigenLayer's middleware to register for, separated by commas. [default: those in the descriptor, or 0]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = number_parser(0, Some(u8::MAX)))]
     pub(super) quorums: Vec<u8>,
@@ -111,6 +118,11 @@ pub(super) fn http_url(text: &str) -> Result<String, ValueError> {
 
 fn raft_url(text: &str) -> Result<String, ValueError> {
     listener_url(text, &["https"])
+}
+
+/// Checks a duration, and keeps its text for the configuration.
+fn duration(text: &str) -> Result<String, ValueError> {
+    Duration::from_text(text).map(|_| text.to_owned())
 }
 
 /// Checks an exception, and keeps its text for the configuration.

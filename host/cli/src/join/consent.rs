@@ -3,19 +3,17 @@
 use std::fmt::Display;
 use std::io::{BufRead, IsTerminal, Read};
 
-use eigenshift_release::descriptor::{Descriptor, printable};
-use eigenshift_types::{B256, sha256};
+use eigenshift_release::descriptor::Descriptor;
+use eigenshift_types::{B256, RegistryKind, sha256};
 
 use super::args::JoinArgs;
-use super::error::JoinError;
+use super::error::{JoinError, one_line};
 use super::review::Review;
 
 const MAX_REPLY_BYTES: u64 = 64;
 
 fn row(name: &str, value: impl Display) {
-    // Escaped word by word: a long list of functions must not be truncated.
-    let words: Vec<String> = value.to_string().split(' ').map(printable).collect();
-    println!("{name:<16} {}", words.join(" "));
+    println!("{name:<16} {}", one_line(&value.to_string()));
 }
 
 fn rows<T: Display>(name: &str, values: impl IntoIterator<Item = T>) {
@@ -23,11 +21,12 @@ fn rows<T: Display>(name: &str, values: impl IntoIterator<Item = T>) {
 }
 
 /// Prints everything that the operator consents to, and returns its digest.
-pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review) -> B256 {
+pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, quorums: &[u8]) -> B256 {
     let installed = review.bundle.digest();
     row("AVS", format_args!("{} on chain {}", descriptor.id, descriptor.chain_id));
     row("service manager", descriptor.service_manager);
     row("registry", descriptor.registry);
+    rows("quorum", quorums.iter().filter(|_| descriptor.registry_kind == RegistryKind::Middleware));
     rows("verifier", descriptor.verifier);
     rows("operator set", descriptor.verifier.map(|_| descriptor.operator_set));
     rows("EigenLayer AVS", descriptor.eigenlayer_avs);
@@ -41,7 +40,9 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review) ->
     rows("setting", settings.map(|(key, value)| format!("{key} = {value}")));
     rows("publisher", &descriptor.publishers);
     rows("channel", &descriptor.channel);
-    rows("first bundle", descriptor.first_bundle);
+    let unsigned = |digest: B256| format!("{digest}, which the node accepts without a publisher's signature");
+    rows("first bundle", descriptor.first_bundle.map(unsigned));
+    row("tasks", if descriptor.events_only { "from contract events only" } else { "from any trigger" });
     let pinned = &review.pinned_manifest;
     row("plugin", format_args!("{} {}, bundle {}", pinned.name, pinned.version, review.pinned_digest));
     rows("asks for", pinned.asks());
@@ -59,7 +60,10 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review) ->
         ),
         None => {}
     }
-    let digest = sha256(format!("{}\n{installed}\n{}", review.pinned_digest, descriptor.to_toml()).as_bytes());
+    // A member chooses the cluster if the descriptor names none.
+    let cluster = review.cluster.map(|(id, _)| id.to_string()).unwrap_or_default();
+    let terms = format!("{}\n{installed}\n{cluster}\n{}", review.pinned_digest, descriptor.to_toml());
+    let digest = sha256(terms.as_bytes());
     row("digest", digest);
     println!("The node runs later versions from these publishers automatically, unless they ask for more.");
     digest

@@ -1,13 +1,13 @@
 //! `eigenshift avs describe`: writes the descriptor of a running cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eigenshift_config::FromText;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
-use eigenshift_env::files::file_io_error;
-use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_MEMBER_URLS};
+use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
+use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_DESCRIPTOR_BYTES, MAX_MEMBER_URLS};
 use eigenshift_release::{Client, Source};
 use eigenshift_types::{AvsId, B256, Registry};
 use tokio::task::block_in_place;
@@ -36,10 +36,14 @@ pub struct DescribeArgs {
     /// Digest of the bundle that the cluster was bootstrapped with. [default: found from the cluster's history, if possible]
     #[arg(long, value_name = "DIGEST", value_parser = B256::from_text)]
     first_bundle: Option<B256>,
+    /// Whether operators sign only tasks that contract events trigger. A member does not report this. [default: true if the local node or
+    /// the descriptor in --out says so]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    events_only: Option<bool>,
     /// File with the registry's credentials, in the format of Docker's config.json. [default: Docker's own file]
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
-    /// Write the descriptor into this file. [default: standard output]
+    /// Write the descriptor into this file. It may replace only a descriptor. [default: standard output]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -48,6 +52,7 @@ pub struct DescribeArgs {
 
 pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
     let env = Env::real();
+    let previous = block_in_place(|| args.out.as_deref().map(replaced).transpose())?.flatten();
     let (status, section) = match (&args.member, &args.id) {
         (Some(url), Some(id)) => (first_status(&env, std::slice::from_ref(url), id).await?.1, None),
         _ => {
@@ -67,6 +72,13 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
     if first_bundle.is_none() {
         eprintln!(
             "warning: the first bundle is unknown, so new operators would wait after a rollback to it: add --first-bundle"
+        );
+    }
+    let known = [section.as_ref().map(|section| section.events_only), previous.map(|previous| previous.events_only)];
+    let events_only = args.events_only.or_else(|| known.into_iter().flatten().max());
+    if events_only.is_none() {
+        eprintln!(
+            "warning: a member does not report `events-only`, so it is left out: add --events-only if the AVS uses it"
         );
     }
     let set = match settings.registry {
@@ -91,7 +103,7 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         operator_set: set.map_or(0, |set| set.id),
         eigenlayer_avs: set.map(|set| set.avs).filter(|avs| *avs != status.service.service_manager),
         curve: settings.curve,
-        events_only: section.as_ref().is_some_and(|section| section.events_only),
+        events_only: events_only.unwrap_or(false),
         cluster_id: Some(status.cluster_id),
         join: members.iter().filter_map(|member| http_url(&member.http_url).ok()).take(MAX_MEMBER_URLS).collect(),
         publishers: settings.publishers.clone(),
@@ -110,6 +122,17 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         None => println!("{}", text.trim_end()),
     }
     Ok(())
+}
+
+/// Returns the descriptor that `--out` would replace. Fails for any other content, which may be a key, or may set `events-only`. Blocks.
+fn replaced(path: &Path) -> Result<Option<Descriptor>, FileError> {
+    if !path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0) {
+        return Ok(None);
+    }
+    let parsed = Descriptor::parse(&read_bounded(path, MAX_DESCRIPTOR_BYTES as u64)?);
+    parsed
+        .map(Some)
+        .map_err(|_| file_error(path, "it exists, and is not a valid descriptor: choose another file with --out"))
 }
 
 /// Returns the cluster's first bundle, if the status still shows it. A rollback reorders the former bundles, and old ones are dropped.

@@ -11,7 +11,7 @@ use eigenshift_env::files::file_io_error;
 use eigenshift_node::{AvsEntry, Phase};
 use eigenshift_plugin::manifest::Receiver;
 use eigenshift_release::descriptor::printable;
-use eigenshift_types::AvsId;
+use eigenshift_types::{AvsId, RegistryKind};
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
@@ -63,6 +63,10 @@ impl Joining<'_> {
     async fn register(&self, quorums: Vec<u8>) -> Result<(), CliError> {
         let (wallet, bls) = block_in_place(|| keys::open_operator_keys(self.avs))?;
         let keys = (wallet, Arc::new(bls));
+        // The section does not record the quorums, so a repeated command takes them from a descriptor that may have changed.
+        if self.avs.registry_kind == RegistryKind::Middleware {
+            println!("Registering for the quorums {quorums:?}.");
+        }
         let operator = Operator::connect(self.env, self.avs.clone(), keys, self.node, sorted(quorums)).await?;
         operator.register("").await?;
         println!("The operator is registered.");

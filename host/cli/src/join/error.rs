@@ -1,5 +1,6 @@
 //! Why `eigenshift avs join` or `eigenshift avs describe` stops.
 
+use eigenshift_release::descriptor::printable;
 use eigenshift_types::{Address, AvsId, B256};
 
 /// Why an operator cannot join an AVS, or a descriptor cannot be written.
@@ -75,5 +76,22 @@ impl JoinError {
             Self::NoConsent(_) | Self::OtherDigest(_) => "join-no-consent",
             Self::Program(_) => "join-program",
         }
+    }
+}
+
+/// Returns text as one line of printable ASCII. Unlike [`printable`], it omits nothing.
+pub(crate) fn one_line(text: &str) -> String {
+    text.replace('\n', "; ").chars().map(|character| printable(&character.to_string())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_complete_and_cannot_control_the_terminal() {
+        assert_eq!(one_line("a\n  cast send\r\u{1b}[2J\u{202e}"), "a;   cast send\\u{d}\\u{1b}[2J\\u{202e}");
+        let long = "x".repeat(10_000);
+        assert_eq!(one_line(&long), long);
     }
 }

@@ -25,7 +25,7 @@ use tokio::task::block_in_place;
 
 pub use self::args::JoinArgs;
 pub use self::describe::{DescribeArgs, describe};
-pub(crate) use self::error::JoinError;
+pub(crate) use self::error::{JoinError, one_line};
 use self::files::{Folder, NodeUser};
 use self::section::Section;
 use crate::CliError;
@@ -34,18 +34,21 @@ use crate::config::{self, ClusterConfig};
 
 /// Reads a descriptor from a file or URL that the user typed.
 pub(crate) async fn read_descriptor(source: &str) -> Result<Descriptor, CliError> {
+    let source: Source = source.parse().map_err(SourceError::from)?;
+    let client = Client::for_command(&Env::real(), &source, None)?;
+    Ok(parse_descriptor(&client.download(&source, MAX_DESCRIPTOR_BYTES).await?.bytes)?)
+}
+
+fn parse_descriptor(bytes: &[u8]) -> Result<Descriptor, DescriptorError> {
     /// The release crate does not know the keys of `[cluster]`.
     #[derive(Deserialize)]
     struct Settings {
         #[serde(rename = "cluster")]
         _cluster: Option<ClusterConfig>,
     }
-    let source: Source = source.parse().map_err(SourceError::from)?;
-    let client = Client::for_command(&Env::real(), &source, None)?;
-    let bytes = client.download(&source, MAX_DESCRIPTOR_BYTES).await?.bytes;
-    let descriptor = Descriptor::parse(&bytes)?;
-    let text = String::from_utf8_lossy(&bytes);
-    from_str_strict::<Settings>(text.trim_start_matches('\u{feff}')).map_err(DescriptorError::from)?;
+    let descriptor = Descriptor::parse(bytes)?;
+    let text = String::from_utf8_lossy(bytes);
+    from_str_strict::<Settings>(text.trim_start_matches('\u{feff}'))?;
     Ok(descriptor)
 }
 
@@ -88,7 +91,7 @@ async fn configure(
     let folder = Folder::new(base, &descriptor.id, args.print);
     let mut section = block_in_place(|| Section::new(args, descriptor, &folder))?;
     let review = review::run(env, args, descriptor, &section.parse()?).await?;
-    let digest = consent::show(args, descriptor, &review);
+    let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
     if args.check {
         return Ok(false);
     }
@@ -123,4 +126,23 @@ fn quorums(args: &JoinArgs, descriptor: &Descriptor) -> Vec<u8> {
     }
     let listed = descriptor.cluster.as_ref().and_then(|cluster| cluster.get("quorums"));
     listed.and_then(|quorums| quorums.clone().try_into().ok()).unwrap_or_else(|| vec![0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_descriptors_in_the_manual_are_valid() {
+        let digest = format!("sha256:{}", "9f3c".repeat(16));
+        for page in [include_str!("../../../../docs/ship-a-plugin.md"), include_str!("../../../../docs/new-avs.md")] {
+            let blocks = page.split("```").filter_map(|block| block.strip_prefix("toml\n"));
+            let descriptors: Vec<&str> = blocks.filter(|block| block.contains("format = ")).collect();
+            assert!(!descriptors.is_empty());
+            for text in descriptors {
+                let parsed = parse_descriptor(text.replace("sha256:DIGEST", &digest).as_bytes());
+                assert!(parsed.is_ok(), "{parsed:?}\n{text}");
+            }
+        }
+    }
 }

@@ -18,7 +18,7 @@ use eigenshift_types::{Address, AvsId, B256, Bundle, ClusterId};
 use tokio::task::block_in_place;
 
 use super::args::JoinArgs;
-use super::error::JoinError;
+use super::error::{JoinError, one_line};
 use crate::CliError;
 use crate::config::AvsConfig;
 use crate::config::provided::{self, AddressException};
@@ -85,7 +85,7 @@ pub(super) async fn run(
         match fetch(&client, channel, descriptor).await {
             Ok((bundle, manifest)) if bundle.digest() == active => review = Review { bundle, manifest, ..review },
             Ok(_) => {}
-            Err(error) => eprintln!("warning: the channel has no usable release: {error}"),
+            Err(error) => eprintln!("warning: the channel has no usable release: {}", one_line(&error.to_string())),
         }
     }
     Ok(review)

@@ -47,6 +47,9 @@ impl Section {
             table.insert(key, item.clone());
         }
         table.insert("rpc", list(&args.rpc));
+        if let Some(poll) = &args.poll {
+            table.insert("poll", value(poll.as_str()));
+        }
         if !args.source_rpc.is_empty() {
             table.insert("source-rpc", list(&args.source_rpc));
         }
@@ -54,6 +57,12 @@ impl Section {
             table.insert("allocate", value(i64::from(percent)));
         }
         let has_channel = descriptor.channel.is_some();
+        if let Some(every) = &args.channel_every {
+            if !has_channel {
+                return Err(flags_error("the descriptor names no channel: omit --channel-every").into());
+            }
+            table.insert("channel-every", value(every.as_str()));
+        }
         if has_channel && !args.channel_addresses.is_empty() {
             table.insert("channel-addresses", list(&args.channel_addresses));
         }

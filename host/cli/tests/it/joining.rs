@@ -103,6 +103,8 @@ impl Team {
                 return found;
             }
             assert!(!has_ended && began.elapsed() < STEP_TIMEOUT, "{said}");
+            // A node reads the operators at a block behind the newest one.
+            self.chain.raw_request("evm_mine", serde_json::json!([])).await.unwrap();
             self.env.clock.sleep(POLL_INTERVAL).await;
         }
     }
@@ -174,6 +176,8 @@ async fn bad_input_is_refused_before_any_write() {
         machine.refuses(&descriptor, &bootstrap, expected);
     }
     machine.refuses(&good, &LOOPBACK, "join-no-member");
+    machine.refuses(&good, &["--channel-every", "1s"], "join-flags: the descriptor names no channel");
+    machine.refuses(&good, &[&bootstrap[..], &["--poll", "0s"]].concat(), "give more than 0");
 
     // Consent covers the descriptor and the release.
     let said = machine.join(&good, &[&bootstrap[..], &["--check"]].concat()).success();
@@ -232,11 +236,19 @@ async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itsel
     let mut sign = machine.command(&["operator", "authorize", "squares.avs/join.json", "--signature", &signature]);
     finish(&mut sign, STEP_TIMEOUT).success();
     let describe = ["avs", "describe", "--member", &machine.url, "--id", "squares", "--plugin", &release];
-    let described =
-        |_: &str| Some(finish(&mut machine.command(&describe), STEP_TIMEOUT)).filter(|done| done.code == Some(0));
+    let describe_with = |more: &[&str]| finish(machine.command(&describe).args(more), STEP_TIMEOUT);
+    let described = |_: &str| Some(describe_with(&[])).filter(|done| done.out.contains(&machine.url));
     let published = team.wait_for(&machine, &mut join, described).await.out;
     assert!(written() == before, "the second run changed the configuration or a key");
     assert!(published.contains("cluster-id") && published.contains("first-bundle"), "{published}");
+
+    // A member does not report `events-only`, so the replaced descriptor decides, unless the flag does.
+    for (flag, is_set) in [(Some("--events-only"), true), (None, true), (Some("--events-only=false"), false)] {
+        describe_with(&[&["--out", "out.toml"][..], flag.as_slice()].concat()).success();
+        assert_eq!(machine.read("out.toml").contains("events-only = true"), is_set, "{flag:?}");
+    }
+    assert!(describe_with(&["--out", "squares.avs/bls.key"]).refused().contains("not a valid descriptor"));
+    assert!(written() == before, "--out replaced a key");
 
     let second = team.machine("second");
     let said = second.join(&published, &[&LOOPBACK[..], &["--check"]].concat()).success();

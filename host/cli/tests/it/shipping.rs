@@ -212,7 +212,7 @@ impl Operator {
         let [raft, http, admin] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         // Without --config, the command would use the machine's own configuration in /etc, if there is one.
         let join = format!(
-            "avs join squares.toml --rpc {} --operator {} --contract {} {flags} --config node.toml \
+            "avs join squares.toml --rpc {} --operator {} --contract {} {flags} --config node.toml --poll 100ms --channel-every 1s \
              --channel-credentials {CREDENTIALS} --channel-addresses 127.0.0.1=127.0.0.1 --raft {raft} --http {http} --admin {admin}",
             workspace.anvil.url(),
             account.address(),
@@ -238,12 +238,6 @@ impl Operator {
         assert_eq!(sent, 3, "two registrations, and the sender's name: {said}");
         let sender: Address = shown(&said, "sender ").unwrap().parse().unwrap();
         anvil::fund(&workspace.chain, &[sender], U256::from(10_u128.pow(20))).await.unwrap();
-
-        // The only edit, and only for speed: by default, a node looks at its channel every five minutes.
-        let config = party.text("node.toml");
-        let faster = config.replace("[[avs]]\n", "[[avs]]\nchannel-every = \"1s\"\npoll = \"100ms\"\n");
-        assert_ne!(faster, config);
-        write(&party.folder, "node.toml", &faster);
 
         let typed = read_json(&party.folder.join("squares.avs/join.json"));
         let domain = hash_struct(&typed, "EIP712Domain", &typed["domain"]);
