@@ -95,7 +95,7 @@ impl Follower {
                     self.poll().await;
                     self.review().await;
                 }
-            } else if !self.may_run() {
+            } else if !self.is_starting() {
                 return;
             }
             self.shared.env.clock.sleep(REVIEW_INTERVAL).await;
@@ -107,10 +107,10 @@ impl Follower {
         self.shared.node.running(&self.avs.id)
     }
 
-    /// Whether the AVS can still run without a new start, which would bring a new follower. It keeps running if a pause fails.
-    fn may_run(&self) -> bool {
+    /// Also true if the start has just completed.
+    fn is_starting(&self) -> bool {
         let entries = self.shared.node.list();
-        entries.iter().any(|entry| entry.avs == self.avs.id && !matches!(entry.phase, Phase::Paused | Phase::Failed))
+        entries.iter().any(|entry| entry.avs == self.avs.id && matches!(entry.phase, Phase::Starting | Phase::Running))
     }
 
     fn now(&self) -> Duration {
