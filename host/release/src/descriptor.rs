@@ -244,7 +244,7 @@ impl Descriptor {
             ("verifier", self.verifier.as_ref().map(quoted)),
             ("operator-set", (self.operator_set != 0).then(|| Value::Integer(self.operator_set.into()))),
             ("eigenlayer-avs", self.eigenlayer_avs.as_ref().map(quoted)),
-            ("curve", (self.curve != Curve::default()).then(|| quoted(&self.curve))),
+            ("curve", (self.curve != Curve::default()).then(|| quoted(&self.curve.to_string().to_lowercase()))),
             ("events-only", self.events_only.then_some(Value::Boolean(true))),
             ("cluster-id", self.cluster_id.as_ref().map(quoted)),
             ("join", list(&self.join)),
