@@ -183,12 +183,12 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
         ("operator-key = \"bls\"\nbls-key = \"bls\"".to_owned(), "not-an-account-keystore", "Ethereum account's key"),
         (format!("{account}\nbls-key = \"account\""), "not-a-bls-keystore", "specify the file of the BLS key"),
         // The keys are valid: the next file is missing.
-        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"right\""), "none.toml", "no such file"),
+        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"right\""), "none.wasm", "no such file"),
     ] {
         write("eigenshift.toml", &config(&keys));
         for command in [&["run"][..], &["operator", "status"]] {
             let said = finish(&mut eigenshift(folder, command), TIMEOUT).refused();
-            let is_valid = code == "none.toml" && command != ["run"];
+            let is_valid = code == "none.wasm" && command != ["run"];
             assert!(is_valid || said.contains(code) && said.contains(advice), "{keys}: {said}");
         }
     }
