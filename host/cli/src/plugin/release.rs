@@ -6,6 +6,7 @@ use clap::Args;
 use eigenshift_chain::Wallet;
 use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_config::{number_parser, parse_address};
+use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
 use eigenshift_release::{Release, Shadow, Source};
 use eigenshift_types::{Address, AvsId, Service};
 use tokio::task::block_in_place;
@@ -16,9 +17,6 @@ use super::members::{Members, Replies};
 use super::text::show;
 use crate::keys::{self, KeyError, Password, PasswordArgs};
 use crate::{CliError, join, logs};
-
-/// The longest shadow test that the ledger accepts.
-const MAX_SHADOW_TASKS: u32 = 10_000;
 
 /// How many members must report the sequence, if the descriptor lists as many. A single malicious member could otherwise obtain a
 /// signature for a future activation while the others are down.

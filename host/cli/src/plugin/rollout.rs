@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_config::{FromText, ValueError, listener_url};
 use eigenshift_env::Env;
+use eigenshift_ledger::apply::bundles::MAX_PROPOSALS;
 use eigenshift_release::{Release, ReleaseError, Source};
 use eigenshift_types::{AvsId, Service};
 
@@ -16,9 +17,6 @@ use super::verdict::{self, Target, Verdict};
 use crate::{CliError, join};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The ledger keeps no more proposals, so only a malicious member lists more.
-const MAX_PROPOSALS: usize = 8;
 
 #[derive(Args, Debug)]
 pub struct RolloutArgs {

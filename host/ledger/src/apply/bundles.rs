@@ -13,11 +13,13 @@ use crate::command::{Claim, ProposeBundle, Publication};
 use crate::reply::{Refusal, Reply};
 use crate::state::{BundleTrial, Phase, Proposal, State, push_bounded};
 
-const MAX_PROPOSALS: usize = 8;
 const MAX_FORMER_BUNDLES: usize = 16;
 const MAX_UNCERTIFIED: usize = 1024;
-const MAX_SHADOW_TASKS: u32 = 10_000;
 
+/// Maximum number of proposed bundles. A further proposal evicts the oldest.
+pub const MAX_PROPOSALS: usize = 8;
+/// Maximum number of tasks in a shadow run.
+pub const MAX_SHADOW_TASKS: u32 = 10_000;
 /// Largest component of a proposed bundle, in bytes. Every member fetches and stores it.
 pub const MAX_COMPONENT_BYTES: u32 = 64 << 20;
 /// Largest manifest of a proposed bundle, in bytes.
