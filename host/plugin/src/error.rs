@@ -100,8 +100,9 @@ pub enum LoadError {
     /// The component was built against a version of an interface that the host does not implement.
     #[error("the component has {found}, but this host has {expected}: build the component against that version")]
     OtherTrack { found: String, expected: String },
-    /// The component imports an interface that the host does not implement.
-    #[error("the component imports {name}, which this host does not have: build the component without it")]
+    /// The component imports an interface that the host does not implement. For example, plugins have no sockets: they reach servers
+    /// through `wasi:http`.
+    #[error("the component imports {name}, which this host does not have: {advice}", advice = import_advice(name))]
     UnknownImport { name: String },
     /// `avs.toml` lists an import that the operator does not grant the AVS.
     #[error(
@@ -162,6 +163,14 @@ pub enum LoadError {
     /// The host is shutting down, or one of its threads died. The bundle may be fine.
     #[error("the host could not finish loading: {0}; try again")]
     Internal(String),
+}
+
+fn import_advice(name: &str) -> &'static str {
+    if name.starts_with("wasi:sockets/") {
+        "plugins have no sockets; replace the library that opens connections (such as `std::net`, tokio's `net` or `reqwest`) with the SDK's HTTP client, or another that uses wasi:http"
+    } else {
+        "build the component without it"
+    }
 }
 
 /// Why a golden task failed.

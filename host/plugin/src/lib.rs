@@ -33,7 +33,7 @@
 //!   compiler does not harm the host's process.
 //! - A guest uses only imports that its manifest lists, the operator grants, and the running callback may use.
 //! - An HTTP request goes only to servers that both the manifest and the operator allow, and only to an address that was
-//!   checked. The host does not follow redirects.
+//!   checked. The same holds for each redirect, if the manifest asks the host to follow them.
 //! - Logs and errors about a guest do not contain its secrets.
 //! - The host checks the sizes of what a plugin returns: response keys have 1 to 64 bytes, digests have 32, and there
 //!   are no more items than the manifest allows.

@@ -9,6 +9,11 @@ pub trait Sources: fmt::Debug + Send + Sync {
     /// Returns the file and the line of the code at one of these offsets in the component's file. `offsets` lists the innermost function
     /// first.
     fn place(&self, offsets: &[usize]) -> Option<String>;
+
+    /// Returns the cause and the fix of a crash at these offsets, if the build knows more than the plugin's own message.
+    fn advice(&self, _offsets: &[usize]) -> Option<String> {
+        None
+    }
 }
 
 /// Returns the offsets, in the component's file, of the trapping instruction and its callers.

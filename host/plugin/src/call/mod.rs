@@ -26,7 +26,7 @@ use crate::capability::chain::ChainReader;
 use crate::capability::config::Config;
 use crate::capability::log::Log;
 use crate::capability::secrets::Redactor;
-use crate::capability::wasi::CallContext;
+use crate::capability::wasi::{CallContext, ClockWait};
 use crate::capability::{
     CallSetup, CallState, ErrorHint, TooManyHostCalls, Transactions, chain, config, http, keyvalue, secrets,
 };
@@ -37,7 +37,7 @@ use crate::sandbox::memory::{MemoryLimiter, OutOfMemory};
 use crate::sandbox::slots::{CallSlot, CallSlots};
 use crate::sandbox::tenant::SandboxTenant;
 use crate::sandbox::threads::{GuestThreads, TICK_INTERVAL, Unfinished};
-use crate::text::engine_error;
+use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 use crate::usage::PluginUsage;
 use reuse::{CallReuse, KeptInstance, Reuse};
 
@@ -67,6 +67,8 @@ pub(crate) struct Program {
     pub http: Option<http::Access>,
     /// Whether the component imports WASI.
     pub wasi: bool,
+    /// Whether the component has Go's runtime.
+    pub is_go: bool,
     /// Redacts secrets from all text that comes from the guest.
     pub redactor: Arc<Redactor>,
     pub pre: InstancePre<CallState>,
@@ -161,7 +163,7 @@ impl Program {
             config,
             keyvalue: if is_nondeterministic { self.keyvalue.clone() } else { keyvalue::Access::default() },
             secrets: if is_nondeterministic { self.secrets.clone() } else { secrets::Access::default() },
-            wasi: self.wasi.then_some((context, http)),
+            wasi: self.wasi.then_some((CallContext { is_go: self.is_go, ..context }, http)),
             totals: Arc::clone(&self.usage.totals),
             sources: self.sources.clone(),
         }
@@ -364,18 +366,32 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
     if error.is::<TooManyHostCalls>() {
         return CallError::HostCalls { max: MAX_HOST_CALLS };
     }
+    if error.is::<ClockWait>() {
+        return CallError::Trap(state.log.hint.explain(ClockWait.to_string()));
+    }
+    let crash = state.wasi.as_ref().and_then(|wasi| wasi.crash());
+    let explain = |ending: String| {
+        let why = crash.as_deref().map_or(ending, |cause| clean(cause, MAX_TEXT_BYTES));
+        let why = state.log.hint.explain(why);
+        match state.sources.as_ref().and_then(|sources| sources.advice(&offsets(error))) {
+            Some(advice) => CallError::Trap(format!("{why}; {advice}")),
+            None => CallError::Trap(why),
+        }
+    };
     match error.downcast_ref::<Trap>() {
         Some(Trap::OutOfFuel) => CallError::OutOfFuel,
         Some(Trap::Interrupt) => CallError::Deadline,
         _ if state.memory.refused => CallError::Memory,
-        // The hint is probably a panic message, which is more useful than the addresses in a backtrace.
-        Some(trap) if !state.log.hint.is_empty() => CallError::Trap(state.log.hint.explain(trap.to_string())),
+        // A panic's message, printed or logged, is more useful than the addresses in a backtrace.
+        Some(trap) if crash.is_some() || !state.log.hint.is_empty() => explain(trap.to_string()),
         Some(trap) => match state.sources.as_ref().and_then(|sources| sources.place(&offsets(error))) {
             Some(location) => CallError::Trap(format!("{trap}, at {location}")),
             None => CallError::Trap(text()),
         },
-        // The guest called WASI's `exit`.
-        None if error.is::<I32Exit>() => CallError::Trap(state.log.hint.explain(text())),
-        None => other(text()),
+        None => match error.downcast_ref::<I32Exit>() {
+            // The guest called WASI's `exit`.
+            Some(exit) => explain(exit.to_string()),
+            None => other(text()),
+        },
     }
 }

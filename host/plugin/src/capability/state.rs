@@ -108,6 +108,10 @@ impl CallState {
         self.wasi.as_mut().is_none_or(|wasi| wasi.end())
     }
 
+    pub(crate) fn host_calls(&self) -> u32 {
+        self.host_calls
+    }
+
     /// Counts a host call. Every import calls this first. An error ends the guest's call.
     pub(crate) fn count_host_call(&mut self) -> wasmtime::Result<()> {
         self.host_calls = self.host_calls.saturating_add(1);

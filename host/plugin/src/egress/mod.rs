@@ -28,7 +28,7 @@ const MAX_QUOTED_BYTES: usize = 64;
 /// contains headers that the guest must not see.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
-/// Why a plugin's HTTP request is not sent. Text that comes from the guest is truncated and escaped.
+/// Why a plugin's HTTP request is not sent, or its response is refused. Text that comes from the guest is truncated and escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The plugin used an HTTP method that the host never sends. CONNECT and TRACE are among these, because they would
@@ -86,6 +86,22 @@ pub enum Denied {
     /// The DNS lookup of the host name returned no address.
     #[error("{0} has no address: check the name and this machine's DNS")]
     NoAddress(String),
+    /// A request was redirected more often than `http.redirects` in `avs.toml` allows. The redirects may form a loop.
+    #[error("a request may follow {0} redirects: request the final URL, or raise `http.redirects` in avs.toml")]
+    TooManyRedirects(u32),
+    /// The `Location` header of a redirect is neither an absolute nor a relative URL.
+    #[error("the server's `Location` header is not a valid URL: request the final URL")]
+    RedirectLocation,
+    /// A request over https was redirected to http, where anybody on the path could read it and forge the response.
+    #[error("{0} is not encrypted, but the request was: request an https URL that does not redirect to http")]
+    RedirectDowngrade(String),
+    /// A redirect leads to another scheme, host or port, and its URL contains one of the plugin's secrets. Or it would send the request's
+    /// body there, and the plugin has secrets: the host cannot tell whether a body is derived from one.
+    #[error("{0} is another origin, and the URL or the body may contain a secret: request the final URL")]
+    RedirectSecret(String),
+    /// `http.gzip` is set, and a response with `Content-Encoding: gzip` is corrupt or ends early.
+    #[error("the response is not valid gzip: retry, or remove `http.gzip` from avs.toml")]
+    Gzip,
 }
 
 impl Denied {
@@ -107,6 +123,11 @@ impl Denied {
             Self::ResponseSize(_) => "egress-response-size",
             Self::AddressBlocked { .. } => "egress-address-blocked",
             Self::NoAddress(_) => "egress-no-address",
+            Self::TooManyRedirects(_) => "egress-too-many-redirects",
+            Self::RedirectLocation => "egress-redirect-location",
+            Self::RedirectDowngrade(_) => "egress-redirect-downgrade",
+            Self::RedirectSecret(_) => "egress-redirect-secret",
+            Self::Gzip => "egress-gzip",
         }
     }
 }

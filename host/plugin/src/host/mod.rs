@@ -243,6 +243,7 @@ impl Host {
             secrets,
             http,
             wasi,
+            is_go: report.is_go,
             redactor,
             pre,
             tenant: Arc::clone(&tenant.sandbox),

@@ -21,7 +21,7 @@ use wasmparser::component_types::ComponentEntityType;
 use wasmparser::types::Types;
 use wasmparser::{
     BinaryReaderError, ComponentAlias, ComponentExternalKind, ComponentOuterAliasKind, ComponentTypeRef, Encoding,
-    FunctionBody, Parser, Payload, ValidPayload, Validator, WasmFeatures,
+    FunctionBody, KnownCustom, Parser, Payload, ValidPayload, Validator, WasmFeatures,
 };
 use wasmtime::Engine;
 
@@ -55,6 +55,8 @@ pub struct Report {
     /// The imports, in the order in which the component declares them.
     pub imports: Vec<Interface>,
     pub exports: Vec<Interface>,
+    /// Whether Go's own compiler built one of its modules.
+    pub(crate) is_go: bool,
     tally: Tally,
 }
 
@@ -124,6 +126,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         extents: Extents::default(),
         imports: Vec::new(),
         exports: Vec::new(),
+        is_go: false,
     };
     let mut types = None;
     for payload in Parser::new(0).parse_all(bytes) {
@@ -143,6 +146,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         bytes: bytes.len(),
         imports: interfaces(&pass.imports, true),
         exports: interfaces(&pass.exports, false),
+        is_go: pass.is_go,
         tally: pass.tally,
     })
 }
@@ -159,6 +163,14 @@ fn functions(types: &Types, name: &str, is_import: bool) -> Vec<String> {
     functions.map(|(name, _)| clean(name, MAX_TEXT_BYTES)).collect()
 }
 
+/// Whether this is a `producers` section that names Go's compiler. Custom sections need not be valid, so errors are ignored.
+fn names_go_compiler(payload: &Payload<'_>) -> bool {
+    let Payload::CustomSection(section) = payload else { return false };
+    let KnownCustom::Producers(fields) = section.as_known() else { return false };
+    let fields = fields.into_iter().map_while(Result::ok);
+    fields.flat_map(|field| field.values.into_iter().map_while(Result::ok)).any(|tool| tool.name == "Go cmd/compile")
+}
+
 /// The state of one pass over a component.
 struct Pass<'a> {
     component_bytes: &'a [u8],
@@ -169,6 +181,7 @@ struct Pass<'a> {
     /// Names of the outermost component's imports and exports.
     imports: Vec<String>,
     exports: Vec<String>,
+    is_go: bool,
 }
 
 impl Pass<'_> {
@@ -176,6 +189,7 @@ impl Pass<'_> {
     /// is too large takes too long. Returns the component's types when this was its last part.
     fn take(&mut self, payload: &Payload<'_>) -> Result<Option<Types>, LoadError> {
         self.count(payload)?;
+        self.is_go |= names_go_compiler(payload);
         if let Payload::ComponentTypeSection(section) = payload {
             types::section(section, self.component_bytes, &mut self.validator, &mut self.extents, &mut self.tally)?;
             return Ok(None);

@@ -125,14 +125,27 @@ pub struct Http {
     /// Maximum number of requests in one call.
     #[serde(with = "Number::<1, 64>")]
     pub requests_per_call: u32,
+    /// Whether the host asks servers for gzip and decompresses their responses. `response-bytes` then limits the decompressed body.
+    /// Nodes of release 0.2 refuse this key.
+    pub gzip: bool,
+    /// Maximum number of redirects that the host follows for one request. With 0, the plugin gets the redirect itself. Each redirect
+    /// must match `allow`, and counts towards `requests-per-call` and `timeout`. Nodes of release 0.2 refuse this key.
+    #[serde(with = "Number::<0, 10>")]
+    pub redirects: u32,
 }
 
 impl Default for Http {
     fn default() -> Self {
-        let request_bytes = 64 * KIB;
-        let response_bytes = MIB;
-        let timeout = Duration::from_secs(5);
-        Self { allow: Vec::new(), request_bytes, response_bytes, timeout, concurrency: 4, requests_per_call: 8 }
+        Self {
+            allow: Vec::new(),
+            request_bytes: 64 * KIB,
+            response_bytes: MIB,
+            timeout: Duration::from_secs(5),
+            concurrency: 4,
+            requests_per_call: 8,
+            gzip: false,
+            redirects: 0,
+        }
     }
 }
 

@@ -79,7 +79,7 @@ fn callback(export: &'static str, service: Option<&Service>, task: Option<u32>, 
     let context = service.map_or(CallContext::default(), |service| CallContext {
         chain_id: service.chain_id,
         service_manager: service.service_manager,
-        time: 0,
+        ..CallContext::default()
     });
     let avs = service.map(|service| service.avs.clone());
     Callback { export, avs, task, context, uses, hint: ErrorHint::default() }

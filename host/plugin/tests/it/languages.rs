@@ -1,6 +1,6 @@
-//! One AVS in three languages. Each returns the same bytes and refusals, and equal calls use equal fuel.
+//! One AVS in four languages. Each returns the same bytes and refusals, and equal calls use equal fuel.
 //!
-//! Ignored by default, because the components need tools from npm and PyPI. `cargo xtask test languages` builds them,
+//! Ignored by default, because the components need Go, npm and PyPI. `cargo xtask test languages` builds them,
 //! runs this test, and fails if it wrote no figures.
 
 use std::fmt::Write as _;
@@ -12,8 +12,9 @@ use eigenshift_testing::sandbox::fixtures::{chain, host, peer, task};
 use eigenshift_types::logic::{AggregateKey, PeerResponse, Signable, Task};
 use eigenshift_types::{Bundle, Bytes, ResponseKey, U256, keccak256};
 
-/// The same plugin in Rust, JavaScript and Python.
-const PLUGINS: [&str; 3] = ["incredible-squaring", "incredible-squaring-js", "incredible-squaring-py"];
+/// The same plugin in Rust, Go, JavaScript and Python.
+const PLUGINS: [&str; 4] =
+    ["incredible-squaring", "incredible-squaring-go", "incredible-squaring-js", "incredible-squaring-py"];
 
 /// One call and its result, which is equal in every language.
 struct Case {
@@ -184,7 +185,7 @@ async fn load(host: &Host, folder: &Path, name: &str, more: &str) -> (Plugin, us
 }
 
 #[tokio::test]
-#[ignore = "needs the plugins in JavaScript and Python: run `cargo xtask test languages`"]
+#[ignore = "needs the plugins in Go, JavaScript and Python: run `cargo xtask test languages`"]
 async fn every_language_gives_the_same_bytes_and_refusals_for_the_same_fuel_each_time() {
     let folder = eigenshift_testing::components();
     let host = host();

@@ -29,6 +29,8 @@ response-bytes = 2
 timeout = "1500ms"
 concurrency = 3
 requests-per-call = 5
+gzip = true
+redirects = 2
 
 [keyvalue]
 bytes = 8192
@@ -99,8 +101,19 @@ fn defaults_are_finite() {
     assert_eq!((parsed.http.request_bytes, parsed.http.response_bytes), (64 * 1024, 1024 * 1024));
     assert_eq!((parsed.http.timeout, parsed.http.concurrency), (Duration::from_secs(5), 4));
     assert_eq!(parsed.http.requests_per_call, 8);
+    assert_eq!((parsed.http.gzip, parsed.http.redirects), (false, 0));
     let quota = Keyvalue { bytes: 16 << 20, keys: 10_000, value_bytes: 64 << 10, operations_per_call: 256 };
     assert_eq!(parsed.keyvalue, quota);
+}
+
+#[test]
+fn gzip_and_redirects_are_parsed_strictly() {
+    for (valid, invalid) in
+        [("gzip = true", "gzip = \"yes\""), ("redirects = 2", "redirects = 11"), ("redirects = 2", "redirects = true")]
+    {
+        let error = Manifest::parse(&EVERYTHING.replace(valid, invalid)).unwrap_err();
+        assert_eq!(error.code(), "manifest-value", "{error}");
+    }
 }
 
 #[test]
@@ -117,6 +130,7 @@ fn every_key_is_read() {
     assert_eq!((parsed.http.request_bytes, parsed.http.response_bytes), (1, 2));
     assert_eq!((parsed.http.timeout, parsed.http.concurrency), (Duration::from_millis(1500), 3));
     assert_eq!(parsed.http.requests_per_call, 5);
+    assert_eq!((parsed.http.gzip, parsed.http.redirects), (true, 2));
     let quota = Keyvalue { bytes: 8192, keys: 7, value_bytes: 100, operations_per_call: 9 };
     assert_eq!(parsed.keyvalue, quota);
     let config: Vec<_> =
@@ -314,7 +328,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 14);
+    assert_eq!(count, 15);
 }
 
 #[test]

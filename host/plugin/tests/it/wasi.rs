@@ -2,7 +2,7 @@
 
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::inspect;
-use eigenshift_plugin::{Grants, Host, LoadError, Manifest, Plugin};
+use eigenshift_plugin::{Grants, Host, LoadError, Manifest, Plugin, SecretValue, TenantOptions};
 use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, host, load, options, task};
 use eigenshift_testing::sandbox::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
 use eigenshift_types::Bytes;
@@ -165,6 +165,58 @@ async fn a_short_sleep_works_and_a_long_one_ends_at_the_deadline() {
 }
 
 #[tokio::test]
+async fn the_monotonic_clock_never_shows_zero() {
+    let mut guest = guest(&format!("{} {}", look(), answer(OUT, LOOKED)));
+    guest.body("describe", "(if (i64.eqz (call $monotonic)) (then unreachable)) (i32.const 16)");
+    let seen = looked(&load(&guest).await.unwrap(), &Task { reference_time: 0, ..task() }).await;
+    assert_eq!(seen[..8], 0_u64.to_le_bytes());
+    assert_eq!(seen[8..16], 1_u64.to_le_bytes());
+}
+
+#[tokio::test]
+async fn waiting_for_the_clock_in_go_ends_with_the_fix() {
+    let mut looping =
+        guest("(loop $l (drop (call $monotonic)) (call $block (call $after (i64.const 1))) (br $l)) unreachable");
+    // Go's first sleep already ends the call, however long it is.
+    let mut go = guest("(call $block (call $after (i64.const 3600000000000))) unreachable");
+    for guest in [&mut looping, &mut go] {
+        guest.beside.push(r#"(module (@producers (processed-by "Go cmd/compile" "go1.25")))"#.to_owned());
+        let error = load(guest).await.unwrap().on_task_request(&task(), chain()).await.unwrap_err();
+        let is_explained = |text: &str| text.starts_with("clock-wait") && text.contains("retry-after-ms");
+        assert!(matches!(&error, CallError::Trap(text) if is_explained(text)), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_crash_shows_its_redacted_cause_even_without_a_log() {
+    const SECRET: &str = "s3cr3t-of-the-operator";
+    let go = format!("panic: bad key {SECRET}\n\ngoroutine 1 [running]:\n{}", "main.f()\n".repeat(100));
+    let rust = format!("\nthread 'main' panicked at src/lib.rs:3:5:\nbad key {SECRET}");
+    for (printed, ending, cause) in [
+        (go, "(call $exit (i32.const 1)) unreachable", "panic: bad key [redacted]"),
+        (rust, "unreachable", "thread 'main' panicked at src/lib.rs:3:5: bad key [redacted]"),
+    ] {
+        for imports in [r#"["secrets"]"#, r#"["secrets", "log"]"#] {
+            let len = printed.len();
+            let mut guest = guest(&format!(
+                "(call $write (call $stderr) (i32.const 10000) (i32.const {len}) (i32.const {OUT})) {ending}"
+            ));
+            guest.imports.push_str(r#"(import "wasi:cli/stderr@0.2.0" "get-stderr" (func $stderr (result i32)))"#);
+            guest.world.push_str("import wasi:cli/stderr@0.2.0;");
+            guest.extra = format!("(data (i32.const 10000) \"{}\")", printed.replace('\n', "\\n"));
+            guest.manifest = manifest(&format!("imports = {imports}\nsecrets = [\"key\"]"), "");
+            let secrets =
+                [("key".to_owned(), SecretValue::new(SECRET.as_bytes().to_vec()).unwrap())].into_iter().collect();
+            let host = host();
+            let tenant = host.tenant_with(TenantOptions { secrets, ..TenantOptions::default() });
+            let plugin = host.load_for(&tenant, guest.bundle(), &Grants::all()).await.unwrap();
+            let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
+            assert_eq!(error, CallError::Trap(cause.to_owned()));
+        }
+    }
+}
+
+#[tokio::test]
 async fn there_are_no_sockets() {
     let mut guest = Guest::with("on-task-request", &format!("(drop (call $network)) {}", answer(ANSWER, 4)));
     guest.imports =
@@ -172,6 +224,7 @@ async fn there_are_no_sockets() {
     guest.world.push_str("import wasi:sockets/instance-network@0.2.0;");
     let error = host().load(guest.bundle(), &Grants::all()).await.unwrap_err();
     assert_eq!(error, LoadError::UnknownImport { name: "wasi:sockets/instance-network@0.2.0".to_owned() });
+    assert!(error.to_string().contains("wasi:http"), "{error}");
 }
 
 #[test]

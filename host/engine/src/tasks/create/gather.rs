@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::Group;
 use eigenshift_ledger::TriggerId;
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError, ObserveSettings};
 use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec, frame};
 use futures::StreamExt;
@@ -19,9 +20,10 @@ use crate::tasks::common::observe::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
-/// An error quotes the reasons of at most this many members, each truncated to this many characters.
+/// An error quotes at most this many different reasons.
 const MAX_REASONS: usize = 4;
-const MAX_REASON_CHARS: usize = 200;
+/// Fits a plugin's longest message (1 KiB) and the host's words before it. Advice comes last, so an honest reason is never truncated.
+const MAX_REASON_CHARS: usize = 1280;
 
 /// Why the leader has no usable observations for a task.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +53,30 @@ impl GatherError {
 
 /// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
 pub(crate) async fn gather(
+    ctx: &AvsContext,
+    observation_service: &ObservationService,
+    observer: &dyn Observer,
+    trigger: &TriggerId,
+    spec: &TaskSpec,
+    set: &OperatorSet,
+) -> Result<Bytes, GatherError> {
+    let gathered = observed_request(ctx, observation_service, observer, trigger, spec, set).await;
+    if let (Err(reason), Some(question)) = (&gathered, QuestionId::of_trigger(trigger, spec.reference_block.number)) {
+        // `eigenshift dev` reads these fields.
+        tracing::debug!(%question, %reason, "a question has no usable observations");
+    }
+    // `eigenshift dev` reads these too: the ledger has no record of a timer's attempts.
+    match (trigger, &gathered) {
+        (TriggerId::Timer { name, .. }, Ok(_)) => tracing::debug!(timer = %name, "a timer has its observations"),
+        (TriggerId::Timer { name, .. }, Err(reason)) => {
+            tracing::debug!(timer = %name, %reason, "a timer has no usable observations");
+        }
+        _ => {}
+    }
+    gathered
+}
+
+async fn observed_request(
     ctx: &AvsContext,
     observation_service: &ObservationService,
     observer: &dyn Observer,
@@ -136,16 +162,35 @@ async fn collect(
                     deadline = deadline.min(clock.monotonic() + wait);
                 }
             }
-            Err(why) => drop(
-                reasons
-                    .insert(node, why.chars().filter(|letter| !letter.is_control()).take(MAX_REASON_CHARS).collect()),
-            ),
+            Err(why) => drop(reasons.insert(node, bounded_reason(&why))),
         }
     }
     let Some(missing) = missing else { return Ok(entries) };
-    let reasons: String = reasons.iter().take(MAX_REASONS).map(|(node, why)| format!("; node {node}: {why}")).collect();
+    let reasons = format_reasons(&reasons);
     let is_invalid = missing_stake(rules.set, rules.quorums, rejecting_operators.into_iter()).is_none();
     Err(GatherError::TooFewObservers { missing, reasons, is_invalid })
+}
+
+/// Makes another member's text safe for the log.
+fn bounded_reason(why: &str) -> String {
+    let mut letters = why.chars().filter(|letter| !letter.is_control());
+    let start: String = letters.by_ref().take(MAX_REASON_CHARS).collect();
+    if letters.next().is_some() { format!("{start}...") } else { start }
+}
+
+/// Quotes each reason once, with the nodes that gave it. Usually all give the same one.
+fn format_reasons(reasons: &BTreeMap<NodeId, String>) -> String {
+    let mut groups: Vec<(&String, Vec<String>)> = Vec::new();
+    for (node, why) in reasons {
+        match groups.iter_mut().find(|(known, _)| *known == why) {
+            Some((_, nodes)) => nodes.push(node.to_string()),
+            None => groups.push((why, vec![node.to_string()])),
+        }
+    }
+    let quote = |(why, nodes): &(&String, Vec<String>)| {
+        format!("; {} {}: {why}", if nodes.len() == 1 { "node" } else { "nodes" }, nodes.join(", "))
+    };
+    groups.iter().take(MAX_REASONS).map(quote).collect()
 }
 
 async fn request_observation(
@@ -156,4 +201,23 @@ async fn request_observation(
     // This timeout is only a backstop: the caller's `GATHER_TIMEOUT` expires first.
     let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
     frame::from_canonical(&reply).map_err(|_| RequestCode::Malformed.error("its reply is not a valid observation"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugins_longest_reason_keeps_its_advice() {
+        let why = CallError::Guest(format!("{:>1024}", "add the host to avs.toml")).to_string();
+        assert_eq!(bounded_reason(&why), why);
+        let endless = bounded_reason(&"a\n".repeat(10 * MAX_REASON_CHARS));
+        assert_eq!(endless, format!("{}...", "a".repeat(MAX_REASON_CHARS)));
+    }
+
+    #[test]
+    fn equal_reasons_are_quoted_once() {
+        let reasons = [(1, "no key"), (2, "too slow"), (3, "no key")].map(|(node, why)| (NodeId(node), why.to_owned()));
+        assert_eq!(format_reasons(&BTreeMap::from(reasons)), "; nodes 1, 3: no key; node 2: too slow");
+    }
 }

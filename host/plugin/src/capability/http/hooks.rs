@@ -5,12 +5,11 @@ use std::sync::atomic::Ordering;
 
 use http::Request;
 use http_body_util::BodyExt;
-use tokio::sync::Semaphore;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, ForbiddenHeaderFilter, RequestOptions, Result, WasiBody, WasiHttpHooks};
 
 use super::Client;
-use super::send::{Exchange, SendError, StreamingResponse, is_forbidden, to_wasi_error};
+use super::send::{CallRequests, Exchange, SendError, StreamingResponse, is_forbidden, to_wasi_error};
 use crate::capability::ErrorHint;
 use crate::capability::secrets::Redactor;
 use crate::egress::Denied;
@@ -29,58 +28,66 @@ pub(crate) struct Access {
     pub plugin: Arc<str>,
     pub redactor: Arc<Redactor>,
     pub totals: Arc<Totals>,
-    /// Requests that the call has sent so far.
+    /// Requests that an earlier attempt of the call has sent.
     pub sent: u32,
     pub hint: ErrorHint,
 }
 
 impl Access {
     /// Counts and logs a refused request, and returns the error for the guest.
-    fn refuse(&self, denied: &Denied) -> Error {
-        self.totals.http_refused.fetch_add(1, Ordering::Relaxed);
-        self.record_denial(denied);
-        to_wasi_error(denied)
+    fn explain(&self, failure: SendError) -> Error {
+        let why = failure.to_string();
+        match failure {
+            SendError::Denied(denied) | SendError::Redirect(denied) => {
+                self.totals.http_refused.fetch_add(1, Ordering::Relaxed);
+                self.record_denial(denied.code(), &why);
+                to_wasi_error(&denied)
+            }
+            SendError::Error(error) => self.record_body_error(error),
+        }
     }
 
-    /// Records the reason if the error was caused by a body size limit.
-    fn record_size_limit_error(&self, error: Error) -> Error {
-        match error {
-            Error::HttpRequestBodySize(_) => self.record_denial(&Denied::RequestSize(self.limits.request_bytes)),
-            Error::HttpResponseBodySize(_) => self.record_denial(&Denied::ResponseSize(self.limits.response_bytes)),
-            _ => {}
-        }
+    /// Records the reason if this host refused a body.
+    fn record_body_error(&self, error: Error) -> Error {
+        let denied = match error {
+            Error::HttpRequestBodySize(_) => Denied::RequestSize(self.limits.request_bytes),
+            Error::HttpResponseBodySize(_) => Denied::ResponseSize(self.limits.response_bytes),
+            Error::HttpResponseContentCoding(_) => Denied::Gzip,
+            _ => return error,
+        };
+        self.record_denial(denied.code(), &denied.to_string());
         error
     }
 
-    fn record_denial(&self, denied: &Denied) {
-        let why = self.redactor.text(&denied.to_string());
+    fn record_denial(&self, code: &'static str, why: &str) {
+        let why = self.redactor.text(why);
         if let Some(answers) = &self.client.policy.answers {
             answers.denied(&why);
         }
         self.hint.set(&why);
         let plugin = &*self.plugin;
-        let code = denied.code();
         tracing::debug!(target: "eigenshift_plugin::egress", plugin, code, "request refused: {why}");
     }
 }
 
 /// Handles the HTTP requests of one plugin call. If `access` is `None`, every request is denied.
 pub(crate) struct Hooks {
-    access: Option<Access>,
+    access: Option<(Access, Arc<CallRequests>)>,
     hint: ErrorHint,
-    /// Each open request of the call holds one permit.
-    slots: Arc<Semaphore>,
 }
 
 impl Hooks {
     pub(crate) fn new(access: Option<Access>, hint: ErrorHint) -> Self {
-        let slots = access.as_ref().map_or(0, |access| access.limits.concurrency as usize);
-        Self { access, hint, slots: Arc::new(Semaphore::new(slots)) }
+        let access = access.map(|access| {
+            let call = CallRequests::new(&access.limits, access.sent, Arc::clone(&access.totals));
+            (access, Arc::new(call))
+        });
+        Self { access, hint }
     }
 
     /// Returns how many requests the call has sent. Some may still be in flight.
     pub(crate) fn sent(&self) -> u32 {
-        self.access.as_ref().map_or(0, |access| access.sent)
+        self.access.as_ref().map_or(0, |(_, call)| call.sent())
     }
 }
 
@@ -118,38 +125,36 @@ impl WasiHttpHooks for Hooks {
         options: Option<RequestOptions>,
         _processed: Box<dyn Future<Output = Result<()>> + Send>,
     ) -> ResponseFuture {
-        let Some(access) = &mut self.access else {
+        let Some((access, call)) = &self.access else {
             self.hint.set_denied(Import::Http);
             return fail(Error::HttpRequestDenied);
         };
-        if access.sent >= access.limits.requests_per_call {
-            return fail(access.refuse(&Denied::TooMany(access.limits.requests_per_call)));
+        if let Err(denied) = call.count(&access.limits) {
+            return fail(access.explain(denied.into()));
         }
-        access.sent += 1;
-        access.totals.http_requests.fetch_add(1, Ordering::Relaxed);
         let method = request.method().as_str();
         let url = request.uri().to_string();
         let target = match access.client.decide(&access.limits, method, &url) {
             Ok(target) => target,
-            Err(denied) => return fail(access.refuse(&denied)),
+            Err(denied) => return fail(access.explain(denied.into())),
         };
         let exchange = Exchange {
             target,
             request,
             options: options.unwrap_or_default(),
             limits: Arc::clone(&access.limits),
-            call_slots: Arc::clone(&self.slots),
+            call: Arc::clone(call),
+            redactor: Arc::clone(&access.redactor),
         };
         let access = access.clone();
         let sending = async move {
             let outcome = access.client.send(exchange).await;
             let StreamingResponse { response, connection } = match outcome {
                 Ok(outcome) => outcome,
-                Err(SendError::Denied(denied)) => return Err(access.refuse(&denied)),
-                Err(SendError::Error(error)) => return Err(access.record_size_limit_error(error)),
+                Err(failure) => return Err(access.explain(failure)),
             };
             let response =
-                response.map(|body| body.map_err(move |error| access.record_size_limit_error(error)).boxed_unsync());
+                response.map(|body| body.map_err(move |error| access.record_body_error(error)).boxed_unsync());
             Ok((response, Box::new(connection) as Connection))
         };
         Box::new(sending)

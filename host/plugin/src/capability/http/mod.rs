@@ -5,16 +5,22 @@
 //! 2. resolves the host name, once,
 //! 3. removes the blocked addresses and dials one of the others.
 //!
-//! Redirects are not followed. The guest reads a redirect like any other response and may send a new request, which is
-//! checked again. Nothing is decompressed, so the byte limits also bound what the guest has to read.
+//! By default, the guest reads a response as the server sent it. If the manifest asks for it, the host decompresses gzip, and follows
+//! redirects. Each redirect is a request of its own, and passes the same three steps.
 //!
 //! - `hooks`: called by wasmtime for each request.
+//! - `redirect`: which request follows a redirect.
+//! - `request`: the default headers and the length of a request.
 //! - `send`: one request and its response.
+//! - `gzip`: decompresses a response.
 //! - `wire`: counts and limits the bytes of a request and its response.
 //! - `tls`: the certificate authorities.
 //! - this module: the operator's policy, and the client that all requests of one AVS share.
 
+mod gzip;
 mod hooks;
+mod redirect;
+mod request;
 mod send;
 #[cfg(test)]
 mod tests;
@@ -38,6 +44,8 @@ pub use tls::{Roots, RootsError};
 
 /// Replaces the network for a plugin's requests, in tests that replay recorded responses. All checks and limits still
 /// apply, but there is no DNS lookup and https needs no root certificates.
+///
+/// Each redirect that the host follows is a request of its own. With `http.gzip`, `learn` gets the decompressed response.
 pub trait Answers: fmt::Debug + Send + Sync {
     /// Returns the response to an allowed request. If this returns `None`, the request fails as if the server were unreachable.
     /// `request` has an absolute URL, with the host in lower case. The port is omitted if it is the scheme's default.

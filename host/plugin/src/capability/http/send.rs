@@ -1,29 +1,34 @@
-//! Send one request: resolve the name once, check the addresses, dial one of them, and return the response unchanged.
+//! Send one request: resolve the name once, check the addresses, dial one of them, and return the response.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use eigenshift_env::Stream;
 use eigenshift_env::dial::race;
 use eigenshift_types::Bytes;
-use futures::future::{BoxFuture, Either, join, select};
+use futures::future::{BoxFuture, Either, select, try_join};
 use futures::{FutureExt, TryFutureExt};
-use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue};
-use http::{Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Full};
+use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
+use http::{Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::BodyExt;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
 use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiBody};
 
-use super::Client;
+use super::redirect::{Hop, Redirect};
+use super::request::complete;
 use super::tls::server_name;
-use super::wire::{AbortReason, AbortSignal, LimitedBody, MeteredStream};
+use super::wire::{AbortReason, AbortSignal, LimitedBody, MeteredStream, content_length, in_memory};
+use super::{Client, gzip};
+use crate::capability::secrets::Redactor;
 use crate::egress::{Denied, Host, Policy, Scheme, Target, filter};
 use crate::manifest::Http;
+use crate::usage::Totals;
 
 const MAX_REQUEST_HEADERS: usize = 64;
 const MAX_REQUEST_HEADER_BYTES: usize = 32 * 1024;
@@ -36,6 +41,8 @@ const MAX_RESOLVED_ADDRESSES: usize = 64;
 pub(super) enum SendError {
     #[error(transparent)]
     Denied(#[from] Denied),
+    #[error("a redirect was not followed: {0}")]
+    Redirect(Denied),
     #[error(transparent)]
     Error(#[from] Error),
 }
@@ -54,6 +61,12 @@ pub(super) fn to_wasi_error(denied: &Denied) -> Error {
         Denied::ResponseSize(_) => Error::HttpResponseBodySize(None),
         Denied::AddressBlocked { .. } => Error::DestinationIpProhibited,
         Denied::NoAddress(_) => Error::DnsError { rcode: None, info_code: None },
+        Denied::TooManyRedirects(_) => Error::LoopDetected,
+        // `wasi:http` has no code for these, and only its catch-all carries a text.
+        Denied::RedirectLocation | Denied::RedirectDowngrade(_) | Denied::RedirectSecret(_) => {
+            Error::InternalError(Some(format!("{}: {denied}", denied.code())))
+        }
+        Denied::Gzip => Error::HttpResponseContentCoding(Some("gzip".to_owned())),
     }
 }
 
@@ -74,8 +87,37 @@ pub(super) struct Exchange {
     pub request: Request<WasiBody>,
     pub options: RequestOptions,
     pub limits: Arc<Http>,
-    /// Each open request of the call holds one permit.
-    pub call_slots: Arc<Semaphore>,
+    pub call: Arc<CallRequests>,
+    /// Finds the secrets that a redirect must not carry to another origin.
+    pub redactor: Arc<Redactor>,
+}
+
+/// What the requests of one call share.
+pub(super) struct CallRequests {
+    /// Each open request holds one permit.
+    slots: Arc<Semaphore>,
+    /// Includes the redirects that were followed.
+    sent: AtomicU32,
+    totals: Arc<Totals>,
+}
+
+impl CallRequests {
+    pub(super) fn new(limits: &Http, sent: u32, totals: Arc<Totals>) -> Self {
+        Self { slots: Arc::new(Semaphore::new(limits.concurrency as usize)), sent: AtomicU32::new(sent), totals }
+    }
+
+    pub(super) fn sent(&self) -> u32 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    /// Counts a request, unless the call has reached its limit.
+    pub(super) fn count(&self, limits: &Http) -> Result<(), Denied> {
+        let max = limits.requests_per_call;
+        let next = |sent: u32| (sent < max).then(|| sent + 1);
+        self.sent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).map_err(|_| Denied::TooMany(max))?;
+        self.totals.http_requests.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
 }
 
 fn check_head(headers: &HeaderMap, limits: &Http) -> Result<(), Error> {
@@ -95,10 +137,6 @@ fn check_head(headers: &HeaderMap, limits: &Http) -> Result<(), Error> {
     }
 }
 
-fn content_length(headers: &HeaderMap) -> Option<u64> {
-    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
-}
-
 fn tls_error(error: &std::io::Error) -> Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
@@ -108,18 +146,19 @@ fn tls_error(error: &std::io::Error) -> Error {
 }
 
 impl Client {
-    /// Sends a request. The timeout covers everything from the wait for a free slot to the last byte of the response's
-    /// body.
+    /// Sends a request. The timeout covers everything from the wait for a free slot, through all redirects, to the last byte
+    /// of the response's body.
     pub(super) async fn send(&self, exchange: Exchange) -> Result<StreamingResponse, SendError> {
         check_head(exchange.request.headers(), &exchange.limits)?;
         let abort = Arc::new(AbortSignal::default());
         let deadline = self.clock.sleep(exchange.limits.timeout);
-        let work = pin!(self.exchange(exchange, Arc::clone(&abort)));
+        let work = pin!(self.send_in_slot(exchange, Arc::clone(&abort)));
         match select(work, deadline).await {
             Either::Right(_) => Err(Error::HttpResponseTimeout.into()),
             Either::Left((outcome, deadline)) => {
-                let StreamingResponse { response, connection } = outcome?;
+                let (StreamingResponse { response, connection }, permits) = outcome?;
                 let connection = async move {
+                    let _permits = permits;
                     if let Either::Right(_) = select(connection, deadline).await {
                         abort.set(AbortReason::TimedOut);
                     }
@@ -130,40 +169,94 @@ impl Client {
         }
     }
 
-    async fn exchange(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
-        let Some(recordings) = &self.policy.answers else { return self.send_over_network(exchange, abort).await };
-        let limits = Arc::clone(&exchange.limits);
-        let buffered_request = buffer_request(&exchange.target, exchange.request, &limits, &abort).await?;
+    /// Waits for a slot, then sends the request and follows its redirects. The slot comes first, because it also bounds the number of
+    /// buffered bodies. Returns its permits, which the caller holds until the response ends.
+    async fn send_in_slot(
+        &self,
+        exchange: Exchange,
+        abort: Arc<AbortSignal>,
+    ) -> Result<(StreamingResponse, [OwnedSemaphorePermit; 2]), SendError> {
+        let Exchange { target, request, options, limits, call, redactor } = exchange;
+        let permits = [acquire(&call.slots).await?, acquire(&self.slots).await?];
+        let (request, body) = complete(request, &limits, &abort, &*self.clock).await?;
+        let mut hop = Hop::first(target, &request, body);
+        let mut reply = self.exchange(&hop.target, request, &options, &limits, &abort).await?;
+        let mut followed = 0;
+        loop {
+            let Some(redirect) = Redirect::of(&reply.response).filter(|_| limits.redirects > 0) else {
+                return Ok((reply, permits));
+            };
+            // This closes the connection. The body of a redirect is never read.
+            drop(reply);
+            if followed == limits.redirects {
+                return Err(Denied::TooManyRedirects(limits.redirects).into());
+            }
+            followed += 1;
+            hop = hop.follow(&redirect, &redactor).map_err(SendError::Redirect)?;
+            call.count(&limits).map_err(SendError::Redirect)?;
+            let target =
+                self.decide(&limits, hop.method.as_str(), &hop.uri.to_string()).map_err(SendError::Redirect)?;
+            reply = match self.exchange(&target, hop.request(), &options, &limits, &abort).await {
+                Err(SendError::Denied(denied)) => return Err(SendError::Redirect(denied)),
+                outcome => outcome?,
+            };
+        }
+    }
+
+    /// Gets the response to one request, from the recordings or the network.
+    async fn exchange(
+        &self,
+        target: &Target,
+        request: Request<WasiBody>,
+        options: &RequestOptions,
+        limits: &Http,
+        abort: &Arc<AbortSignal>,
+    ) -> Result<StreamingResponse, SendError> {
+        let Some(recordings) = &self.policy.answers else {
+            return self.send_over_network(target, request, options, limits, abort).await;
+        };
+        let buffered_request = buffer_request(target, request, limits, abort).await?;
         if let Some(response) = recordings.answer(&buffered_request) {
-            return Ok(from_memory(response, &limits)?);
+            return Ok(from_memory(buffered_request.method(), response, limits, abort)?);
         }
         if !recordings.is_online() {
             return Err(Error::ConnectionRefused.into());
         }
-        let request = buffered_request.clone().map(in_memory);
+        let request = buffered_request.clone().map(|body| in_memory(body.0));
         let StreamingResponse { response, connection } =
-            self.send_over_network(Exchange { request, ..exchange }, abort).await?;
+            self.send_over_network(target, request, options, limits, abort).await?;
         let (head, body) = response.into_parts();
-        // The body arrives only while the connection is polled.
-        let (body, _) = join(body.collect(), connection).await;
-        let response = Response::from_parts(head, Bytes::from(body?.to_bytes()));
+        // The body arrives only while the connection is polled. After an error in the body, the connection may never end.
+        let (body, ()) = try_join(body.collect(), connection).await?;
+        let response = Response::from_parts(head, Bytes::from(body.to_bytes()));
         recordings.learn(&buffered_request, &response);
-        Ok(from_memory(response, &limits)?)
+        Ok(from_memory(buffered_request.method(), response, limits, abort)?)
     }
 
     /// Sends a request over the network.
     async fn send_over_network(
         &self,
-        exchange: Exchange,
-        abort: Arc<AbortSignal>,
+        target: &Target,
+        request: Request<WasiBody>,
+        options: &RequestOptions,
+        limits: &Http,
+        abort: &Arc<AbortSignal>,
     ) -> Result<StreamingResponse, SendError> {
-        let Exchange { target, request, options, limits, call_slots } = exchange;
-        let permits = [acquire(&call_slots).await?, acquire(&self.slots).await?];
-        let connect_future = self.connect(&target, &limits, &abort);
+        let method = request.method().clone();
+        let connect_future = self.connect(target, limits, abort);
         let stream = self.with_timeout(options.connect_timeout, Error::ConnectionTimeout, connect_future).await?;
-        let response_future = send_on_connection(stream, to_origin_form(&target, request)?, &limits, &abort, permits)
-            .map_err(SendError::from);
-        self.with_timeout(options.first_byte_timeout, Error::ConnectionReadTimeout, response_future).await
+        let response_future =
+            send_on_connection(stream, to_origin_form(target, request)?, limits, abort).map_err(SendError::from);
+        let StreamingResponse { mut response, connection } =
+            self.with_timeout(options.first_byte_timeout, Error::ConnectionReadTimeout, response_future).await?;
+        if limits.gzip && gzip::is_compressed(&method, &response) {
+            // `MeteredStream` limits the compressed bytes.
+            response = gzip::decompress(response);
+        }
+        if let Some(bytes) = content_length(response.headers()).filter(|bytes| *bytes > limits.response_bytes) {
+            return Err(Error::HttpResponseBodySize(Some(bytes)).into());
+        }
+        Ok(StreamingResponse { response: limit_body(response, limits, abort), connection })
     }
 
     /// Runs a step under the timeout that the guest has set for it, if any. Fails with `on_timeout` when that expires.
@@ -281,31 +374,39 @@ async fn buffer_request(
     let (mut head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     head.uri = Uri::try_from(target.url(path)).map_err(|_| Error::HttpRequestUriInvalid)?;
-    let body = LimitedBody::request(body, limits.request_bytes, Arc::clone(abort)).collect().await?.to_bytes();
+    let body = LimitedBody::request(body, limits.request_bytes, Arc::clone(abort)).read_all().await?;
     Ok(Request::from_parts(head, body.into()))
 }
 
-fn in_memory(body: Bytes) -> WasiBody {
-    Full::new(body.0).map_err(|never| match never {}).boxed_unsync()
+fn limit_body(response: Response<WasiBody>, limits: &Http, abort: &Arc<AbortSignal>) -> Response<WasiBody> {
+    response.map(|body| LimitedBody::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync())
 }
 
 /// Wraps a buffered response for the guest.
-fn from_memory(response: Response<Bytes>, limits: &Http) -> Result<StreamingResponse, Error> {
+fn from_memory(
+    method: &Method,
+    response: Response<Bytes>,
+    limits: &Http,
+    abort: &Arc<AbortSignal>,
+) -> Result<StreamingResponse, Error> {
     let bytes = response.body().len() as u64;
     if bytes > limits.response_bytes {
         return Err(Error::HttpResponseBodySize(Some(bytes)));
     }
-    Ok(StreamingResponse { response: response.map(in_memory), connection: std::future::ready(Ok(())).boxed() })
+    let mut response = response.map(|body| in_memory(body.0));
+    // It may have been recorded before the manifest asked for gzip.
+    if limits.gzip && gzip::is_compressed(method, &response) {
+        response = limit_body(gzip::decompress(response), limits, abort);
+    }
+    Ok(StreamingResponse { response, connection: std::future::ready(Ok(())).boxed() })
 }
 
-/// Sends the request over an open connection and waits for the head of the response. The connection keeps the permits
-/// until it ends.
+/// Sends the request over an open connection and waits for the head of the response.
 async fn send_on_connection(
     stream: Box<dyn Stream>,
     request: Request<WasiBody>,
     limits: &Http,
     abort: &Arc<AbortSignal>,
-    permits: [OwnedSemaphorePermit; 2],
 ) -> Result<StreamingResponse, Error> {
     let failed = |_: hyper::Error| abort.error().unwrap_or(Error::HttpProtocolError);
     let (mut sender, connection) = http1::Builder::new()
@@ -315,7 +416,6 @@ async fn send_on_connection(
         .await
         .map_err(failed)?;
     let connection = async move {
-        let _permits = permits;
         // Ignore an error here: the readers and writers of the bodies get it too, and report it.
         let _ = connection.await;
         Ok(())
@@ -331,10 +431,7 @@ async fn send_on_connection(
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return Err(Error::HttpUpgradeFailed);
     }
-    if let Some(bytes) = content_length(response.headers()).filter(|bytes| *bytes > limits.response_bytes) {
-        return Err(Error::HttpResponseBodySize(Some(bytes)));
-    }
-    let response =
-        response.map(|body| LimitedBody::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
-    Ok(StreamingResponse { response, connection })
+    let abort = Arc::clone(abort);
+    let incomplete = move |_: hyper::Error| abort.error().unwrap_or(Error::HttpResponseIncomplete);
+    Ok(StreamingResponse { response: response.map(|body| body.map_err(incomplete).boxed_unsync()), connection })
 }

@@ -7,13 +7,22 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use eigenshift_env::Stream;
-use http_body_util::BodyExt;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use http::header::{CONTENT_LENGTH, HeaderMap};
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wasmtime_wasi_http::{Error, WasiBody};
 
 /// Allowance for headers, chunk framing and TLS. Each direction of a connection may carry twice the body limit plus this allowance.
 const OVERHEAD_BYTES: u64 = 256 * 1024;
+
+pub(super) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+pub(super) fn in_memory(body: Bytes) -> WasiBody {
+    Full::new(body).map_err(|never| match never {}).boxed_unsync()
+}
 
 /// Why this host aborted an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,10 +131,24 @@ impl LimitedBody {
         Self { body, left: max, too_large: AbortReason::RequestTooLarge, abort }
     }
 
-    pub(super) fn response(body: Incoming, max: u64, abort: Arc<AbortSignal>) -> Self {
-        let reason = Arc::clone(&abort);
-        let body = body.map_err(move |_| reason.error().unwrap_or(Error::HttpResponseIncomplete)).boxed_unsync();
+    pub(super) fn response(body: WasiBody, max: u64, abort: Arc<AbortSignal>) -> Self {
         Self { body, left: max, too_large: AbortReason::ResponseTooLarge, abort }
+    }
+
+    /// Appends the rest of the body to `bytes`. Dropping the future loses nothing.
+    ///
+    /// Unlike `collect`, this does not keep each frame: for a guest that writes single bytes, they would take far more memory than the limit.
+    pub(super) async fn read_into(&mut self, bytes: &mut Vec<u8>) -> Result<(), Error> {
+        while let Some(frame) = self.frame().await {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read_all(mut self) -> Result<Bytes, Error> {
+        let mut bytes = Vec::new();
+        self.read_into(&mut bytes).await?;
+        Ok(Bytes::from(bytes))
     }
 }
 

@@ -88,6 +88,16 @@ impl Redactor {
         cleaned
     }
 
+    pub(crate) fn has_secrets(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Whether the bytes contain a secret in one of its usual encodings. The search is naive, so keep them short.
+    pub(crate) fn finds_secret(&self, bytes: &[u8]) -> bool {
+        let mut suffixes = (0..bytes.len()).filter_map(|at| bytes.get(at..));
+        suffixes.any(|rest| self.0.iter().any(|needle| rest.starts_with(needle)))
+    }
+
     /// Like [`Redactor::clean`], with the default length limit.
     pub(crate) fn text(&self, text: &str) -> String {
         self.clean(text, MAX_TEXT_BYTES)

@@ -13,6 +13,8 @@ use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError};
 use wasmtime_wasi::{HostMonotonicClock, HostWallClock};
 
+use super::crash::CrashReport;
+use crate::capability::ErrorHint;
 use crate::capability::log::{Level, Log};
 
 /// A frozen clock that holds a Unix time in seconds. Clones share the time.
@@ -49,7 +51,8 @@ impl HostMonotonicClock for FrozenClock {
     }
 
     fn now(&self) -> u64 {
-        self.time().saturating_mul(1_000_000_000)
+        // A call without a task has the time 0, and Go's runtime aborts if this clock shows 0.
+        self.time().saturating_mul(1_000_000_000).max(1)
     }
 }
 
@@ -64,6 +67,8 @@ struct Lines {
     level: Level,
     unfinished: Vec<u8>,
     too_long: bool,
+    /// Filled even if the log is closed or full. Only that of stderr is used.
+    crash: CrashReport,
 }
 
 impl Lines {
@@ -74,7 +79,13 @@ impl Lines {
             // Do not log the truncated line: it may end in a partial secret, which redaction would miss.
             self.log.write(self.level, TOO_LONG);
         } else if !line.is_empty() {
-            self.log.write(self.level, &String::from_utf8_lossy(&line));
+            let line = String::from_utf8_lossy(&line);
+            self.crash.add(&line, |line| self.log.redactor.text(line));
+            if self.crash.cause().is_some() {
+                // Detach from the call's hint: the stack would overwrite the refusal that may have led to the crash.
+                self.log.hint = ErrorHint::default();
+            }
+            self.log.write(self.level, &line);
         }
     }
 
@@ -102,7 +113,8 @@ pub(super) struct Output(Arc<Mutex<Lines>>);
 
 impl Output {
     pub(super) fn new(log: Log, level: Level) -> Self {
-        Self(Arc::new(Mutex::new(Lines { log, level, unfinished: Vec::new(), too_long: false })))
+        let lines = Lines { log, level, unfinished: Vec::new(), too_long: false, crash: CrashReport::default() };
+        Self(Arc::new(Mutex::new(lines)))
     }
 
     /// Writes an unfinished last line.
@@ -112,7 +124,16 @@ impl Output {
 
     /// Attributes the following lines to another call.
     pub(super) fn start_next_call(&self, log: Log) {
-        self.0.lock().log = log;
+        let mut lines = self.0.lock();
+        lines.log = log;
+        lines.crash = CrashReport::default();
+    }
+
+    /// Ends the output, and returns the redacted cause of the crash that it reports, if any.
+    pub(super) fn crash(&self) -> Option<String> {
+        let mut lines = self.0.lock();
+        lines.end_line();
+        lines.crash.cause().map(str::to_owned)
     }
 }
 

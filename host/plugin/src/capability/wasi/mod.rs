@@ -7,13 +7,17 @@
 //! The host links WASI only into components that import it.
 //!
 //! - `closed`: the frozen clock, and the output streams that write to the log.
+//! - `crash`: finds a panic's message in stderr.
 //! - `random`: the random bytes.
 //! - `requests`: length limits on the strings of an HTTP request.
+//! - `waits`: ends a Go call that waits for the frozen clock.
 //! - this module: the interfaces and the state of a call.
 
 mod closed;
+mod crash;
 mod random;
 mod requests;
+mod waits;
 
 use eigenshift_types::{Address, AvsId, B256, TaskIndex, keccak256};
 use wasmtime::component::{HasSelf, Linker};
@@ -32,6 +36,8 @@ use super::log::{Level, Log};
 use super::{CallState, ErrorHint};
 use closed::{FrozenClock, Output};
 use random::Random;
+pub(crate) use waits::ClockWait;
+use waits::Waits;
 
 /// The interfaces that every component may import.
 pub(super) const SANDBOXED_INTERFACES: [&str; 20] = [
@@ -72,6 +78,8 @@ pub(crate) struct CallContext {
     pub service_manager: Address,
     /// Timestamp of the task's reference block, as Unix time in seconds. It is 0 for a call without a task.
     pub time: u64,
+    /// Whether the guest has Go's runtime, whose sleeps never end.
+    pub is_go: bool,
 }
 
 impl CallContext {
@@ -98,6 +106,7 @@ const MAX_FIELD_BYTES: usize = 64 * 1024;
 pub(crate) struct WasiState {
     ctx: WasiCtx,
     random: Random,
+    waits: Waits,
     http: WasiHttpCtx,
     pub hooks: Hooks,
     /// `ctx` has clones of the clock and the outputs. These handles are kept to reconfigure them for the next call.
@@ -121,19 +130,35 @@ impl WasiState {
             .build();
         let mut http = WasiHttpCtx::new();
         http.set_field_size_limit(MAX_FIELD_BYTES);
-        Self { ctx, random: Random::new(seed), http, hooks, clock, stdout, stderr, log }
+        Self {
+            ctx,
+            random: Random::new(seed),
+            waits: Waits::new(context.is_go),
+            http,
+            hooks,
+            clock,
+            stdout,
+            stderr,
+            log,
+        }
     }
 
     /// Prepares the state for the next call in the same instance. The guest's handles stay valid and belong to that
     /// call.
     pub(crate) fn start_next_call(&mut self, next: Self) {
-        let Self { ctx: _, random, http: _, hooks, clock, stdout: _, stderr: _, log } = next;
+        let Self { ctx: _, random, waits, http: _, hooks, clock, stdout: _, stderr: _, log } = next;
         self.random = random;
+        self.waits = waits;
         self.hooks = hooks;
         self.clock.set(clock.time());
         self.stdout.start_next_call(log.with_own_line_limit());
         self.stderr.start_next_call(log.with_own_line_limit());
         self.log = log;
+    }
+
+    /// Returns the panic or fatal error that the guest has printed, redacted. Call this after the guest has stopped.
+    pub(crate) fn crash(&self) -> Option<String> {
+        self.stderr.crash()
     }
 
     /// Ends a call. Returns false if the call has sent HTTP requests, which may still be in flight.
@@ -181,7 +206,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<CallState>) -> wasmtime::Result<
     io::poll::add_to_linker::<Call, Io>(l, |state| &mut state.table)?;
     io::streams::add_to_linker::<Call, Io>(l, |state| &mut state.table)?;
     clocks::wall_clock::add_to_linker::<Call, WasiClocks>(l, Call::clocks)?;
-    clocks::monotonic_clock::add_to_linker::<Call, WasiClocks>(l, Call::clocks)?;
+    clocks::monotonic_clock::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;
     wit_random::random::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;
     wit_random::insecure::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;
     wit_random::insecure_seed::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;

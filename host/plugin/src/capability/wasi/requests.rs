@@ -42,10 +42,15 @@ fn setter<V: 'static>(
 where
     (Request, V): ComponentNamedList + Lift,
 {
+    let is_path = name == "set-path-with-query";
     let mut types = linker.instance(&format!("wasi:http/types@{VERSION}"))?;
     types.func_wrap(&format!("[method]outgoing-request.{name}"), move |mut store, (request, value): (Request, V)| {
         let done =
             if len(&value) > MAX_URL_BYTES { Err(()) } else { set(&mut store.data_mut().http(), request, value)? };
+        if is_path && done.is_err() {
+            // The guest's error has no reason. The path is not quoted, because it may hold an API key.
+            store.data().log.hint.set("a URL's path or query is refused: percent-encode spaces (%20) and other special characters, and use at most 8 KiB");
+        }
         Ok((done,))
     })
 }

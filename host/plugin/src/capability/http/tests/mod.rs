@@ -1,6 +1,11 @@
 //! A plugin must not reach blocked addresses. The tests replace the network with a [`Recorder`]: it records what the
 //! client dials, and replies from memory. So no test opens a real connection, even when the tested check is broken.
+//! The exception are tests that use [`loopback`]: they name only servers that they have started themselves.
+mod gzip;
 mod limits;
+mod loopback;
+mod redirects;
+mod requests;
 mod tls;
 
 use std::io;
@@ -17,10 +22,9 @@ use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt, Empty};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 
-use super::send::{Exchange, SendError, to_wasi_error};
+use super::send::{CallRequests, Exchange, SendError, to_wasi_error};
 use super::{Client, HttpPolicy};
 use crate::egress::{Pattern, Policy, Rule, Target};
 use crate::manifest::Http;
@@ -150,6 +154,7 @@ fn limits() -> Http {
         timeout: Duration::from_secs(5),
         concurrency: 4,
         requests_per_call: 8,
+        ..Http::default()
     }
 }
 
@@ -172,11 +177,11 @@ type Fetched = (StatusCode, HeaderMap, Vec<u8>);
 async fn fetch(client: &Arc<Client>, limits: Http, request: Request<WasiBody>) -> Result<Fetched, Error> {
     let url = request.uri().to_string();
     let target = client.decide(&limits, request.method().as_str(), &url).map_err(|denied| to_wasi_error(&denied))?;
-    let call_slots = Arc::new(Semaphore::new(limits.concurrency as usize));
+    let call = Arc::new(CallRequests::new(&limits, 1, Arc::default()));
     let options = RequestOptions::default();
-    let exchange = Exchange { target, request, options, limits: Arc::new(limits), call_slots };
+    let exchange = Exchange { target, request, options, limits: Arc::new(limits), call, redactor: Arc::default() };
     let answered = client.send(exchange).await.map_err(|failed| match failed {
-        SendError::Denied(denied) => to_wasi_error(&denied),
+        SendError::Denied(denied) | SendError::Redirect(denied) => to_wasi_error(&denied),
         SendError::Error(error) => error,
     })?;
     let driving = tokio::spawn(answered.connection);
