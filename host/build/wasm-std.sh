@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Find or make a standard library for the plugins' target, and print where it is. EIGENSHIFT_STD_TARGET names another target, such as
-# that of another processor: then only the first two ways are tried.
+# Find or make a standard library for a target of plugins, and print where it is. EIGENSHIFT_STD_TARGET names the target:
+# wasm32-unknown-unknown (the default) or wasm32-wasip2. For any other, such as another processor, only the first two ways are tried.
 #
 #   wasm-std.sh [CACHE_DIR]
 #   wasm-std.sh --compilers CACHE_DIR    only prints `rustc -vV` of the compilers that would build a plugin
@@ -14,16 +14,29 @@
 #   src     Debian's rust-src for exactly this rustc, compiled once with this rustc
 #   web     Debian bookworm's rustc-web with its own sources, compiled once
 #   trixie  Debian trixie's rustc with its prebuilt library, run with trixie's libc
+# For wasm32-wasip2, the last three ways add Debian's wasi-libc.
 # EIGENSHIFT_NO_RUSTUP=1 skips the first way, even if the library is installed. Use it on machines that may reach only
 # package registries, and to test the other ways. With RUSTUP_AUTO_INSTALL=0, the first way uses an installed library
 # but does not install one. With either variable, rustup is never asked to install anything.
 set -euo pipefail
 
 wasm=wasm32-unknown-unknown
+wasi=wasm32-wasip2
 target=${EIGENSHIFT_STD_TARGET:-$wasm}
 say() { echo "wasm-std: $*" >&2; }
 fail() { say "$*"; exit 1; }
 has_std() { compgen -G "$1/lib/rustlib/$target/lib/libstd-*.rlib" >/dev/null; }
+
+# folder WAY: prints where a way keeps its result. A compiled library is for one target; trixie's packages have both.
+folder() {
+  local suffix=
+  if [ $target != $wasm ]; then suffix=-$target; fi
+  case $1 in
+    src) echo "$cache/src-$version$suffix" ;;
+    web) echo "$cache/web-for-$version$suffix" ;;
+    trixie) echo "$cache/trixie-for-$version" ;;
+  esac
+}
 
 # need PACKAGE PROGRAM...: fails, and names what to install, if one of the programs is missing.
 need() {
@@ -42,7 +55,7 @@ choose_ways() {
     rustup | src | web | trixie) ways=$choice ;;
     *) fail "EIGENSHIFT_WASM_STD=$choice is not one of auto, rustup, src, web, trixie" ;;
   esac
-  if [ $target != $wasm ]; then ways=${ways/ web trixie/}; fi
+  if [ $target != $wasm ] && [ $target != $wasi ]; then ways=${ways/ web trixie/}; fi
 }
 
 # The toolchain's compiler runs a plugin's tests. Debian's builds the component if an earlier run fell back to it. This
@@ -56,8 +69,8 @@ if [ "${1:-}" = --compilers ]; then
   for way in $ways; do
     case $way in
       rustup) if has_std "$(rustc --print sysroot)"; then exit 0; fi ;;
-      src) if has_std "$cache/src-$version"; then exit 0; fi ;;
-      *) if has_std "$cache/$way-for-$version/usr"; then exec "$cache/$way-for-$version/rustc" -vV; fi ;;
+      src) if has_std "$(folder src)"; then exit 0; fi ;;
+      *) if has_std "$(folder $way)/usr"; then exec "$(folder $way)/rustc" -vV; fi ;;
     esac
   done
   case $ways in web | trixie) fail "$ways: the compiler is not downloaded yet" ;; esac
@@ -159,6 +172,24 @@ unpack() {
   for deb in "$work"/debs/*.deb; do dpkg-deb --fsys-tarfile "$deb" | tar -x -C "$into" "$@"; done
 }
 
+# add_libc SYSROOT SUITE: puts the suite's wasi-libc where rustc expects its own copy, and notes the package's version.
+add_libc() {
+  local into=$1/lib/rustlib/$wasi/lib/self-contained file
+  rm -f "$work"/debs/*.deb
+  fetch "wasi-libc/$2"
+  unpack "$work/libc" "./usr/lib/$wasi"
+  # Debian's prebuilt library has links to the installed package here.
+  rm -rf "$into"
+  mkdir -p "$into"
+  for file in libc.a crt1-command.o crt1-reactor.o; do cp "$work/libc/usr/lib/$wasi/$file" "$into/"; done
+  dpkg-deb --field "$work"/debs/*.deb Version >"$into/version"
+}
+
+# with_libc SYSROOT: prints the end of ORIGIN. The version of wasi-libc affects the bytes of a plugin.
+with_libc() {
+  if [ $target = $wasi ]; then echo ", and wasi-libc $(cat "$1/lib/rustlib/$wasi/lib/self-contained/version")"; fi
+}
+
 # --- the library, compiled once ------------------------------------------------------------------------------------
 
 # compile_std RUSTC SOURCES INTO: builds an empty crate with -Z build-std, and copies the library's rlibs from its
@@ -185,12 +216,15 @@ compile_std() {
 }
 
 # foreign_rustc ROOT LOADER LIBRARIES FINAL_ROOT: writes ROOT/rustc, which starts the unpacked rustc in FINAL_ROOT
-# through LOADER, so that it finds its own libraries. It uses the linker of the toolchain (rust-lld).
+# through LOADER, so that it finds its own libraries. It uses the linkers of the toolchain.
 foreign_rustc() {
   printf '#!/bin/sh\nexec "%s" --library-path "%s" "%s/usr/bin/rustc" "$@"\n' "$2" "$3" "$4" >"$1/rustc"
   chmod +x "$1/rustc"
   ln -sfn "$sysroot/lib/rustlib/$host/bin" "$1/usr/lib/rustlib/$host/bin"
 }
+
+# The standard library of a recent Rust calls functions that trixie's own wasi-libc lacks.
+recent_libc=trixie-backports
 
 case $way in
   rustup)
@@ -206,8 +240,7 @@ case $way in
     ;;
 
   src)
-    made=$cache/src-$version
-    if [ $target != $wasm ]; then made=$made-$target; fi
+    made=$(folder src)
     if ! has_std "$made"; then
       # trixie-backports has the package today, but may drop it. Then the other suites may have it.
       use_suites trixie-backports bookworm-security sid
@@ -217,17 +250,18 @@ case $way in
       fetch "$package"
       unpack "$work/unpacked" --wildcards './usr/src/*/library/*'
       sources=$(echo "$work"/unpacked/usr/src/*)
+      if [ $target = $wasi ]; then add_libc "$work/made" $recent_libc; fi
       compile_std "$rustc" "$sources" "$work/made"
-      # rustc looks for rust-lld in the sysroot, next to the library of the target.
+      # rustc looks for rust-lld and wasm-component-ld in the sysroot, next to the library of the target.
       ln -s "$sysroot/lib/rustlib/$host" "$work/made/lib/rustlib/$host"
       rm -rf "$made"
       mv "$work/made" "$made"
     fi
-    printf 'ORIGIN=%s\nSYSROOT=%s\n' "standard library of $version compiled from Debian's rust-src" "$made"
+    printf 'ORIGIN=%s\nSYSROOT=%s\n' "standard library of $version compiled from Debian's rust-src$(with_libc "$made")" "$made"
     ;;
 
   web)
-    made=$cache/web-for-$version
+    made=$(folder web)
     if ! has_std "$made/usr"; then
       use_suites bookworm bookworm-security
       candidate=$(apt apt-cache policy rustc-web | sed -n 's/^ *Candidate: //p')
@@ -241,26 +275,31 @@ case $way in
       compile_std "$work/made/rustc" "$sources" "$work/std"
       mkdir -p "$work/made/usr/lib/rustlib/$target"
       mv "$work/std/lib/rustlib/$target/lib" "$work/made/usr/lib/rustlib/$target/"
+      if [ $target = $wasi ]; then
+        use_suites $recent_libc
+        add_libc "$work/made/usr" $recent_libc
+      fi
       rm -rf "$work/made/usr/src" "$made"
       foreign_rustc "$work/made" /lib64/ld-linux-x86-64.so.2 "$made/usr/lib/x86_64-linux-gnu" "$made"
       mv "$work/made" "$made"
     fi
-    printf 'ORIGIN=%s\nRUSTC=%s\n' "bookworm's $("$made/rustc" -V) with its own standard library" "$made/rustc"
+    printf 'ORIGIN=%s\nRUSTC=%s\n' "bookworm's $("$made/rustc" -V) with its own standard library$(with_libc "$made/usr")" "$made/rustc"
     ;;
 
   trixie)
-    made=$cache/trixie-for-$version
+    made=$(folder trixie)
     if ! has_std "$made/usr"; then
       use_suites trixie
       fetch rustc libstd-rust-dev libstd-rust-1.85 libstd-rust-dev-wasm32 libllvm19 libc6 libgcc-s1 libstdc++6 zlib1g \
         libzstd1 libffi8 libtinfo6 libedit2 libxml2 libbsd0 libmd0 liblzma5 libz3-4
-      unpack "$work/made" --exclude='*wasm32-wasip*' --exclude='./usr/share/*'
+      unpack "$work/made" --exclude='*wasm32-wasip1*' --exclude='./usr/share/*'
+      add_libc "$work/made/usr" trixie
       libs=usr/lib/x86_64-linux-gnu
       foreign_rustc "$work/made" "$made/$libs/ld-linux-x86-64.so.2" "$made/$libs" "$made"
       rm -rf "$made"
       mv "$work/made" "$made"
       has_std "$made/usr" || fail "trixie: the packages hold no libstd"
     fi
-    printf 'ORIGIN=%s\nRUSTC=%s\n' "trixie's $("$made/rustc" -V) with its prebuilt standard library" "$made/rustc"
+    printf 'ORIGIN=%s\nRUSTC=%s\n' "trixie's $("$made/rustc" -V) with its prebuilt standard library$(with_libc "$made/usr")" "$made/rustc"
     ;;
 esac

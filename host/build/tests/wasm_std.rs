@@ -66,6 +66,16 @@ fn rustup_installs_a_missing_target_once() {
 }
 
 #[test]
+fn wasip2_is_sought_in_the_same_ways_as_the_older_target() {
+    let wasip2 = ("EIGENSHIFT_STD_TARGET", "wasm32-wasip2");
+    let machine = Machine::new();
+    let messages = String::from_utf8(machine.run(&[], &[wasip2, NO_RUSTUP]).stderr).unwrap();
+    assert!(messages.contains("for wasm32-wasip2 (tried: src web trixie)"), "{messages}");
+    assert!(machine.run(&[], &[wasip2]).status.success());
+    assert_eq!(machine.rustup_calls(), ["target add wasm32-wasip2"]);
+}
+
+#[test]
 fn either_variable_keeps_rustup_from_installing() {
     for variable in [NO_AUTO_INSTALL, NO_RUSTUP] {
         for (choice, last_way) in [("auto", "trixie: failed"), ("rustup", "rustup: failed")] {

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use eigenshift_build::{Library, TARGET, encode};
+use eigenshift_build::{Library, Target, encode};
 use wit_component::DecodedWasm;
 
 use super::sources;
 use super::workspace::{self, Workspace};
 
 const PACKAGE: &str = "eigenshift:avs";
+
+/// These plugins need nothing from WASI that the SDK does not import itself, and are smaller without it.
+const TARGET: Target = Target::Unknown;
 
 /// Interfaces that every component may import. `types` has no functions, and `wasi:http` and timers need the others.
 const ALWAYS_ALLOWED_IMPORTS: [&str; 4] = ["eigenshift:avs/types@", "wasi:io/", "wasi:clocks/", "wasi:cli/stderr@"];
@@ -60,6 +63,13 @@ const GUESTS: &[Guest] = &[
         leftover: None,
     },
     Guest {
+        name: "onchain-weather",
+        imports: &["chain", "http", "log", "secrets"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        leftover: None,
+    },
+    Guest {
         name: "price-oracle",
         imports: &["chain", "log"],
         unused: &[],
@@ -106,7 +116,7 @@ pub fn build(workspace: &Workspace) -> Result<()> {
     }
     // Without the stamp, an interrupted build is repeated even if the sources change back.
     drop(std::fs::remove_file(&stamp));
-    let library = Library::find(&workspace.cache, &workspace.root)?;
+    let library = Library::find(TARGET, &workspace.cache, &workspace.root)?;
     eprintln!("setup: compiling the plugins for {TARGET} with the {}", library.origin());
     compile(workspace, &library)?;
     std::fs::create_dir_all(&folder)?;
@@ -130,7 +140,7 @@ fn compile(workspace: &Workspace, library: &Library) -> Result<()> {
 impl Guest {
     /// Turns the compiled module into a component.
     fn finish(&self, workspace: &Workspace) -> Result<String> {
-        let module = eigenshift_build::module(&workspace.plugins().join("target"), self.name);
+        let module = TARGET.module(&workspace.plugins().join("target"), self.name);
         let module = std::fs::read(&module).with_context(|| format!("cannot read {}", module.display()))?;
         let component = encode(&module).with_context(|| format!("{}: cannot be made a component", self.name))?;
         self.publish(workspace, &component)
@@ -185,6 +195,7 @@ fn interfaces(name: &str) -> Vec<String> {
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
         "http" => ["outgoing-handler", "types"].map(|name| format!("wasi:http/{name}@0.2.12")).to_vec(),
         "observer" => vec!["eigenshift:observation/observer@0.1.0".to_owned()],
+        "secrets" => vec!["eigenshift:secrets/store@0.1.0".to_owned()],
         name => vec![format!("{PACKAGE}/{name}@0.1.0")],
     }
 }
