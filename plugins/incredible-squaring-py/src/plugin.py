@@ -4,8 +4,10 @@ To report an error to the host, a callback raises `Err` with a value of the WIT 
 as a trap.
 """
 
+from collections.abc import Callable
 from functools import wraps
 from traceback import walk_tb
+from typing import ParamSpec, TypeVar
 
 import squaring
 from componentize_py_types import Err
@@ -13,16 +15,19 @@ from wit_world.exports.task_lifecycle import AggregateKey, Descriptor, PeerRespo
 from wit_world.imports import log
 from wit_world.imports.types import Task, TaskError_InvalidTask, TaskError_Other
 
+P = ParamSpec("P")
+R = TypeVar("R")
 
-def reported(callback):
+
+def reported(callback: Callable[P, R]) -> Callable[P, R]:
     """Logs unexpected exceptions of a callback. Otherwise the operator would only see that the call failed."""
 
     @wraps(callback)
-    def wrapper(*arguments):
+    def wrapper(*arguments: P.args, **keywords: P.kwargs) -> R:
         try:
-            return callback(*arguments)
+            return callback(*arguments, **keywords)
         except squaring.InvalidTask as error:
-            raise Err(TaskError_InvalidTask(str(error)))
+            raise Err(TaskError_InvalidTask(str(error))) from None
         except Err:
             raise
         except Exception as error:
@@ -49,7 +54,7 @@ class TaskLifecycle:
             for payload in responses:
                 squaring.decode_response(payload)
         except squaring.Rejected as error:
-            raise Err(TaskError_Other(f"the operator's own response is {error}"))
+            raise Err(TaskError_Other(f"the operator's own response is {error}")) from None
         if len(responses) > 1:
             raise Err(TaskError_Other('two responses have the key "0": give each its own key'))
         return [Signable(squaring.KEY, payload, squaring.keccak256(payload), b"") for payload in responses]
@@ -59,5 +64,5 @@ class TaskLifecycle:
         try:
             digest = squaring.check(task.index, task.request, response.payload, response.extension)
         except squaring.Rejected as error:
-            raise Err(Rejection(error.code, error.message))
+            raise Err(Rejection(error.code, error.message)) from None
         return AggregateKey(task.index, squaring.KEY, digest)

@@ -29,7 +29,7 @@ def decode(data: bytes, *bits: int) -> list[int]:
     if len(data) < 32 * len(bits):
         raise ValueError(f"not decodable: {len(data)} bytes, needs {32 * len(bits)}")
     values = [int.from_bytes(data[32 * i : 32 * i + 32], "big") for i in range(len(bits))]
-    if any(value >> size for value, size in zip(values, bits)):
+    if any(value >> size for value, size in zip(values, bits, strict=True)):
         raise ValueError("not decodable: a value is too large for its type")
     return values
 

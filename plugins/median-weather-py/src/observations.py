@@ -3,18 +3,37 @@
 The results are safe while Byzantine operators hold less than half of the stake in `seen`, so never remove honest values from it.
 """
 
-from collections import namedtuple
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Generic, Protocol, TypeVar
 
 from keccak import keccak256
 
-Observed = namedtuple("Observed", "operator_id stake data value")
+T = TypeVar("T")
+V = TypeVar("V", int, str, bytes)
+
+
+class Observation(Protocol):
+    """The host's record. Its generated module is not imported, so that tests run without it."""
+
+    operator_id: bytes
+    stakes: list[bytes]
+    value: bytes
+
+
+@dataclass(frozen=True)
+class Observed(Generic[T]):
+    operator_id: bytes
+    stake: int
+    data: bytes
+    value: T
 
 
 class NoAgreement(Exception):
     """The observations yield no agreed value."""
 
 
-def decoded(observations, decode) -> list[Observed]:
+def decoded(observations: Iterable[Observation], decode: Callable[[bytes], T]) -> list[Observed[T]]:
     """Decodes the values. Skips those for which `decode` raises: otherwise one Byzantine operator could halt the AVS."""
     seen = []
     for one in observations:
@@ -26,11 +45,11 @@ def decoded(observations, decode) -> list[Observed]:
     return seen
 
 
-def _stake(seen) -> int:
+def _stake(seen: Iterable[Observed[T]]) -> int:
     return sum(one.stake for one in seen)
 
 
-def median(seen: list[Observed], value):
+def median(seen: list[Observed[T]], value: Callable[[T], V]) -> V:
     """The weighted median: the lowest value with half of the stake at or below it.
 
     `value` must always return the same type, and never a float: a malicious NaN would break the ordering.
@@ -43,7 +62,7 @@ def median(seen: list[Observed], value):
     raise NoAgreement("no operator with stake gave a valid observation")
 
 
-def majority(seen: list[Observed], value):
+def majority(seen: list[Observed[T]], value: Callable[[T], V]) -> V:
     """The majority value: the one reported by more than half of the stake."""
     middle = median(seen, value)
     if 2 * _stake(one for one in seen if value(one.value) == middle) > _stake(seen):
@@ -54,7 +73,7 @@ def majority(seen: list[Observed], value):
 most = majority  # Deprecated alias.
 
 
-def within(seen: list[Observed], value, basis_points: int) -> int:
+def within(seen: list[Observed[T]], value: Callable[[T], int], basis_points: int) -> int:
     """The median, if more than half of the stake is within the tolerance. 50 basis points are 0.5 % of the median."""
     middle = median(seen, value)
     near = (one for one in seen if abs(value(one.value) - middle) * 10_000 <= abs(middle) * basis_points)
@@ -63,6 +82,6 @@ def within(seen: list[Observed], value, basis_points: int) -> int:
     raise NoAgreement(f"the observations differ by more than {basis_points} basis points")
 
 
-def observations_hash(seen: list[Observed]) -> bytes:
+def observations_hash(seen: list[Observed[T]]) -> bytes:
     """keccak256 of `abi.encodePacked(operatorId, uint64(value.length), value)`, concatenated over all entries of `seen`."""
     return keccak256(b"".join(one.operator_id + len(one.data).to_bytes(8, "big") + one.data for one in seen))

@@ -47,13 +47,13 @@ class Observer:
             # An honest operator must never report a value that `combine` skips.
             return b"%d" % tenths(body.strip())
         except Exception as error:
-            raise Err(TaskError_Other(f"the service sent no temperature: {error!r}"))
+            raise Err(TaskError_Other(f"the service sent no temperature: {error!r}")) from None
 
     def combine(self, task: Task, observations: list[Observation]) -> list[bytes]:
         try:
             return [encode(task.index, median(decoded(observations, tenths), lambda value: value))]
         except Exception as error:
-            raise Err(TaskError_Other(repr(error)))
+            raise Err(TaskError_Other(repr(error))) from None
 
 
 class TaskLifecycle:

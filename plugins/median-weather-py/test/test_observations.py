@@ -2,17 +2,24 @@
 
 import sys
 import unittest
+from dataclasses import dataclass
 from pathlib import Path
-from types import SimpleNamespace
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 
 from observations import NoAgreement, decoded, median, majority, observations_hash, within
 
 
+@dataclass
+class Observation:
+    operator_id: bytes
+    stakes: list[bytes]
+    value: bytes
+
+
 def staked(*pairs):
     observations = [
-        SimpleNamespace(operator_id=number.to_bytes(32, "big"), stakes=[stake.to_bytes(32, "big")], value=str(value).encode())
+        Observation(operator_id=number.to_bytes(32, "big"), stakes=[stake.to_bytes(32, "big")], value=str(value).encode())
         for number, (value, stake) in enumerate(pairs, 1)
     ]
     return decoded(observations, int)

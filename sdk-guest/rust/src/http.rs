@@ -18,14 +18,17 @@
 //! assert!(Outside::new().host(URL, 503, "").run(rate).0.is_err());
 //! ```
 
-use crate::OutsideError;
+use std::fmt::Display;
+
+use crate::{OutsideError, url};
 
 /// A request. [`Request::send`] sends it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     /// `GET`, `POST` or another method.
     pub method: String,
-    /// With the scheme `http` or `https`.
+    /// With the scheme `http` or `https`. Spaces and non-ASCII characters in the path and the query are percent-encoded when
+    /// the request is sent. For a value that may contain `&`, `#`, `+` or `%`, use [`Request::query`].
     pub url: String,
     /// Names and values.
     pub headers: Vec<(String, Vec<u8>)>,
@@ -60,6 +63,20 @@ impl Request {
     #[must_use]
     pub fn post(url: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
         Self { method: "POST".to_owned(), body: body.into(), ..Self::get(url) }
+    }
+
+    /// Adds a query parameter to the URL, and percent-encodes its name and value.
+    ///
+    /// ```
+    /// use eigenshift_guest::http::Request;
+    ///
+    /// let request = Request::get("https://api.example.org/weather").query("place", "São Paulo").query("days", 3);
+    /// assert_eq!(request.url, "https://api.example.org/weather?place=S%C3%A3o%20Paulo&days=3");
+    /// ```
+    #[must_use]
+    pub fn query(mut self, name: &str, value: impl Display) -> Self {
+        self.url = url::with_parameter(&self.url, name, &value.to_string());
+        self
     }
 
     /// Adds a header.

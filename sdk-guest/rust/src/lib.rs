@@ -52,19 +52,35 @@
 //! - [`chain`]: reads contracts at the block of the call.
 //! - [`config`]: reads the values that `avs.toml` declares and operators set.
 //! - [`http`], [`keyvalue`], [`secrets`]: what `on_task_request` and `observe` may use outside the sandbox.
+//! - `url`: splits and percent-encodes the URLs of requests.
 //! - [`log`]: writes to the operator's log.
 //! - [`testing`] (not in WebAssembly): a fake chain, and fakes of everything else outside, for `cargo test`.
 //! - `glue` and `wit`: connect the traits to the WIT package `eigenshift:avs@0.1.0`. Only [`export!`] uses them.
 //!
+//! # Targets
+//! `target` under `[package.metadata.eigenshift]` in `Cargo.toml` selects the compilation target. The SDK supports both.
+//!
+//! | | `wasm32-wasip2` (new projects) | `wasm32-unknown-unknown` (without the key) |
+//! |---|---|---|
+//! | `SystemTime::now`, `chrono`, `time` | the reference block's timestamp; it does not advance during a call | traps, or does not build |
+//! | `getrandom`, `rand`, `uuid` | bytes derived from the task and the callback | does not build |
+//! | `println!`, `eprintln!` | the operator's log, one complete line at a time | discarded |
+//! | `wstd`, `waki` | the same requests as [`http`] | not supported |
+//!
+//! Every operator gets the same random bytes, and anybody can compute them: never use them for a key or a lottery. They also
+//! seed `HashMap`, so its order differs between callbacks. Sort before encoding, or use `BTreeMap`. There are no files, sockets
+//! or threads.
+//!
 //! # Guarantees
-//! - A component exports exactly the interfaces that [`export!`] names. It imports only what its code uses.
+//! - A component exports exactly the interfaces that [`export!`] names. It imports only what its code and the standard
+//!   library use.
 //! - [`Avs::check`] only sees responses in the canonical encoding that this SDK produces. So each response has exactly one byte sequence
 //!   and one digest, whichever operator sent it.
 //! - The SDK is deterministic: it uses no clock, no random numbers and no randomly seeded map.
 //! - When a plugin panics, the SDK writes the message and its location to the operator's log.
 //! - A call that allocates at most 64 KiB does not grow its memory. Growing would make the call about 50 % slower.
-//!   `eigenshift plugin build` reserves this heap, and the SDK's allocator uses it. To use another allocator, turn the
-//!   feature `allocator` off.
+//!   `eigenshift plugin build` reserves this heap, and the allocator uses it. To use another allocator on
+//!   `wasm32-unknown-unknown`, turn the feature `allocator` off. On `wasm32-wasip2`, keep the standard library's.
 //!
 //! # Not here
 //! - Keys and signing: the host signs.
@@ -86,6 +102,7 @@ pub mod secrets;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
 pub mod types;
+mod url;
 #[doc(hidden)]
 pub mod wit;
 
@@ -103,7 +120,9 @@ pub use types::*;
 
 /// The allocator of Rust's standard library, in a newer version. It first uses the heap that the linker reserved
 /// (`--initial-heap`). The version in the standard library grows the memory in every call instead.
-#[cfg(all(target_arch = "wasm32", feature = "allocator"))]
+///
+/// Not for WASI: there, libc's `malloc` claims the same heap, and libc frees memory that the global allocator returned.
+#[cfg(all(target_arch = "wasm32", target_os = "unknown", feature = "allocator"))]
 #[global_allocator]
 static ALLOCATOR: dlmalloc::GlobalDlmalloc = dlmalloc::GlobalDlmalloc;
 

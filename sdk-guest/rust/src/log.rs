@@ -41,8 +41,8 @@ pub fn emit(level: Level, message: fmt::Arguments<'_>) {
     eprintln!("{level:?}: {message}");
 }
 
-/// Makes panics write their message and location to the log. A component has no standard error for them. Every export
-/// calls this function first. Only the first call has an effect.
+/// Makes panics write their message and location to the log. The default hook writes to standard error, which only
+/// WASI has, and which the host logs as a warning. Every export calls this function first. Only the first call has an effect.
 #[cfg(target_arch = "wasm32")]
 pub(crate) fn report_panics() {
     static ONCE: std::sync::Once = std::sync::Once::new();

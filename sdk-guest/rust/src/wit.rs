@@ -85,8 +85,14 @@ pub mod observer {
 /// Configuration, and the imports that only `on-task-request` and `observe` may use.
 pub mod outside {
     wit_bindgen::generate!({
+        // A package must come after those that it refers to.
         path: [
             "../../wit/deps/io",
+            "../../wit/deps/clocks",
+            "../../wit/deps/random",
+            "../../wit/deps/filesystem",
+            "../../wit/deps/sockets",
+            "../../wit/deps/cli",
             "../../wit/deps/http",
             "../../wit/deps/config",
             "../../wit/deps/keyvalue",

@@ -1,20 +1,21 @@
 //! The imports that reach outside the sandbox: `wasi:config`, `wasi:http`, `wasi:keyvalue` and `eigenshift:secrets`.
 
-use std::fmt::Debug;
-
 use crate::OutsideError;
 use crate::http::{Request, Response};
+use crate::url::Url;
 use crate::wit::outside::eigenshift::secrets::store as secrets;
 use crate::wit::outside::wasi::config::store as config;
 use crate::wit::outside::wasi::http::outgoing_handler::handle;
 use crate::wit::outside::wasi::http::types::{
-    ErrorCode, Fields, IncomingResponse, Method, OutgoingBody, OutgoingRequest, Scheme,
+    ErrorCode, Fields, HeaderError, IncomingResponse, Method, OutgoingBody, OutgoingRequest, Scheme,
 };
 use crate::wit::outside::wasi::io::streams::StreamError;
 use crate::wit::outside::wasi::keyvalue::{atomics, store};
 
 /// Maximum size of one write to a stream, in bytes.
 const CHUNK: usize = 4096;
+
+const CONTENT_LENGTH: &str = "content-length";
 
 impl From<config::Error> for OutsideError {
     fn from(error: config::Error) -> Self {
@@ -80,30 +81,18 @@ fn method(name: &str) -> Method {
 }
 
 pub(crate) fn send(request: &Request) -> Result<Response, OutsideError> {
-    let (scheme, rest) = request.url.split_once("://").ok_or_else(|| failed("the URL has no http:// or https://"))?;
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+    let Url { is_https, authority, path_with_query } = Url::parse(&request.url)?;
+    let outgoing = OutgoingRequest::new(fields(request)?);
     // The URL itself may hold a key, so errors name only the host.
-    let wrong = |why: &dyn Debug| failed(format!("{authority}: {why:?}"));
-    let mut headers = request.headers.clone();
-    if !request.body.is_empty() {
-        // Without the length, the body is sent in chunks, and simple servers cannot read them.
-        headers.push(("content-length".to_owned(), request.body.len().to_string().into_bytes()));
-    }
-    let headers = Fields::from_list(&headers).map_err(|error| wrong(&error))?;
-    let outgoing = OutgoingRequest::new(headers);
-    let scheme = match scheme {
-        "https" => Scheme::Https,
-        "http" => Scheme::Http,
-        other => Scheme::Other(other.to_owned()),
-    };
-    let is_set = outgoing.set_method(&method(&request.method)).is_ok()
-        && outgoing.set_scheme(Some(&scheme)).is_ok()
-        && outgoing.set_authority(Some(authority)).is_ok()
-        && outgoing.set_path_with_query(Some(&path)).is_ok();
-    if !is_set {
-        return Err(failed("the method or the URL is not valid"));
-    }
+    let invalid = |what: &str| failed(format!("{authority}: {what}"));
+    let scheme = if is_https { Scheme::Https } else { Scheme::Http };
+    outgoing
+        .set_method(&method(&request.method))
+        .map_err(|()| invalid("invalid method: write one like GET or POST"))?;
+    outgoing.set_scheme(Some(&scheme)).map_err(|()| invalid("invalid scheme"))?;
+    outgoing.set_authority(Some(authority)).map_err(|()| invalid("invalid host or port"))?;
+    // Every character is valid after encoding, which leaves only the length.
+    outgoing.set_path_with_query(Some(&path_with_query)).map_err(|()| invalid("the URL is too long"))?;
     let body = outgoing.body().map_err(|()| failed("the request has no body"))?;
     let pending = handle(outgoing, None).map_err(|error| refused(authority, &error))?;
     // When the connection fails, this does too, and `pending` has the reason.
@@ -114,6 +103,29 @@ pub(crate) fn send(request: &Request) -> Result<Response, OutsideError> {
         Some(Ok(Err(error))) => Err(refused(authority, &error)),
         _ => Err(failed(format!("{authority} gave no response"))),
     }
+}
+
+fn fields(request: &Request) -> Result<Fields, OutsideError> {
+    let fields = Fields::new();
+    let append = |name: &str, value: &[u8]| {
+        // The value may be a key, so errors name only the header.
+        fields.append(name, value).map_err(|error| match error {
+            HeaderError::InvalidSyntax => failed(format!("the header {name:?} has an invalid name or value")),
+            HeaderError::Forbidden | HeaderError::Immutable => {
+                failed(format!("a plugin cannot set the header {name:?}"))
+            }
+        })
+    };
+    for (name, value) in &request.headers {
+        append(name, value)?;
+    }
+    // Without the length, a host of release 0.2 sends the body in chunks, and simple servers cannot read them.
+    let has_length = request.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(CONTENT_LENGTH));
+    let has_body = !request.body.is_empty() || ["POST", "PUT", "PATCH"].contains(&request.method.as_str());
+    if has_body && !has_length {
+        append(CONTENT_LENGTH, request.body.len().to_string().as_bytes())?;
+    }
+    Ok(fields)
 }
 
 fn failed(why: impl Into<String>) -> OutsideError {

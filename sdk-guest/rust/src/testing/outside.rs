@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::OutsideError;
 use crate::http::{Request, Response};
+use crate::url::Url;
 
 /// A fake environment for native tests: configuration, secrets, state and HTTP. Without one, every access is denied.
 ///
@@ -85,8 +86,14 @@ impl Outside {
 
     pub(crate) fn answer(&mut self, request: &Request) -> Result<Response, OutsideError> {
         self.requests.push(request.clone());
-        let found = self.hosts.get(&request.url).cloned();
-        found.ok_or_else(|| OutsideError::new("http", format!("the test has no response for {}", request.url)))
+        if let Some(response) = self.hosts.get(&request.url) {
+            return Ok(response.clone());
+        }
+        // A server cannot tell apart two spellings of a URL that are sent as the same bytes.
+        let sent = Url::parse(&request.url)?;
+        let found = self.hosts.iter().find(|(url, _)| Url::parse(url).is_ok_and(|url| url == sent));
+        let missing = || OutsideError::new("http", format!("the test has no response for {}", request.url));
+        found.map(|(_, response)| response.clone()).ok_or_else(missing)
     }
 }
 

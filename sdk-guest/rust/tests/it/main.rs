@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a panic fails the test")]
 
 mod codecs;
+mod http;
 mod lifecycle;
 mod observe;
 mod optional;

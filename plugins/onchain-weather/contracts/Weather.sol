@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.27;
+
+import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
+
+/// @title Asks operators for the temperature at a weather station, and keeps their answers
+/// @notice Anybody may ask, and anybody may bring an answer: the contract checks the operators' signatures.
+contract Weather {
+    /// @notice A question. `ask` emits it, and `answer` needs the same values.
+    struct Request {
+        uint32 index;
+        uint32 createdBlock;
+        uint32 station;
+    }
+
+    /// @notice What operators sign: the median of their observations, in tenths of a degree Celsius.
+    struct Response {
+        uint32 taskIndex;
+        int16 tenths;
+    }
+
+    /// @notice Somebody asked.
+    event Asked(uint32 indexed index, Request request);
+    /// @notice The operators answered.
+    event Answered(uint32 indexed index, int16 tenths);
+
+    /// @notice There is no such question, or it has other values.
+    error UnknownRequest(uint32 index);
+    /// @notice The response is for another question.
+    error WrongTask(uint32 expected, uint32 given);
+    /// @notice The question has an answer already. Operators may send an answer twice, so this check must stay.
+    error AlreadyAnswered(uint32 index);
+    /// @notice Too little stake has signed the response.
+    error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
+
+    /// @notice The part of the stake that must sign a response, in percent.
+    uint256 public constant THRESHOLD_PERCENTAGE = 66;
+
+    /// @notice Knows the operators and checks their signatures.
+    ICertificateChecker public immutable registry;
+    /// @notice The number of questions, which is also the index of the next one.
+    uint32 public count;
+    /// @notice keccak256(abi.encode(request)) of each question.
+    mapping(uint32 index => bytes32) public requestHashes;
+    /// @notice The answers, in tenths of a degree Celsius. Look at `isAnswered` first.
+    mapping(uint32 index => int16) public answers;
+    /// @notice Whether a question has an answer.
+    mapping(uint32 index => bool) public isAnswered;
+
+    /// @param registry_ the operators' registry
+    constructor(ICertificateChecker registry_) {
+        registry = registry_;
+    }
+
+    /// @notice Asks for the temperature at a station.
+    /// @return index the question's index, starting from 0
+    function ask(uint32 station) external returns (uint32 index) {
+        index = count++;
+        Request memory request = Request(index, uint32(block.number), station);
+        requestHashes[index] = keccak256(abi.encode(request));
+        emit Asked(index, request);
+    }
+
+    /// @notice Stores an answer that enough operators have signed.
+    /// @param request the question from the event `Asked`
+    /// @param response the operators' answer
+    /// @param proof their signature, in the registry's encoding
+    function answer(Request calldata request, Response calldata response, bytes calldata proof) external {
+        if (requestHashes[request.index] != keccak256(abi.encode(request))) revert UnknownRequest(request.index);
+        if (response.taskIndex != request.index) revert WrongTask(request.index, response.taskIndex);
+        if (isAnswered[request.index]) revert AlreadyAnswered(request.index);
+        isAnswered[request.index] = true;
+        (uint96[] memory signed, uint96[] memory total) =
+            registry.checkCertificate(digest(response), hex"00", request.createdBlock, proof);
+        if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) {
+            revert ThresholdNotMet(signed[0], total[0]);
+        }
+        answers[request.index] = response.tenths;
+        emit Answered(request.index, response.tenths);
+    }
+
+    /// @notice Returns what operators sign for a response. It covers the chain, this contract and the question, so that
+    /// a signature is valid for nothing else.
+    function digest(Response calldata response) public view returns (bytes32) {
+        return keccak256(abi.encode(block.chainid, address(this), requestHashes[response.taskIndex], response));
+    }
+}

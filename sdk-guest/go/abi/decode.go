@@ -1,0 +1,127 @@
+package abi
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/big"
+	"reflect"
+	"unicode/utf8"
+)
+
+var errShort = errors.New("abi: the data is too short for its types")
+
+// A decoder reads no more bytes in total than its input has. Otherwise many offsets could point at one large value, and a
+// small input could fill the memory.
+type decoder struct{ budget int }
+
+func (d *decoder) take(data []byte, length int) ([]byte, error) {
+	if length > len(data) || length > d.budget {
+		return nil, errShort
+	}
+	d.budget -= length
+	return data[:length], nil
+}
+
+// size reads an offset or a length, which cannot exceed the data.
+func (d *decoder) size(data []byte, limit int) (int, error) {
+	word, err := d.take(data, wordBytes)
+	if err != nil {
+		return 0, err
+	}
+	number := new(big.Int).SetBytes(word)
+	if !number.IsInt64() || number.Int64() > int64(limit) {
+		return 0, errShort
+	}
+	return int(number.Int64()), nil
+}
+
+func (d *decoder) tuple(data []byte, items []reflect.Value) error {
+	head := data
+	for _, item := range items {
+		size := headBytes(item.Type())
+		if size > len(head) {
+			return errShort
+		}
+		content := head
+		if staticBytes(item.Type()) == 0 {
+			offset, err := d.size(head, len(data))
+			if err != nil {
+				return err
+			}
+			content = data[offset:]
+		}
+		if err := d.value(content, item); err != nil {
+			return err
+		}
+		head = head[size:]
+	}
+	return nil
+}
+
+func (d *decoder) value(data []byte, target reflect.Value) error {
+	switch t := target.Type(); {
+	case t.Kind() == reflect.String, t.Kind() == reflect.Slice && isBytes(t):
+		return d.bytes(data, target)
+	case t.Kind() == reflect.Slice:
+		length, err := d.size(data, min(len(data), d.budget)/headBytes(t.Elem()))
+		if err != nil {
+			return err
+		}
+		target.Set(reflect.MakeSlice(t, length, length))
+		return d.tuple(data[wordBytes:], members(target))
+	case t.Kind() == reflect.Struct && t != int256Type, t.Kind() == reflect.Array && !isBytes(t):
+		return d.tuple(data, members(target))
+	}
+	word, err := d.take(data, wordBytes)
+	if err != nil {
+		return err
+	}
+	setWord(word, target)
+	// A value that was truncated to fit the target has another encoding.
+	if again, err := encode(target); err != nil || !bytes.Equal(again, word) {
+		return fmt.Errorf("abi: 0x%x does not fit %v", word, target.Type())
+	}
+	return nil
+}
+
+func (d *decoder) bytes(data []byte, target reflect.Value) error {
+	length, err := d.size(data, len(data))
+	if err != nil {
+		return err
+	}
+	content, err := d.take(data[wordBytes:], padded(length))
+	switch {
+	case err != nil:
+		return err
+	case target.Kind() == reflect.Slice:
+		target.SetBytes(bytes.Clone(content[:length]))
+	case utf8.Valid(content[:length]):
+		target.SetString(string(content[:length]))
+	default:
+		return errors.New("abi: a string is not UTF-8")
+	}
+	return nil
+}
+
+func setWord(word []byte, target reflect.Value) {
+	number := new(big.Int).SetBytes(word)
+	t := target.Type()
+	if (t == int256Type || isSigned(t)) && number.Bit(255) == 1 {
+		number.Sub(number, modulus())
+	}
+	switch {
+	case t == uint256Type:
+		target.Set(reflect.ValueOf(number))
+	case t == int256Type:
+		target.Set(reflect.ValueOf(Int256{number}))
+	case isUnsigned(t):
+		target.SetUint(number.Uint64())
+	case isSigned(t):
+		target.SetInt(number.Int64())
+	case t.Kind() == reflect.Bool:
+		target.SetBool(number.Sign() != 0)
+	default:
+		copy(target.Bytes(), fixedPart(word, t.Len()))
+	}
+}

@@ -1,0 +1,3 @@
+module eigenshift
+
+go 1.25

@@ -1,0 +1,33 @@
+// Package fake connects the SDK's imports to package avstest in native programs.
+package fake
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"eigenshift/avs"
+)
+
+// Host has the imports of a plugin. A nil block number stands for the block of the call.
+type Host interface {
+	Call(to avs.Address, data []byte, block *uint64) ([]byte, error)
+	Logs(address avs.Address, topics0 []avs.Hash, start, end uint64) []avs.Log
+	Header(block *uint64) (avs.BlockID, time.Time, error)
+	Config(key string) (string, bool)
+	Secret(name string) (string, bool)
+	// State calls use with exclusive access to the store.
+	State(use func(map[string][]byte))
+	RoundTrip(*http.Request) (*http.Response, error)
+}
+
+// Installed is the host of the running test.
+var Installed Host
+
+// Current returns Installed, or an error that says how to get one.
+func Current() (Host, error) {
+	if Installed == nil {
+		return nil, errors.New("a native program has no host: call avstest.NewHost in the test")
+	}
+	return Installed, nil
+}
