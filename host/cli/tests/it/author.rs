@@ -20,12 +20,12 @@ use crate::program::eigenshift;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-fn plugin(folder: &Path, words: &[&str]) -> Finished {
+pub fn plugin(folder: &Path, words: &[&str]) -> Finished {
     finish(eigenshift(folder, ["plugin"]).args(words), TIMEOUT)
 }
 
 /// Checks the error's code, and returns standard error. The command may have printed a table before.
-fn failed(finished: &Finished, code: &str) -> String {
+pub fn failed(finished: &Finished, code: &str) -> String {
     assert_eq!(finished.code, Some(1), "{finished:#?}");
     assert!(finished.err.contains(&format!("eigenshift: {code}: ")), "{finished:#?}");
     finished.err.clone()
@@ -45,7 +45,7 @@ pub fn built(folder: &Path, name: &str) {
 }
 
 /// Writes a component for tests, with one recorded task.
-fn handmade(folder: &Path, guest: &Guest) {
+pub fn handmade(folder: &Path, guest: &Guest) {
     let bundle = guest.bundle();
     std::fs::write(folder.join("plugin.wasm"), bundle.component()).unwrap();
     std::fs::write(folder.join("avs.toml"), bundle.manifest()).unwrap();
@@ -125,7 +125,7 @@ fn responses_are_compared_with_the_recording_and_can_be_rerecorded() {
     let said = failed(&plugin(workspace.path(), &["test", "my-avs"]), "tasks-invalid");
     let line = valid.lines().position(|line| line == "index = 7").unwrap() + 1;
     assert!(said.contains(&format!("line {line}:")) && said.contains("indexx"), "{said}");
-    std::fs::write(&path, vec![b'#'; (1 << 20) + 1]).unwrap();
+    std::fs::File::create(&path).unwrap().set_len((32 << 20) + 1).unwrap();
     failed(&plugin(workspace.path(), &["test", "my-avs"]), "file");
     std::fs::remove_file(&path).unwrap();
     failed(&plugin(workspace.path(), &["test", "my-avs"]), "no-tasks");

@@ -1,5 +1,7 @@
 //! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and process tasks throughout.
 
+mod go;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_chain::Wallet;

@@ -10,12 +10,13 @@ use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest};
 use eigenshift_env::Env;
-use eigenshift_testing::process::{Running, alone, finish};
+use eigenshift_testing::process::{Finished, Running, alone, finish};
 use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, U256, keccak256};
 
 use crate::author::{built, observing};
 use crate::program::eigenshift;
+use crate::recording::weather;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -320,4 +321,37 @@ fn observations_precede_the_result_and_a_run_without_observations_fails() {
     // tasks.toml has no recorded response for this station.
     let failed = dev("43");
     assert!(failed.code == Some(1) && failed.err.contains("no task was created"), "{failed:#?}");
+}
+
+/// Runs the template with a contract and `observe` for one task, after this replacement in its recordings.
+fn weather_task(from: &str, to: &str) -> Finished {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    let project = weather(workspace.path());
+    let tasks = std::fs::read_to_string(project.join("tasks.toml")).unwrap();
+    assert!(tasks.contains(from), "{tasks}");
+    std::fs::write(project.join("tasks.toml"), tasks.replace(from, to)).unwrap();
+    finish(&mut eigenshift(&project, ["dev", "--recorded", "--tasks", "1"]), TIMEOUT)
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_contracts_question_is_answered_from_observations() {
+    let out = weather_task("\"tenths\":215", "\"tenths\":216").success();
+    assert!(out.contains(" saw 216") && out.contains("tenths 216") && out.contains("on chain) in"), "{out}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_event_that_cannot_be_observed_fails_the_run_once_with_the_operators_reasons() {
+    // The cluster retries a question after the first error, and rejects it at once after the other.
+    for (from, to, reason) in [
+        ("\"tenths\":215", "\"other\":215", "the service sent no temperature"),
+        ("/stations/42\"", "/stations/42\"\nstatus = 404", "the service has no station 42"),
+    ] {
+        let finished = weather_task(from, to);
+        assert_eq!(finished.code, Some(1), "{finished:#?}");
+        let errors: Vec<&str> = finished.err.lines().filter(|line| line.contains("event-without-task: ")).collect();
+        assert!(matches!(errors.as_slice(), [only] if only.contains(reason)), "{finished:#?}");
+    }
 }

@@ -43,6 +43,7 @@ const OTHERS: &[&str] = &[
     "export ANVIL=",
     "export EIGENSHIFT_EIGENLAYER=",
     "export ETH_RPC_URL=",
+    "go test ",
     "key=0x",
     "kill $!",
     "mdbook build docs",

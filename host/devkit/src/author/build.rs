@@ -1,15 +1,15 @@
 //! `eigenshift plugin build`: build a project into `plugin.wasm`, and check the component against `avs.toml`.
 
+mod go;
 mod npm;
+mod rust;
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::Args;
-use eigenshift_build::{Library, cache_folder, encode};
-use eigenshift_env::files::{file_error, read_bounded, read_text};
+use eigenshift_env::files::{file_error, read_bounded};
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
@@ -18,8 +18,6 @@ use super::error::AuthorError;
 use super::inspect::print_permissions;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
 use super::python;
-use super::ruint;
-use super::sources::ROOT;
 use super::template::Language;
 
 #[derive(Args, Debug)]
@@ -38,7 +36,6 @@ pub(super) const MAX_LOCK_BYTES: u64 = 4 * 1024 * 1024;
 /// The interface that turns triggers into tasks.
 const TASK_SOURCE: &str = "eigenshift:avs/task-source@";
 
-const RUST_ADVICE: &str = "install Rust, for example from https://rustup.rs";
 const NODE_ADVICE: &str = "install Node.js 20 or later with npm (https://nodejs.org, or your distribution's packages)";
 
 /// Builds a project, and prints the component's size, digest and imports. Blocks the thread, for minutes at the first
@@ -50,9 +47,10 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
     Project::at(&folder).manifest()?;
     eprintln!("building {}", folder.display());
     match language {
-        Language::Rust => rust(&folder)?,
+        Language::Rust => rust::build(&folder)?,
         Language::Js => javascript(&folder)?,
         Language::Python => python::build(&folder, &args.world)?,
+        Language::Go => go::build(&folder)?,
     }
     show(&folder, language)
 }
@@ -74,50 +72,6 @@ pub(super) fn temp_component_path(folder: &Path) -> PathBuf {
 pub(super) fn finish(folder: &Path) -> Result<(), AuthorError> {
     let path = folder.join(COMPONENT);
     Ok(std::fs::rename(temp_component_path(folder), &path).map_err(|error| file_error(&path, error))?)
-}
-
-/// The folder in which cargo builds a project.
-fn target(folder: &Path) -> PathBuf {
-    folder.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
-}
-
-/// Returns the path of the module that cargo builds for a Rust project.
-pub fn module(folder: &Path) -> Result<PathBuf, AuthorError> {
-    let manifest = folder.join("Cargo.toml");
-    let name = crate_name(&read_text(&manifest, MAX_LOCK_BYTES)?);
-    let name = name.ok_or_else(|| file_error(&manifest, "there is no name in [package]"))?;
-    Ok(eigenshift_build::module(&target(folder), &name))
-}
-
-fn rust(folder: &Path) -> Result<(), AuthorError> {
-    let module = module(folder)?;
-    let program = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-    let missing = |error| AuthorError::Tool { what: format!("cargo cannot be started: {error}"), advice: RUST_ADVICE };
-    Command::new(&program).arg("--version").output().map_err(missing)?;
-    let cache = cache_folder().ok_or(AuthorError::NoCacheFolder)?;
-    let library = Library::find(&cache, folder)?;
-    let mut cargo = Command::new(&program);
-    cargo.current_dir(folder).args(["build", "--lib"]);
-    library.configure_cargo(&mut cargo, &target(folder), folder, ROOT)?;
-    // The component is stripped of line numbers. `plugin test` and `dev` read them from the module instead.
-    cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only").env("CARGO_PROFILE_RELEASE_STRIP", "none");
-    run(&mut cargo, "cargo build", RUST_ADVICE).map_err(|error| {
-        let manifest = read_text(&folder.join("Cargo.toml"), MAX_LOCK_BYTES).unwrap_or_default();
-        ruint::compiler_too_old(&manifest, ruint::compiler(folder)).unwrap_or(error)
-    })?;
-    let bytes = std::fs::read(&module).map_err(|error| {
-        file_error(&module, format!("{error}; does Cargo.toml have crate-type = [\"cdylib\", \"rlib\"] in its [lib]?"))
-    })?;
-    let unfinished = temp_component_path(folder);
-    std::fs::write(&unfinished, encode(&bytes)?).map_err(|error| file_error(&unfinished, error))?;
-    finish(folder)
-}
-
-/// The name under which cargo builds the library of a `Cargo.toml`.
-fn crate_name(manifest: &str) -> Option<String> {
-    let manifest: toml::Table = manifest.parse().ok()?;
-    let name = |table: &str| Some(manifest.get(table)?.get("name")?.as_str()?.to_owned());
-    name("lib").or_else(|| name("package"))
 }
 
 /// Calls `install`, unless the packages of this lock file are installed already. After the installation, the file
@@ -230,17 +184,6 @@ mod tests {
         assert_eq!(check(&report(""), &manifest("", "")), Ok(()));
         assert_eq!(unlisted_imports(&source, &timer), BTreeSet::new());
         assert_eq!(unlisted_imports(&source, &manifest("\"log\"", "")), BTreeSet::from([Import::Chain]));
-    }
-
-    #[test]
-    fn the_lib_name_overrides_the_package_name() {
-        let name = |text: &str| crate_name(text);
-        assert_eq!(name("[package]\nname = \"my-avs\"\n"), Some("my-avs".to_owned()));
-        assert_eq!(name("[package]\nname = \"my-avs\"\n[lib]\nname = \"other\"\n"), Some("other".to_owned()));
-        assert_eq!(name("[package]\nname = \"my-avs\"\n[lib]\ncrate-type = []\n"), Some("my-avs".to_owned()));
-        for none in ["", "[workspace]\n", "[package]\nname = 1\n", "not toml"] {
-            assert_eq!(name(none), None, "{none}");
-        }
     }
 
     #[test]

@@ -3,7 +3,11 @@
 use std::path::PathBuf;
 
 use eigenshift_build::BuildError;
+use eigenshift_build::go::GoError;
 use eigenshift_plugin::{HostError, LoadError, ManifestError};
+use eigenshift_types::B256;
+use eigenshift_types::ids::InvalidId;
+use eigenshift_types::logic::CallError;
 
 use eigenshift_env::files::FileError;
 
@@ -21,7 +25,7 @@ pub enum AuthorError {
     File(#[from] FileError),
     /// The folder given to `eigenshift plugin build` has none of the files by which the command recognises a project.
     #[error(
-        "{} has no Cargo.toml, package.json or requirements.txt: go to your project's folder, or create a project with `eigenshift plugin new`",
+        "{} has no Cargo.toml, package.json, requirements.txt or go.mod: go to your project's folder, or create a project with `eigenshift plugin new`",
         .0.display()
     )]
     NoProject(PathBuf),
@@ -34,6 +38,9 @@ pub enum AuthorError {
     /// The Rust sources could not be built into a component. The code is that of the step that failed.
     #[error(transparent)]
     Build(#[from] BuildError),
+    /// The Go sources could not be built into a component. The code is that of the step that failed.
+    #[error(transparent)]
+    Go(#[from] GoError),
     /// The plugin's `avs.toml` is not valid. The code is that of the underlying error.
     #[error("{path}: {why}", path = path.display(), why = error.without_file())]
     Manifest { path: PathBuf, error: ManifestError },
@@ -74,6 +81,54 @@ pub enum AuthorError {
     /// The endpoint given with `--rpc` does not respond.
     #[error("the endpoint of --rpc: {0}")]
     Endpoint(eigenshift_chain::Error),
+    /// The endpoint has no receipt for the transaction given with `--tx`: the transaction is pending, unknown, or on another chain.
+    #[error(
+        "transaction {tx} is not in a block of chain {chain_id}: if it is pending, wait until it is mined; otherwise check the hash and --rpc"
+    )]
+    TransactionNotMined { tx: B256, chain_id: u64 },
+    /// The transaction given with `--tx` reverted, so it has no events.
+    #[error("transaction {0} reverted, so it has no events: give one that succeeded")]
+    TransactionReverted(B256),
+    /// The plugin's event filters select no event of the transaction given with `--tx`.
+    #[error(
+        "the plugin's event filters select none of the {events} events of transaction {tx}: check the hash, the filters, and --service-manager"
+    )]
+    NoMatchingEvent { tx: B256, events: usize },
+    /// `--tx` was given for a plugin that does not export `task-source`.
+    #[error("the plugin creates no tasks from events: export `task-source`, or run the command without --tx")]
+    NoTaskSource,
+    /// The plugin failed when it was asked for its event filters. The code is that of the failure.
+    #[error("the plugin returned no event filters: {0}")]
+    EventFilters(CallError),
+    /// The name of the AVS in tests is invalid.
+    #[error(transparent)]
+    AvsId(InvalidId),
+    /// `avs.toml` lists a secret that is neither in `tasks.toml` nor given with `--secret`.
+    #[error(
+        "avs.toml lists the secret `{name}`, which has no value: give --secret {name}=FILE, or write a test value into tasks.toml:\n\n[secrets]\n{name} = \"not-a-real-one\""
+    )]
+    SecretMissing { name: String },
+    /// The file given with `--secret` does not exist.
+    #[error(
+        "the file of the secret `{name}` does not exist: write the value into a file, and give --secret {name}=FILE"
+    )]
+    SecretFile { name: String },
+    /// `eigenshift plugin test --record` would have written a real secret, for example as part of a contract call. The file is unchanged.
+    #[error(
+        "the recording would contain the secret `{name}`, so nothing was written: use the secret only in HTTP requests"
+    )]
+    SecretInRecording { name: String },
+    /// With the new recordings, `tasks.toml` would be too long to be read again. The file is unchanged.
+    #[error(
+        "the recording would have more than {max_bytes} bytes: request less data, or split the tasks with --tasks FILE"
+    )]
+    RecordingTooLarge { max_bytes: u64 },
+    /// In `eigenshift dev --tasks`, the operators rejected a contract's event, or failed several times to create its task.
+    #[error("the event of transaction {tx} gets no task: {reason}")]
+    EventWithoutTask { tx: B256, reason: String },
+    /// In `eigenshift dev --tasks`, the operators failed several times in a row to observe for a timer's task.
+    #[error("the timer `{name}` gets no task: {reason}")]
+    TimerWithoutTask { name: String, reason: String },
     /// The plugin gave two different responses to the same task, or used different amounts of fuel. Operators that run it would
     /// sign conflicting responses.
     #[error(
@@ -88,14 +143,14 @@ pub enum AuthorError {
     /// Several versions of the plugin were tested, and their results for the same task differ.
     #[error("{0} tasks have different results in different versions: see the table above")]
     Versions(usize),
-    /// `eigenshift plugin new` was given the template `onchain` with a language other than Rust.
-    #[error("the template `onchain` is in Rust only: use --lang rust")]
-    OnchainNeedsRust,
+    /// `eigenshift plugin new` was given the template `plain` together with another template.
+    #[error("the template `plain` cannot be combined with another: remove it from --template")]
+    PlainWithOthers,
     /// `eigenshift plugin test` was given more plugins than it can compare.
     #[error("there are {count} plugins: give at most {max}")]
     TooManyPlugins { count: usize, max: usize },
-    /// `eigenshift plugin test --record` was given several plugins.
-    #[error("--record works with one plugin only")]
+    /// `eigenshift plugin test` was given several plugins with `--record` or `--tx`.
+    #[error("--record and --tx work with one plugin only")]
     RecordNeedsOnePlugin,
     /// The environment names no folder in which the build can cache its downloads.
     #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder: set one")]
@@ -116,6 +171,7 @@ impl AuthorError {
             Self::Tool { .. } => "tool-missing",
             Self::Failed { .. } => "build-failed",
             Self::Build(error) => error.code(),
+            Self::Go(error) => error.code(),
             Self::Manifest { error, .. } => error.code(),
             Self::Refused { error, .. } => error.code(),
             Self::Load(error) => error.code(),
@@ -128,10 +184,20 @@ impl AuthorError {
             Self::TasksFailed(_) => "tasks-failed",
             Self::NotRecorded(_) => "not-recorded",
             Self::Endpoint(_) => "endpoint",
+            Self::TransactionNotMined { .. } => "transaction-not-mined",
+            Self::TransactionReverted(_) | Self::NoMatchingEvent { .. } | Self::NoTaskSource => "no-matching-event",
+            Self::EventFilters(error) => error.code(),
+            Self::AvsId(_) => "name-invalid",
+            Self::SecretMissing { .. } => "secret-missing",
+            Self::SecretFile { .. } => "file",
+            Self::SecretInRecording { .. } => "secret-in-recording",
+            Self::RecordingTooLarge { .. } => "recording-too-large",
+            Self::EventWithoutTask { .. } => "event-without-task",
+            Self::TimerWithoutTask { .. } => "timer-without-task",
             Self::Nondeterministic(_) => "nondeterministic",
             Self::Unexpected(_) => "unexpected-answers",
             Self::Versions(_) => "versions-differ",
-            Self::OnchainNeedsRust
+            Self::PlainWithOthers
             | Self::TooManyPlugins { .. }
             | Self::RecordNeedsOnePlugin
             | Self::NoCacheFolder

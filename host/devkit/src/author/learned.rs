@@ -1,6 +1,6 @@
-//! The data that `eigenshift plugin test --record` captures from a real chain and real HTTP servers. It is written to `tasks.toml`, and
-//! replayed in a task's second run.
+//! The data that `eigenshift plugin test --record` captures from a real chain and real HTTP servers, for `tasks.toml`.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use eigenshift_types::{Address, B256, EventLog};
@@ -24,18 +24,6 @@ pub enum CapturedRead {
     Header(Block),
     Logs(LogQuery, Vec<EventLog>),
     Http(Exchange),
-}
-
-impl CapturedRead {
-    /// The entries for `[[task]]`, each with the name of its table.
-    pub fn entries(&self) -> Vec<(&'static str, Table)> {
-        match self {
-            Self::Call(call) => vec![("call", call.table())],
-            Self::Header(block) => vec![("header", block.table())],
-            Self::Logs(_, logs) => logs.iter().map(|log| ("log", log_table(log))).collect(),
-            Self::Http(exchange) => vec![("http", exchange.table())],
-        }
-    }
 }
 
 fn log_table(log: &EventLog) -> Table {
@@ -67,7 +55,22 @@ impl CapturedReads {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(search)
     }
 
+    /// The entries for `[[task]]`, each with the name of its table.
     pub fn entries(&self) -> Vec<(&'static str, Table)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().flat_map(CapturedRead::entries).collect()
+        let mut entries = Vec::new();
+        // Queries may overlap. A replay needs each event once, in chain order.
+        let mut events = BTreeMap::new();
+        for read in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            match read {
+                CapturedRead::Call(call) => entries.push(("call", call.table())),
+                CapturedRead::Header(block) => entries.push(("header", block.table())),
+                CapturedRead::Logs(_, logs) => {
+                    events.extend(logs.iter().map(|log| ((log.block.number, log.index), log_table(log))));
+                }
+                CapturedRead::Http(exchange) => entries.push(("http", exchange.table())),
+            }
+        }
+        entries.extend(events.into_values().map(|table| ("log", table)));
+        entries
     }
 }

@@ -5,6 +5,10 @@ use std::io::{self, Write, stderr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use tracing_subscriber::layer::{Identity, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer, Registry};
+
 /// A line is suppressed if the same line was written within this time.
 const DEDUP_WINDOW: Duration = Duration::from_secs(2);
 
@@ -44,15 +48,20 @@ impl<W: Write> Write for Lines<W> {
 
 /// Starts logging to standard error. The environment variable `RUST_LOG` overrides `filter`.
 pub fn log(filter: &str) {
+    log_with(filter, None::<Identity>);
+}
+
+/// Like [`log`], and also passes events to `layer`, regardless of the filter.
+pub fn log_with(filter: &str, layer: impl Layer<Registry> + Send + Sync + 'static) {
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| filter.to_owned());
-    // Fails only if a subscriber is already installed, which then stays.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(tracing_subscriber::EnvFilter::new(filter))
+    let printer = tracing_subscriber::fmt::layer()
         .with_writer(Mutex::new(Lines::new(stderr())))
         .with_ansi(false)
         .without_time()
         .with_target(false)
-        .try_init();
+        .with_filter(EnvFilter::new(filter));
+    // Fails only if a subscriber is already installed, which then stays.
+    let _ = tracing_subscriber::registry().with(layer).with(printer).try_init();
 }
 
 #[cfg(test)]

@@ -6,11 +6,17 @@
 //!   writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
 //!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
 //!   `observers` simulates the operators for a plugin that exports `observe`.
+//! - `capture` runs tasks against a real chain and real hosts before they are tested. `transaction` finds the events of a real
+//!   transaction, and `event` is their entry in `tasks.toml`. `secrets` keeps secrets out of that file, and `bytes` keeps it readable.
+//!   `verdict` prints the results.
 //! - `inspect` shows what a component may do. `lines` sets up the log. `error` has the errors with their codes.
 
 mod build;
+mod bytes;
+mod capture;
 mod chain;
 mod error;
+mod event;
 mod exchange;
 mod hosts;
 mod inspect;
@@ -25,19 +31,23 @@ mod record;
 mod ruint;
 mod runner;
 mod schema;
+mod secrets;
 mod sources;
 pub mod tasks;
 mod template;
 mod test;
+mod transaction;
+mod verdict;
 
 use clap::Subcommand;
 
 pub use error::AuthorError;
 pub use hosts::RecordedHosts;
 pub use inspect::{InspectOptions, UnknownImport, parse_import, show_component};
-pub use lines::log;
+pub use lines::{log, log_with};
 pub use runner::{host, store};
 pub use schema::{InputError, Schema, format_fields};
+pub use secrets::{SecretArgs, SecretValues};
 pub use sources::SourceLocator;
 
 #[derive(Subcommand, Debug)]
@@ -47,14 +57,14 @@ pub enum AuthorCommand {
     /// Build a project into plugin.wasm, and list the host interfaces that the plugin uses.
     Build(build::BuildArgs),
     /// Run each recorded task twice, and compare the results with the recorded ones, or between several versions.
-    Test(test::TestArgs),
+    Test(Box<test::TestArgs>),
 }
 
 pub async fn run(command: AuthorCommand) -> Result<(), crate::Error> {
     match command {
         AuthorCommand::New(args) => new::new(&args)?,
         AuthorCommand::Build(args) => tokio::task::block_in_place(|| build::build(&args))?,
-        AuthorCommand::Test(args) => test::test(args).await?,
+        AuthorCommand::Test(args) => test::test(*args).await?,
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use eigenshift_env::files::file_error;
 
 use super::error::AuthorError;
 use super::ruint::{self, Ruint};
-use super::template::{self, Language, Template};
+use super::template::{self, Language, Recipe, Template};
 
 #[derive(Args, Debug)]
 pub struct NewArgs {
@@ -18,9 +18,9 @@ pub struct NewArgs {
     /// Programming language.
     #[arg(long, value_enum, value_name = "LANGUAGE")]
     lang: Language,
-    /// What the project has besides the logic.
-    #[arg(long, value_enum, value_name = "TEMPLATE", default_value_t)]
-    template: Template,
+    /// What the project has besides the logic. `onchain,observe` combines these two.
+    #[arg(long, value_enum, value_name = "TEMPLATE", value_delimiter = ',', default_value = "plain")]
+    template: Vec<Template>,
     /// Folder for the project. It must be empty or not exist. [default: NAME]
     #[arg(long, value_name = "DIR")]
     path: Option<PathBuf>,
@@ -36,6 +36,10 @@ const RESERVED_NAMES: &str = "\
     mut override proc-macro pub ref return self static std struct super test trait true try type typeof \
     unsafe unsized use virtual where while yield";
 
+/// Names that Go refuses in an import path, on every system: its own folder `vendor`, and the devices of Windows.
+const RESERVED_GO_NAMES: &str = "\
+    aux com1 com2 com3 com4 com5 com6 com7 com8 com9 con lpt1 lpt2 lpt3 lpt4 lpt5 lpt6 lpt7 lpt8 lpt9 nul prn vendor";
+
 fn check(name: &str, language: Language) -> Result<(), AuthorError> {
     let wrong = |fix| Err(AuthorError::Name { name: name.chars().take(2 * MAX_NAME_BYTES).collect(), fix });
     let kebab = name
@@ -49,6 +53,9 @@ fn check(name: &str, language: Language) -> Result<(), AuthorError> {
     }
     if language == Language::Rust && RESERVED_NAMES.split(' ').any(|word| word == name) {
         return wrong("a Rust crate cannot have this name; add a word, for example my-NAME");
+    }
+    if language == Language::Go && RESERVED_GO_NAMES.split(' ').any(|word| word == name) {
+        return wrong("a Go module cannot have this name; add a word, for example my-NAME");
     }
     Ok(())
 }
@@ -85,28 +92,24 @@ fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
 /// Creates the project, and prints the next steps.
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
-    if args.template == Template::Onchain && args.lang != Language::Rust {
-        return Err(AuthorError::OnchainNeedsRust);
-    }
+    let recipe = Recipe::of(&args.template).ok_or(AuthorError::PlainWithOthers)?;
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     let is_rust = args.lang == Language::Rust;
     let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
-    write(&folder, &template::project(args.lang, args.template, &args.name, ruint))?;
-    let what = match args.template {
-        Template::Plain => "a plugin that squares numbers",
-        Template::Onchain => "a contract that asks for squares, and the plugin that answers",
-        Template::Observe => "a plugin whose operators agree on the median of their temperatures",
-    };
-    println!("{} is {what}; its README.md says how to change it", folder.display());
+    write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
+    println!("{} is {}; its README.md says how to change it", folder.display(), recipe.summary);
     if is_rust && ruint == Ruint::Compatible {
         crate::say(ruint::UNFIXED_NOTE);
     }
     crate::say("");
     println!("  cd {}", folder.display());
+    if let Some(command) = args.lang.test_command() {
+        println!("  {command:<25} # run the unit tests");
+    }
     println!("  eigenshift plugin build   # build plugin.wasm");
     println!("  eigenshift plugin test    # run the recorded tasks in tasks.toml");
     // The service of the template `observe` exists only in tasks.toml.
-    let option = if args.template == Template::Observe { "--recorded" } else { "" };
+    let option = if recipe.has(Template::Observe) { "--recorded" } else { "" };
     println!("  eigenshift dev {option:<10} # run the plugin with three operators");
     Ok(())
 }
@@ -126,6 +129,51 @@ mod tests {
             assert_eq!(check(invalid, Language::Rust).unwrap_err().code(), "name-invalid", "{invalid}");
         }
         assert!(check("fn", Language::Js).is_ok());
+        for name in ["aux", "com1", "vendor"] {
+            assert_eq!(check(name, Language::Go).unwrap_err().code(), "name-invalid", "{name}");
+            assert!(check(name, Language::Rust).is_ok(), "{name}");
+        }
+    }
+
+    #[derive(clap::Parser)]
+    struct Command {
+        #[command(flatten)]
+        args: NewArgs,
+    }
+
+    fn create(folder: &Path, options: &str) -> Result<(), AuthorError> {
+        let words = ["new", "my-avs", "--lang", "go", "--path", folder.to_str().unwrap()];
+        let command: Command =
+            clap::Parser::try_parse_from(words.into_iter().chain(options.split_whitespace())).unwrap();
+        new(&command.args)
+    }
+
+    #[test]
+    fn templates_combine_in_a_list_or_in_repeated_options() {
+        for (options, has_contract, observes) in [
+            ("", false, false),
+            ("--template onchain,onchain", true, false),
+            ("--template observe", false, true),
+            ("--template onchain,observe", true, true),
+            ("--template observe --template onchain", true, true),
+        ] {
+            let temp = tempfile::tempdir().unwrap();
+            let folder = temp.path().join("project");
+            create(&folder, options).unwrap();
+            let manifest = std::fs::read_to_string(folder.join("avs.toml")).unwrap();
+            assert_eq!(folder.join("contract.json").exists(), has_contract, "{options}");
+            assert_eq!(manifest.contains("[observe]"), observes, "{options}");
+        }
+    }
+
+    #[test]
+    fn plain_with_another_template_is_refused_and_writes_nothing() {
+        let temp = tempfile::tempdir().unwrap();
+        for options in ["--template plain,onchain", "--template observe --template plain"] {
+            let error = create(&temp.path().join("project"), options).unwrap_err();
+            assert!(matches!(error, AuthorError::PlainWithOthers), "{options}: {error}");
+        }
+        assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -74,8 +74,13 @@ impl Project {
 
 /// Recognises a project's language by its files.
 pub fn language(folder: &Path) -> Result<Language, AuthorError> {
-    [("Cargo.toml", Language::Rust), ("package.json", Language::Js), ("requirements.txt", Language::Python)]
-        .into_iter()
-        .find_map(|(name, language)| folder.join(name).is_file().then_some(language))
-        .ok_or_else(|| AuthorError::NoProject(folder.to_owned()))
+    [
+        ("Cargo.toml", Language::Rust),
+        ("package.json", Language::Js),
+        ("requirements.txt", Language::Python),
+        ("go.mod", Language::Go),
+    ]
+    .into_iter()
+    .find_map(|(name, language)| folder.join(name).is_file().then_some(language))
+    .ok_or_else(|| AuthorError::NoProject(folder.to_owned()))
 }

@@ -1,27 +1,20 @@
 //! Writes the results of a test run to `tasks.toml`, preserving comments and all other content.
 
 use eigenshift_chain::Header;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TomlError, value};
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, TomlError, value};
 
+use super::event::Submission;
 use super::learned::number;
+use super::secrets::placeholder;
 use super::tasks::{RecordedTask, Response, TaskResult, TextOrHex};
 
-/// The data to record for one task.
-pub struct TaskUpdate {
-    /// The encoding of the task's request.
-    request: String,
+/// The result to record for one task.
+pub(super) struct TaskUpdate {
+    pub name: String,
+    /// Whether the task's request was encoded from field values.
+    pub is_typed: bool,
     pub result: TaskResult,
-    /// The chain's newest block, if the file does not specify a block for the task.
-    block: Option<Header>,
-    /// Replies from a real chain and real HTTP servers, each with the name of its TOML table.
-    captured: Vec<(&'static str, Table)>,
-}
-
-impl TaskUpdate {
-    pub fn of(task: &RecordedTask, result: TaskResult) -> Self {
-        let request = TextOrHex(task.task.request.clone()).to_text();
-        Self { request, result, block: task.newest, captured: task.reads.captured.entries() }
-    }
+    pub submission: Option<Submission>,
 }
 
 /// Why results cannot be written to a `tasks.toml`.
@@ -35,62 +28,146 @@ pub enum RecordingError {
     InlineEntries { name: &'static str },
 }
 
-/// Applies `updates`, one for each task in file order, to the text of a `tasks.toml`.
-pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingError> {
+/// Returns the table of the task with this name.
+fn task_table<'a>(file: &'a mut DocumentMut, name: &str) -> Result<&'a mut Table, RecordingError> {
+    let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut).ok_or(RecordingError::InlineTasks)?;
+    let has_name = |task: &&mut Table| task.get("name").and_then(Item::as_str) == Some(name);
+    tasks.iter_mut().find(has_name).ok_or(RecordingError::InlineTasks)
+}
+
+/// Sets a value. An existing key keeps its place and its comments.
+fn set(table: &mut dyn TableLike, key: &str, mut new: Item) {
+    let Some(old) = table.get_mut(key) else {
+        table.insert(key, new);
+        return;
+    };
+    if let (Some(old), Some(new)) = (old.as_value(), new.as_value_mut()) {
+        *new.decor_mut() = old.decor().clone();
+    }
+    *old = new;
+}
+
+/// Sets a string of bytes, unless the file has the same bytes in any notation.
+fn set_bytes(table: &mut dyn TableLike, key: &str, new: Item) {
+    let bytes = |item: &Item| item.as_str()?.parse::<TextOrHex>().ok();
+    if table.get(key).and_then(bytes) != bytes(&new) {
+        set(table, key, new);
+    }
+}
+
+/// Appends a `[[task]]` after everything else, including trailing comments.
+pub(super) fn append_task(text: &str, task: Table) -> String {
+    let mut new = DocumentMut::new();
+    new.insert("task", Item::ArrayOfTables(std::iter::once(task).collect()));
+    let separator = match text {
+        "" => "",
+        _ if text.ends_with('\n') => "\n",
+        _ => "\n\n",
+    };
+    format!("{text}{separator}{new}")
+}
+
+/// Gives each of these secrets its placeholder as a test value, unless it has one. The tasks then run without the real secrets.
+pub(super) fn record_test_secrets<'a>(
+    text: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<String, RecordingError> {
     let mut file: DocumentMut = text.parse()?;
-    let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut);
-    let tasks = tasks.ok_or(RecordingError::InlineTasks)?;
-    for (task, TaskUpdate { request, result, block, captured }) in tasks.iter_mut().zip(updates) {
-        let known = task.get("request").and_then(Item::as_str).and_then(|text| text.parse().ok());
-        if known != request.parse::<TextOrHex>().ok() {
-            task.insert("request", value(request));
-        }
-        if let Some(Header { block, timestamp, .. }) = block {
-            task.insert("block", number(block.number));
-            task.insert("block-hash", value(block.hash.to_string()));
-            task.insert("time", number(*timestamp));
-        }
-        for (name, entry) in captured {
-            let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
-            let entries = entries.as_array_of_tables_mut();
-            entries.ok_or(RecordingError::InlineEntries { name })?.push(entry.clone());
-        }
-        task.remove("response");
-        match result {
-            TaskResult::Refused(code) => drop(task.insert("refused", value(code))),
-            TaskResult::Responses(responses) => {
-                task.remove("refused");
-                if !responses.is_empty() {
-                    task.insert("response", Item::ArrayOfTables(responses.iter().map(table).collect()));
-                }
-            }
+    for name in names {
+        let secrets = file.entry("secrets").or_insert_with(toml_edit::table).as_table_like_mut();
+        if let Some(secrets) = secrets.filter(|secrets| !secrets.contains_key(name)) {
+            secrets.insert(name, value(placeholder(name)));
         }
     }
     Ok(file.to_string())
 }
 
-fn table(response: &Response) -> Table {
-    Table::from_iter([
-        ("key", value(response.key.to_text())),
-        ("payload", value(response.payload.to_text())),
-        ("digest", value(response.digest.to_string())),
-    ])
+/// Adds what the tasks have read from a real chain and from real HTTP servers.
+pub(super) fn record_reads(text: &str, tasks: &[RecordedTask]) -> Result<String, RecordingError> {
+    let mut file: DocumentMut = text.parse()?;
+    for recorded in tasks {
+        let task = task_table(&mut file, &recorded.name)?;
+        if let Some(Header { block, timestamp, .. }) = recorded.newest {
+            set(task, "block", number(block.number));
+            set(task, "block-hash", value(block.hash.to_string()));
+            set(task, "time", number(timestamp));
+        }
+        for (name, entry) in recorded.reads.captured.entries() {
+            let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
+            entries.as_array_of_tables_mut().ok_or(RecordingError::InlineEntries { name })?.push(entry);
+        }
+    }
+    Ok(file.to_string())
+}
+
+/// Writes the tasks' results.
+pub(super) fn record_results(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingError> {
+    let mut file: DocumentMut = text.parse()?;
+    for TaskUpdate { name, is_typed, result, submission } in updates {
+        let task = task_table(&mut file, name)?;
+        if *is_typed {
+            set(task, "typed", value(true));
+        }
+        match result {
+            TaskResult::Refused(code) => {
+                set(task, "refused", value(code));
+                set_responses(task, &[]);
+            }
+            TaskResult::Responses(responses) => {
+                task.remove("refused");
+                set_responses(task, responses);
+            }
+        }
+        if let Some(Submission { to, data }) = submission {
+            if let Some(table) = task.entry("submission").or_insert_with(toml_edit::table).as_table_like_mut() {
+                set_bytes(table, "to", value(to.to_string()));
+                set_bytes(table, "data", value(data.0.to_string()));
+            }
+        } else {
+            task.remove("submission");
+        }
+    }
+    Ok(file.to_string())
+}
+
+/// Updates the existing tables in place, so that their comments stay.
+fn set_responses(task: &mut Table, responses: &[Response]) {
+    if responses.is_empty() {
+        task.remove("response");
+        return;
+    }
+    let old = task.get("response").and_then(Item::as_array_of_tables);
+    let update = |(position, response): (usize, &Response)| {
+        let mut table = old.and_then(|old| old.get(position)).cloned().unwrap_or_default();
+        set_bytes(&mut table, "key", response.key.to_item());
+        set_bytes(&mut table, "payload", response.payload.to_item());
+        set_bytes(&mut table, "digest", value(response.digest.to_string()));
+        table
+    };
+    let new: ArrayOfTables = responses.iter().enumerate().map(update).collect();
+    if old.is_none() {
+        // The key of an inline array has spaces that do not belong into a header.
+        task.remove("response");
+    }
+    set(task, "response", Item::ArrayOfTables(new));
 }
 
 #[cfg(test)]
 mod tests {
     use eigenshift_types::B256;
 
+    use super::super::schema::Schema;
+    use super::super::tasks::parse;
     use super::*;
 
-    fn update(request: &str, result: TaskResult) -> TaskUpdate {
-        TaskUpdate { request: request.to_owned(), result, block: None, captured: Vec::new() }
+    fn update(name: &str, result: TaskResult) -> TaskUpdate {
+        TaskUpdate { name: name.to_owned(), is_typed: false, result, submission: None }
     }
 
-    fn responses(request: &str, payload: &'static [u8]) -> TaskUpdate {
+    fn responses(name: &str, payload: &'static [u8]) -> TaskUpdate {
         let data = |bytes: &'static [u8]| TextOrHex(bytes.into());
         let response = Response { key: data(b"0"), payload: data(payload), digest: B256::repeat_byte(7) };
-        update(request, TaskResult::Responses(vec![response]))
+        update(name, TaskResult::Responses(vec![response]))
     }
 
     const TEXT: &str = "# About the file.
@@ -128,8 +205,9 @@ request = \"z\"
 
     #[test]
     fn results_are_replaced_and_everything_else_stays() {
-        let refused = || update("y", TaskResult::Refused("plugin-invalid-task".to_owned()));
-        let new = record(TEXT, &[responses("x", b"one"), refused(), responses("0x0c", &[0xff])]).unwrap();
+        let refused = update("second", TaskResult::Refused("plugin-invalid-task".to_owned()));
+        let updates = [responses("first", b"one"), refused, responses("third", &[0xff])];
+        let new = record_results(TEXT, &updates).unwrap();
         for kept in
             ["# About the file.", "# About the first.\n[[task]]", "name = \"first\" # of all", "[[task.header]]"]
         {
@@ -138,18 +216,49 @@ request = \"z\"
         for kept in ["# About the second.\n[[task]]", "# About the third.\n[[task]]", "# The end."] {
             assert!(new.contains(kept), "{kept}: {new}");
         }
-        assert!(new.contains("request = \"0x0c\"") && !new.contains("request = \"z\""), "{new}");
         assert!(!new.contains("plugin-trap") && !new.contains("old"), "{new}");
         assert!(new.contains("payload = \"one\"") && new.contains("payload = \"0xff\""), "{new}");
         // Recording the same results again changes nothing.
-        assert_eq!(record(&new, &[responses("x", b"one"), refused(), responses("0x0c", &[0xff])]).unwrap(), new);
+        assert_eq!(record_results(&new, &updates).unwrap(), new);
+    }
+
+    #[test]
+    fn a_changed_response_keeps_its_comments_and_layout() {
+        let before = TEXT.replace("payload = \"old\"", "payload   = \"old\" # as text");
+        let after = before.replace("\"old\"", "\"new\"").replace(&format!("{:064x}", 1), &"07".repeat(32));
+        assert_eq!(record_results(&before, &[responses("second", b"new")]).unwrap(), after);
+    }
+
+    #[test]
+    fn a_typed_request_stays_as_written_and_is_encoded_again() {
+        let text = "[[task]]\nname = \"a\"\nrequest = \"12\" # a dozen\n";
+        let refused = TaskUpdate { is_typed: true, ..update("a", TaskResult::Refused("plugin-error".to_owned())) };
+        let new = record_results(text, &[refused]).unwrap();
+        assert!(new.starts_with(text), "{new}");
+        let request_bytes = |text: &str| {
+            let mut task = parse(text).unwrap().tasks.remove(0);
+            task.encode(&Schema::of("(uint256 number) -> ()"));
+            task.task.request.len()
+        };
+        assert_eq!(request_bytes(&new), 32);
+        // Earlier releases recorded text without the mark only if the plugin got it as it is.
+        assert_eq!(request_bytes(&new.replace("typed = true", "")), 2);
+    }
+
+    #[test]
+    fn only_a_secret_without_a_test_value_gets_one() {
+        let text = format!("[secrets]\nold = \"a test value\"\n{TEXT}");
+        let new = record_test_secrets(&text, ["old", "new"].into_iter()).unwrap();
+        assert_eq!(new.replace("new = \"__secret_new__\"\n", ""), text);
+        let new = record_test_secrets(TEXT, ["new"].into_iter()).unwrap();
+        assert_eq!(format!("{:?}", parse(&new).unwrap().secrets), r#"{"new"}"#);
     }
 
     #[test]
     fn other_forms_of_a_file_are_refused_or_kept_whole() {
         let inline = "task = [{ name = \"first\", request = \"x\" }]\n";
-        assert!(record(inline, &[responses("x", b"one")]).is_err());
+        assert!(record_results(inline, &[responses("first", b"one")]).is_err());
         let text = "[[task]]\nname = \"first\"\nrequest = \"\"\"\n[[task]]\n\"\"\"\n";
-        assert!(record(text, &[responses("[[task]]\n", b"one")]).unwrap().starts_with(text));
+        assert!(record_results(text, &[responses("first", b"one")]).unwrap().starts_with(text));
     }
 }

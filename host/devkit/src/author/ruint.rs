@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use eigenshift_build::{RustVersion, cache_folder, rust_version};
+use eigenshift_build::{RustVersion, Target, cache_folder, rust_version};
 
 use super::error::AuthorError;
 
@@ -29,7 +29,7 @@ ruint = { version = "1.20", default-features = false }
 pub const UNFIXED_NOTE: &str = "note: found no Rust 1.90 for plugins, so the project uses a ruint whose U256 shifts miss \
     overflows (RUSTSEC-2026-0220); with Rust 1.90, run `cargo update ruint --precise 1.21.1`";
 
-const TOO_OLD_ADVICE: &str = "run `rustup update` and `rustup target add wasm32-unknown-unknown`; or, to accept \
+const TOO_OLD_ADVICE: &str = "install a newer Rust with rustup, for example by `rustup update`; or, to accept \
     RUSTSEC-2026-0220, delete ruint from Cargo.toml, set `rust-version` to 1.85, and run `cargo update ruint`";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,12 +73,12 @@ impl Ruint {
     }
 }
 
-/// Returns the version of Rust for a project in `folder`, which need not exist yet.
+/// Returns the version of Rust for a new project in `folder`, which need not exist yet.
 pub fn compiler(folder: &Path) -> Option<RustVersion> {
     // A `rust-toolchain.toml` above the project chooses its toolchain.
     let folder = std::path::absolute(folder).ok()?;
     let existing = folder.ancestors().find(|ancestor| ancestor.is_dir())?;
-    rust_version(&cache_folder()?, existing)
+    rust_version(Target::Wasip2, &cache_folder()?, existing)
 }
 
 /// Explains a failed build, if the project's `Cargo.toml` requires the fixed version and the compiler is too old for it.

@@ -3,6 +3,8 @@
 //! All tasks run once, and then a second time in reverse order. Both runs use the same key-value store, and the same plugin instances if
 //! the plugin reuses them. So a response that depends on other tasks, time or randomness usually differs between the two runs.
 
+mod event;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +20,10 @@ use eigenshift_plugin::{
 };
 use eigenshift_types::logic::{CallError, Observation, PeerResponse, ProcessError, Question, Signable, Task};
 use eigenshift_types::{B256, Bytes, OperatorId};
+use tempfile::TempDir;
 
 use super::error::AuthorError;
+use super::event::Submission;
 use super::hosts::RecordedHosts;
 use super::observers;
 use super::project::{Project, ProjectBundle};
@@ -42,6 +46,12 @@ const STOPPED_BY_BYZANTINE_CODE: &str = "stopped-by-one-liar";
 
 /// Error code for an observation in `tasks.toml` that no node would accept.
 const OBSERVATION_TOO_LONG_CODE: &str = "observation-too-long";
+
+/// Error code for a plugin whose transaction no node would send.
+const TRANSACTION_REFUSED_CODE: &str = "transaction-refused";
+
+/// Error code for an event from which the plugin creates no task. This is a result, and can be recorded.
+const NO_TASK_CODE: &str = "event-creates-no-task";
 
 /// Starts a plugin host with a node's limits, but with more time to compile. Keeps compiled plugins in the user's cache
 /// folder for the next time.
@@ -68,6 +78,17 @@ pub struct Run {
     pub missed: Vec<String>,
     /// Why HTTP requests of the plugin were refused.
     pub denied: Vec<String>,
+    /// What each callback returned, for a task with an event.
+    pub steps: Vec<Step>,
+    /// The transaction for the result of a task with an event.
+    pub(super) submission: Option<Submission>,
+}
+
+/// One stage on the way from an event to its answer.
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub name: &'static str,
+    pub outcome: String,
 }
 
 /// Both runs of a task.
@@ -90,7 +111,9 @@ impl Run {
 
 impl RunPair {
     pub fn agrees(&self) -> bool {
-        self.first.result == self.second.result && (!self.same_fuel || self.first.fuel == self.second.fuel)
+        self.first.result == self.second.result
+            && self.first.submission == self.second.submission
+            && (!self.same_fuel || self.first.fuel == self.second.fuel)
     }
 }
 
@@ -109,9 +132,12 @@ pub struct TestedVersion {
 struct Runner<'a> {
     env: &'a Env,
     plugin: &'a Plugin,
+    schema: &'a Schema,
     recorded: &'a RecordedTask,
     fuel: u64,
     wall: Duration,
+    steps: Vec<Step>,
+    submission: Option<Submission>,
 }
 
 impl Runner<'_> {
@@ -124,19 +150,25 @@ impl Runner<'_> {
         result
     }
 
-    async fn responses(&mut self, chain: Arc<dyn ChainReader>) -> Result<Vec<Response>, ProcessError> {
+    /// Notes a step of a task with an event.
+    fn step(&mut self, name: &'static str, outcome: String) {
+        if self.recorded.has_event() {
+            self.steps.push(Step { name, outcome });
+        }
+    }
+
+    async fn responses(&mut self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Signable>, ProcessError> {
         let plugin = self.plugin;
-        let task = &self.recorded.task;
         let Some(settings) = plugin.observe_settings() else {
             let answers = self.call(plugin.on_task_request(task, chain)).await?;
-            return self.signable_responses(&answers).await;
+            return self.signable_responses(task, &answers).await;
         };
         let max_bytes = settings.max_bytes as usize;
-        let honest = observers::honest(self.values(chain, max_bytes).await?);
-        let responses = self.combine_responses(&honest).await?;
+        let honest = observers::honest(self.values(task, chain, max_bytes).await?);
+        let responses = self.combine_responses(task, &honest).await?;
         for value in observers::garbage(&honest, max_bytes) {
             for seen in observers::with_byzantine(&honest, &value) {
-                let why = match self.combine_responses(&seen).await {
+                let why = match self.combine_responses(task, &seen).await {
                     Ok(left) if left.len() >= responses.len() => continue,
                     Ok(left) => format!("only {} of {} responses are left", left.len(), responses.len()),
                     Err(error) => error.to_string(),
@@ -150,7 +182,12 @@ impl Runner<'_> {
     }
 
     /// Returns the observations of the honest operators.
-    async fn values(&mut self, chain: Arc<dyn ChainReader>, max_bytes: usize) -> Result<Vec<Bytes>, ProcessError> {
+    async fn values(
+        &mut self,
+        task: &Task,
+        chain: Arc<dyn ChainReader>,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, ProcessError> {
         let plugin = self.plugin;
         let recorded = self.recorded;
         if recorded.observations.iter().any(|value| value.len() > max_bytes) {
@@ -161,34 +198,32 @@ impl Runner<'_> {
         if !recorded.observations.is_empty() {
             return Ok(recorded.observations.clone());
         }
-        let Task { request, service, reference_block, reference_time, .. } = recorded.task.clone();
+        let Task { request, service, reference_block, reference_time, .. } = task.clone();
         let question = Question { request, service, reference_block, reference_time };
         let value = self.call(plugin.observe(&question, chain)).await?;
+        self.step("observe", Schema::format_observation(&value));
         Ok(vec![value; observers::DEFAULT_OBSERVERS])
     }
 
-    async fn combine_responses(&mut self, seen: &[Observation]) -> Result<Vec<Response>, ProcessError> {
+    async fn combine_responses(&mut self, task: &Task, seen: &[Observation]) -> Result<Vec<Signable>, ProcessError> {
         let plugin = self.plugin;
-        let task = &self.recorded.task;
         let answers = self.call(plugin.combine(task, seen)).await?;
-        self.signable_responses(&answers).await
+        self.signable_responses(task, &answers).await
     }
 
-    async fn signable_responses(&mut self, answers: &[Bytes]) -> Result<Vec<Response>, ProcessError> {
+    async fn signable_responses(&mut self, task: &Task, answers: &[Bytes]) -> Result<Vec<Signable>, ProcessError> {
         let plugin = self.plugin;
-        let task = &self.recorded.task;
         let items = self.call(plugin.on_submit_task_to_leader(task, answers)).await?;
         for item in &items {
-            self.check_counted(item).await?;
+            self.check_counted(task, item).await?;
         }
-        Ok(items.iter().map(Response::from).collect())
+        Ok(items)
     }
 
     /// Passes the response to the plugin as if this node were the aggregator and another operator had sent it. The plugin must accept it
     /// with the same response key and digest that it signed.
-    async fn check_counted(&mut self, item: &Signable) -> Result<(), ProcessError> {
+    async fn check_counted(&mut self, task: &Task, item: &Signable) -> Result<(), ProcessError> {
         let plugin = self.plugin;
-        let task = &self.recorded.task;
         let response = PeerResponse {
             operator_id: OperatorId(B256::repeat_byte(1)),
             payload: item.payload.clone(),
@@ -210,21 +245,20 @@ impl Runner<'_> {
 
 /// Whether the plugin itself returned this error. Otherwise it crashed, or the host did not finish the call.
 const fn is_guest_error(error: &CallError) -> bool {
-    use CallError::{Guest, InvalidTask, NotApplicable, RetryAfter, Unavailable};
-    matches!(error, RetryAfter(_) | NotApplicable(_) | InvalidTask(_) | Unavailable(_) | Guest(_))
+    use CallError::{Guest, InvalidTask, InvalidTrigger, NotApplicable, RetryAfter, Unavailable};
+    matches!(error, RetryAfter(_) | NotApplicable(_) | InvalidTask(_) | InvalidTrigger(_) | Unavailable(_) | Guest(_))
 }
 
-async fn run(env: &Env, plugin: &Plugin, data_sources: &DataSources, recorded: &RecordedTask) -> Run {
-    let hosts = &data_sources.hosts;
-    let mut runner = Runner { env, plugin, recorded, fuel: 0, wall: Duration::ZERO };
-    let chain = Arc::new(recorded.chain(data_sources.chain.clone()));
-    hosts.begin(vec![Arc::clone(&recorded.reads)]);
-    plugin.take_memory_peak();
-    let responses = runner.responses(Arc::clone(&chain) as Arc<dyn ChainReader>).await;
-    let (result, why, crashed) = match responses {
-        Ok(responses) => (TaskResult::Responses(responses), String::new(), false),
+/// Returns the result of a run, the message of its error, and whether that error is a crash.
+fn outcome(responses: Result<Vec<Signable>, ProcessError>) -> (TaskResult, String, bool) {
+    match responses {
+        Ok(items) => (TaskResult::Responses(items.iter().map(Response::from).collect()), String::new(), false),
+        Err(ProcessError::Rejected { code, message }) if code == NO_TASK_CODE => {
+            (TaskResult::Refused(code), message, false)
+        }
         Err(ProcessError::Rejected { code, message })
-            if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE].contains(&code.as_str()) =>
+            if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE, TRANSACTION_REFUSED_CODE]
+                .contains(&code.as_str()) =>
         {
             (TaskResult::Refused(code), message, true)
         }
@@ -236,10 +270,7 @@ async fn run(env: &Env, plugin: &Plugin, data_sources: &DataSources, recorded: &
         Err(ProcessError::Call(error)) => {
             (TaskResult::Refused(error.code().to_owned()), error.to_string(), !is_guest_error(&error))
         }
-    };
-    let Runner { fuel, wall, .. } = runner;
-    let missed = [chain.missed.take(), hosts.missed.take()].concat();
-    Run { result, why, crashed, fuel, memory: plugin.take_memory_peak(), wall, missed, denied: hosts.denied.take() }
+    }
 }
 
 /// Creates an empty key-value store in `folder`, if the plugin uses one.
@@ -257,68 +288,146 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
 }
 
 /// The chain and HTTP sources that serve a plugin's reads.
-#[derive(Default)]
 pub struct DataSources {
     /// Serves chain reads that are not recorded.
     pub chain: Option<Arc<dyn Chain>>,
     pub hosts: Arc<RecordedHosts>,
 }
 
-/// Loads a plugin and runs each task twice.
+/// A loaded plugin with its own key-value store.
+pub struct LoadedVersion {
+    env: Env,
+    pub plugin: Plugin,
+    schema: Schema,
+    sources: DataSources,
+    _store_folder: TempDir,
+}
+
+impl LoadedVersion {
+    /// Loads a plugin with the configuration and the secrets of `tasks`.
+    pub async fn load(
+        env: &Env,
+        host: &Host,
+        project: &Project,
+        ProjectBundle { bundle, manifest }: &ProjectBundle,
+        tasks: &Tasks,
+        sources: DataSources,
+    ) -> Result<Self, AuthorError> {
+        tasks.secrets.require(manifest)?;
+        let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
+        let answers = Arc::clone(&sources.hosts) as Arc<dyn Answers>;
+        let is_online = sources.hosts.is_online && manifest.imports.contains(&Import::Http);
+        let roots = is_online.then(|| Roots::for_plugin(RECORDED)).flatten();
+        let tenant = host.tenant_with(TenantOptions {
+            keyvalue: store(env, manifest, folder.path()).await?,
+            secrets: tasks.secrets.for_host(),
+            http: HttpPolicy {
+                answers: Some(answers),
+                addresses: Policy::this_machine(),
+                roots,
+                ..HttpPolicy::default()
+            },
+            sources: SourceLocator::of(project),
+        });
+        let grants = Grants { config: tasks.config.clone(), ..Grants::for_author(manifest) };
+        let plugin = host.load_for(&tenant, bundle.clone(), &grants).await;
+        let plugin = plugin.map_err(|error| AuthorError::Refused { path: project.component.clone(), error })?;
+        let schema = Schema::of(&plugin.descriptor().schema);
+        Ok(Self { env: env.clone(), plugin, schema, sources, _store_folder: folder })
+    }
+
+    /// Encodes the requests that the file has as field values.
+    pub async fn encode_requests(&self, tasks: &mut Tasks) {
+        let unreadable = TaskResult::Refused(CallError::InvalidTask(String::new()).code().to_owned());
+        for task in &mut tasks.tasks {
+            task.encode(&self.schema);
+            if let Some(request) = task.reencode_request(&self.schema)
+                && self.run(task).await.result == unreadable
+            {
+                task.set_encoded(request);
+            }
+        }
+    }
+
+    /// Runs a task once.
+    pub async fn run(&self, recorded: &RecordedTask) -> Run {
+        let Self { env, plugin, schema, sources, .. } = self;
+        let hosts = &sources.hosts;
+        let mut runner = Runner {
+            env,
+            plugin,
+            schema,
+            recorded,
+            fuel: 0,
+            wall: Duration::ZERO,
+            steps: Vec::new(),
+            submission: None,
+        };
+        let chain = Arc::new(recorded.chain(sources.chain.clone()));
+        hosts.begin(vec![Arc::clone(&recorded.reads)]);
+        plugin.take_memory_peak();
+        let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
+        let responses = match &recorded.event {
+            Some(event) => runner.answer_event(event.log(recorded.task.reference_block), reader).await,
+            None => runner.responses(&recorded.task, reader).await,
+        };
+        let (result, why, crashed) = outcome(responses);
+        let Runner { fuel, wall, steps, submission, .. } = runner;
+        let missed = [chain.missed.take(), hosts.missed.take()].concat();
+        let memory = plugin.take_memory_peak();
+        Run { result, why, crashed, fuel, memory, wall, missed, denied: hosts.denied.take(), steps, submission }
+    }
+
+    /// Explains why some of the plugin's output is missing.
+    fn warn_of_dropped_output(&self, lines: u64) {
+        if lines == 0 {
+            return;
+        }
+        if self.plugin.manifest().imports.contains(&Import::Log) {
+            eprintln!("warning: some of the plugin's output is not shown: the number of lines per call is limited");
+        } else {
+            eprintln!("warning: the plugin's output is not shown: add \"log\" to `imports` in avs.toml");
+        }
+    }
+}
+
+/// Loads a plugin and replays each task twice.
 pub async fn test_version(
     env: &Env,
     host: &Host,
     project: &Project,
-    ProjectBundle { bundle, manifest }: ProjectBundle,
+    bundle: ProjectBundle,
     tasks: &mut Tasks,
-    data_sources: &DataSources,
 ) -> Result<TestedVersion, AuthorError> {
-    let digest = bundle.digest();
-    if tasks.tasks.is_empty() && manifest.golden.is_empty() {
+    if tasks.tasks.is_empty() && bundle.manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
-    let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
-    let answers = Arc::clone(&data_sources.hosts) as Arc<dyn Answers>;
-    let is_online = data_sources.hosts.is_online && manifest.imports.contains(&Import::Http);
-    let roots = is_online.then(|| Roots::for_plugin(RECORDED)).flatten();
-    let tenant = host.tenant_with(TenantOptions {
-        keyvalue: store(env, &manifest, folder.path()).await?,
-        secrets: tasks.secrets.clone(),
-        http: HttpPolicy { answers: Some(answers), addresses: Policy::this_machine(), roots, ..HttpPolicy::default() },
-        sources: SourceLocator::of(project),
-    });
-    let grants = Grants { config: tasks.config.clone(), ..Grants::for_author(&manifest) };
-    let plugin = host.load_for(&tenant, bundle, &grants).await;
-    let plugin = plugin.map_err(|error| AuthorError::Refused { path: project.component.clone(), error })?;
-    let schema = Schema::of(&plugin.descriptor().schema);
-    let unreadable = TaskResult::Refused(CallError::InvalidTask(String::new()).code().to_owned());
-    for task in &mut tasks.tasks {
-        if !task.observations.is_empty() && manifest.observe.is_none() {
-            eprintln!("warning: task {:?}: `observations` have no effect: avs.toml has no [observe]", task.name);
-        }
-        task.encode(&schema);
-        if let Some(request) = task.reencode_request(&schema)
-            && run(env, &plugin, data_sources, task).await.result == unreadable
-        {
-            task.task.request = request;
-        }
+    let sources = DataSources { chain: None, hosts: Arc::new(RecordedHosts::new(&tasks.secrets, false)) };
+    let version = LoadedVersion::load(env, host, project, &bundle, tasks, sources).await?;
+    let dropped_at_load = version.plugin.totals().log_lines_dropped;
+    let manifest = bundle.manifest;
+    for task in tasks.tasks.iter().filter(|task| !task.observations.is_empty() && manifest.observe.is_none()) {
+        eprintln!("warning: task {:?}: `observations` have no effect: avs.toml has no [observe]", task.name);
     }
+    version.encode_requests(tasks).await;
     // The golden tasks of `avs.toml` run only if no tasks are recorded.
     let golden = manifest.golden.iter().enumerate().filter(|_| tasks.tasks.is_empty());
     let golden: Vec<_> = golden.filter_map(|(number, golden)| RecordedTask::golden(number, golden)).collect();
     let recorded: Vec<&RecordedTask> = tasks.tasks.iter().chain(&golden).collect();
     let mut first = Vec::new();
     for task in &recorded {
-        first.push(run(env, &plugin, data_sources, task).await);
+        first.push(version.run(task).await);
     }
     let mut second = Vec::new();
     for task in recorded.iter().rev() {
-        second.push(run(env, &plugin, data_sources, task).await);
+        second.push(version.run(task).await);
     }
     second.reverse();
+    version.warn_of_dropped_output(version.plugin.totals().log_lines_dropped.saturating_sub(dropped_at_load));
     let same_fuel = !manifest.imports.contains(&Import::Keyvalue) && manifest.reuse_calls == 0;
     let runs = recorded.iter().zip(first.into_iter().zip(second));
     let runs = runs.map(|(task, (first, second))| RunPair { name: task.name.clone(), first, second, same_fuel });
     let label = format!("{} {}", manifest.name, manifest.version);
-    Ok(TestedVersion { label, schema, digest, runs: runs.collect(), manifest })
+    let digest = version.plugin.digest();
+    Ok(TestedVersion { label, schema: version.schema.clone(), digest, runs: runs.collect(), manifest })
 }

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use addr2line::gimli::{Dwarf, EndianSlice, LittleEndian, SectionId};
-use eigenshift_env::files::read_bounded;
+use eigenshift_build::{PROJECT_ROOT, RustProject, Target};
+use eigenshift_env::files::{read_bounded, read_text};
 use eigenshift_plugin::{Sources, files};
 use wasmparser::{Parser, Payload};
 
+use super::build::MAX_LOCK_BYTES;
 use super::project::Project;
-
-/// The path that a build substitutes for the project's folder in debug information.
-pub const ROOT: &str = "/plugin";
 
 const MAX_MODULE_BYTES: u64 = 512 * 1024 * 1024;
 
@@ -21,7 +20,7 @@ const MAX_MODULE_BYTES: u64 = 512 * 1024 * 1024;
 #[derive(Debug)]
 pub struct SourceLocator {
     component: PathBuf,
-    module: PathBuf,
+    folder: PathBuf,
 }
 
 impl SourceLocator {
@@ -29,8 +28,22 @@ impl SourceLocator {
     pub fn of(project: &Project) -> Option<Arc<dyn Sources>> {
         let folder =
             project.component.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let module = super::build::module(folder).ok()?;
-        Some(Arc::new(Self { component: project.component.clone(), module }))
+        let locator = Self { component: project.component.clone(), folder: folder.to_owned() };
+        locator.project()?;
+        Some(Arc::new(locator))
+    }
+
+    /// Reads `Cargo.toml` each time, because the target may change while `dev` runs.
+    fn project(&self) -> Option<RustProject> {
+        RustProject::parse(&self.folder, &read_text(&self.folder.join("Cargo.toml"), MAX_LOCK_BYTES).ok()?).ok()
+    }
+
+    /// Returns the module of the last build, and a crash's offsets in its code section.
+    fn frames(&self, project: &RustProject, offsets: &[usize]) -> Option<(Vec<u8>, Vec<usize>)> {
+        let component = files::component(&self.component).ok()?;
+        let module = read_bounded(&project.module(), MAX_MODULE_BYTES).ok()?;
+        let offsets = module_offsets(&component, &module, offsets)?;
+        Some((module, offsets))
     }
 }
 
@@ -51,29 +64,39 @@ fn section(module: &[u8], id: SectionId) -> &[u8] {
     found.unwrap_or_default()
 }
 
-/// Returns file and line for each offset that is in the project's own code.
-fn lines(component: &[u8], module: &[u8], offsets: &[usize]) -> Option<Vec<String>> {
+/// Converts offsets in the component to offsets in the module's code section. Drops those of other modules.
+fn module_offsets(component: &[u8], module: &[u8], offsets: &[usize]) -> Option<Vec<usize>> {
     let built = module.get(code(module).next()?)?;
     // If no code section of the component matches, the module is from a different build.
     let own = code(component).find(|range| component.get(range.clone()) == Some(built))?;
+    Some(offsets.iter().filter(|offset| own.contains(offset)).map(|offset| offset - own.start).collect())
+}
+
+/// Returns file and line for each offset that has them.
+fn lines(module: &[u8], offsets: &[usize]) -> Option<Vec<String>> {
     let load = |id| Ok::<_, addr2line::gimli::Error>(EndianSlice::new(section(module, id), LittleEndian));
     let context = addr2line::Context::from_dwarf(Dwarf::load(load).ok()?).ok()?;
     let line = |offset: &usize| {
-        let location = context.find_location((offset - own.start) as u64).ok()??;
+        let location = context.find_location(*offset as u64).ok()??;
         Some(format!("{}:{}", location.file?, location.line?))
     };
-    Some(offsets.iter().filter(|offset| own.contains(offset)).filter_map(line).collect())
+    Some(offsets.iter().filter_map(line).collect())
 }
 
 impl Sources for SourceLocator {
     fn place(&self, offsets: &[usize]) -> Option<String> {
-        let component = files::component(&self.component).ok()?;
-        let module = read_bounded(&self.module, MAX_MODULE_BYTES).ok()?;
-        let lines = lines(&component, &module, offsets)?;
+        let (module, offsets) = self.frames(&self.project()?, offsets)?;
+        let lines = lines(&module, &offsets)?;
         // The innermost frame often belongs to a library.
-        let own = lines
-            .iter()
-            .find_map(|line| line.strip_prefix(ROOT)?.strip_prefix('/').filter(|line| line.starts_with("src/")));
+        let own = lines.iter().find_map(|line| {
+            line.strip_prefix(PROJECT_ROOT)?.strip_prefix('/').filter(|line| line.starts_with("src/"))
+        });
         own.map(str::to_owned).or_else(|| lines.into_iter().next())
+    }
+
+    fn advice(&self, offsets: &[usize]) -> Option<String> {
+        let project = self.project().filter(|project| project.target() == Target::Unknown)?;
+        let (module, offsets) = self.frames(&project, offsets)?;
+        project.explain_crash(&module, &offsets)
     }
 }

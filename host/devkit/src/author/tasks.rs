@@ -3,28 +3,31 @@
 //! The header comment of `plugins/incredible-squaring/tasks.toml` explains every key. Each new project gets this file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Header};
 use eigenshift_config::toml::TomlError;
-use eigenshift_env::files::{file_error, read_bounded, read_text, without_bom};
+use eigenshift_env::files::{file_error, read_text};
+use eigenshift_plugin::SecretError;
 use eigenshift_plugin::manifest::{ConfigValue, Golden};
-use eigenshift_plugin::{SecretError, SecretValue, Secrets};
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::logic::{Signable, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, Service};
-use serde::{Deserialize, Deserializer, de};
+use serde::Deserialize;
 use toml_edit::{Table, value};
-use zeroize::Zeroizing;
 
+pub use super::bytes::{InvalidHex, TextOrHex};
 use super::chain::{RecordedChain, synthetic_hash};
 use super::error::AuthorError;
+use super::event::{Event, Submission};
 use super::exchange::Exchange;
 use super::learned::{CapturedReads, number};
 use super::schema::Schema;
+use super::secrets::SecretValues;
 
-const MAX_FILE_BYTES: u64 = 1024 * 1024;
+/// A single recorded HTTP response may have several MiB.
+pub(super) const MAX_FILE_BYTES: u64 = 32 * 1024 * 1024;
 const MAX_TASKS: usize = 256;
 /// Maximum number of contract calls per task. The same limit applies to its headers, logs and HTTP requests.
 const MAX_READS: usize = 256;
@@ -56,50 +59,12 @@ pub enum TaskTableError {
     CallResult { task: String },
     #[error("{task:?} has responses and `refused`: keep one of them")]
     ResponsesAndRefusal { task: String },
+    #[error("{task:?} needs either `request` or [task.event]")]
+    RequestOrEvent { task: String },
+    #[error("{task:?} has [task.submission], which needs [task.event]")]
+    SubmissionWithoutEvent { task: String },
     #[error(transparent)]
     AvsId(#[from] InvalidId),
-}
-
-/// Bytes written as text, or as 0x-prefixed hex.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TextOrHex(pub Bytes);
-
-impl TextOrHex {
-    /// Returns text if the bytes are readable text, otherwise hexadecimal.
-    pub fn to_text(&self) -> String {
-        match std::str::from_utf8(&self.0) {
-            Ok(text) if !text.is_empty() && !text.starts_with("0x") && text.bytes().all(readable) => text.to_owned(),
-            _ => self.0.to_string(),
-        }
-    }
-}
-
-/// Whether a TOML string may contain this character without an escape.
-const fn readable(byte: u8) -> bool {
-    (byte.is_ascii_graphic() || byte == b' ') && byte != b'"' && byte != b'\\'
-}
-
-/// Text that starts with `0x`, but is not hexadecimal.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} begins with 0x: write two digits from 0 to f for each byte")]
-pub struct InvalidHex {
-    text: String,
-}
-
-impl std::str::FromStr for TextOrHex {
-    type Err = InvalidHex;
-
-    fn from_str(text: &str) -> Result<Self, InvalidHex> {
-        let Some(digits) = text.strip_prefix("0x") else { return Ok(Self(Bytes::copy_from_slice(text.as_bytes()))) };
-        let bytes = hex::decode(digits).map_err(|_| InvalidHex { text: text.to_owned() })?;
-        Ok(Self(bytes.into()))
-    }
-}
-
-impl<'de> Deserialize<'de> for TextOrHex {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -178,7 +143,7 @@ impl From<&Signable> for Response {
 }
 
 /// A request as written in the file, and its bytes.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(try_from = "String")]
 struct Request {
     text: String,
@@ -198,7 +163,13 @@ impl TryFrom<String> for Request {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct TaskTable {
     name: String,
-    request: Request,
+    request: Option<Request>,
+    /// Whether `request` has the values of the request's fields. Without it, the text of a task with a recorded result is tried as it is
+    /// first.
+    #[serde(default)]
+    typed: bool,
+    event: Option<Event>,
+    submission: Option<Submission>,
     #[serde(default)]
     index: u32,
     #[serde(default)]
@@ -252,6 +223,12 @@ pub struct RecordedTask {
     pub name: String,
     /// The request as human-readable values, until it is encoded with the plugin's schema.
     request_text: Option<String>,
+    /// Whether `request_text` is known to hold field values.
+    pub(super) is_typed: bool,
+    /// If there is an event, the plugin derives the task's request and index from it.
+    pub(super) event: Option<Event>,
+    /// The expected transaction, for a task with an event.
+    pub(super) submission: Option<Submission>,
     /// The plugin's input.
     pub task: Task,
     /// The values for `combine`, one for each operator. If there are none, `observe` runs.
@@ -278,6 +255,9 @@ impl RecordedTask {
         Some(Self {
             name,
             request_text: None,
+            is_typed: false,
+            event: None,
+            submission: None,
             task,
             observations: Vec::new(),
             expected: None,
@@ -286,14 +266,27 @@ impl RecordedTask {
         })
     }
 
-    /// Encodes a request that the file has as text. A task with a recorded result keeps its bytes.
+    /// Whether the plugin creates this task from an event.
+    pub const fn has_event(&self) -> bool {
+        self.event.is_some()
+    }
+
+    /// Encodes a request that the file has as text. A task with a recorded result keeps its bytes, unless it is marked as `typed`.
     pub fn encode(&mut self, schema: &Schema) {
-        let Some(text) = self.request_text.as_ref().filter(|_| self.expected.is_none()) else { return };
+        let Some(text) = self.request_text.as_ref().filter(|_| self.is_typed || self.expected.is_none()) else {
+            return;
+        };
         match schema.encode(text) {
-            Ok(request) => self.task.request = request,
+            Ok(request) => self.set_encoded(request),
             // Not an error: authors record how the plugin refuses an invalid request.
             Err(why) => eprintln!("warning: task {:?}: {why}; the plugin gets the text as it is", self.name),
         }
+    }
+
+    /// Replaces the request's text with its encoding.
+    pub(super) fn set_encoded(&mut self, request: Bytes) {
+        self.is_typed |= request != self.task.request;
+        self.task.request = request;
     }
 
     /// Encodes the text request of a task that already has recorded responses. Such a task exists if the user edited the request after
@@ -323,14 +316,14 @@ impl RecordedTask {
 #[derive(Debug, Default)]
 pub struct Tasks {
     pub config: BTreeMap<String, String>,
-    pub secrets: Secrets,
+    pub secrets: SecretValues,
     pub tasks: Vec<RecordedTask>,
 }
 
 /// The name of the AVS that the plugin sees while it runs recorded tasks.
 pub const RECORDED: &str = "recorded";
 
-fn service(chain_id: u64, service_manager: Address) -> Result<Service, InvalidId> {
+pub(super) fn service(chain_id: u64, service_manager: Address) -> Result<Service, InvalidId> {
     Ok(Service { avs: RECORDED.parse()?, chain_id, service_manager })
 }
 
@@ -358,6 +351,12 @@ impl TaskTable {
         if self.calls.iter().any(|call| call.returns.is_some() == call.reverts.is_some()) {
             return Err(TaskTableError::CallResult { task: name.clone() });
         }
+        if self.request.is_some() == self.event.is_some() {
+            return Err(TaskTableError::RequestOrEvent { task: name.clone() });
+        }
+        if self.submission.is_some() && self.event.is_none() {
+            return Err(TaskTableError::SubmissionWithoutEvent { task: name.clone() });
+        }
         if self.refused.is_some() && !self.responses.is_empty() {
             return Err(TaskTableError::ResponsesAndRefusal { task: name.clone() });
         }
@@ -376,9 +375,10 @@ impl TryFrom<TaskTable> for RecordedTask {
             None => Some(TaskResult::Responses(table.responses)),
         };
         let hash = table.block_hash.unwrap_or_else(|| synthetic_hash(table.block));
+        let request = table.request.unwrap_or_default();
         let task = Task {
             index: table.index,
-            request: table.request.bytes,
+            request: request.bytes,
             service: service(table.chain_id, table.service_manager)?,
             reference_block: BlockRef { number: table.block, hash },
             reference_time: table.time,
@@ -390,9 +390,20 @@ impl TryFrom<TaskTable> for RecordedTask {
             exchanges: table.exchanges,
             captured: CapturedReads::default(),
         };
-        let request_text = Some(table.request.text).filter(|text| !text.starts_with("0x"));
+        let request_text = Some(request.text).filter(|text| table.event.is_none() && !text.starts_with("0x"));
         let observations = table.observations.into_iter().map(|TextOrHex(value)| value).collect();
-        Ok(Self { name: table.name, request_text, task, observations, expected, newest: None, reads: reads.into() })
+        Ok(Self {
+            name: table.name,
+            request_text,
+            is_typed: table.typed,
+            event: table.event,
+            submission: table.submission,
+            task,
+            observations,
+            expected,
+            newest: None,
+            reads: reads.into(),
+        })
     }
 }
 
@@ -409,29 +420,20 @@ pub fn parse(text: &str) -> Result<Tasks, TasksFileError> {
     if let Some(duplicate) = file.tasks.iter().find(|task| !names.insert(&task.name)) {
         return Err(TasksFileError::DuplicateName(duplicate.name.clone()));
     }
-    let secret = |(name, text): (String, String)| match SecretValue::new(Zeroizing::new(text.into_bytes())) {
-        Ok(value) => Ok((name, value)),
-        Err(source) => Err(TasksFileError::Secret { name, source }),
-    };
+    let mut secrets = SecretValues::default();
+    for (name, text) in file.secrets {
+        secrets.insert(&name, text.into_bytes()).map_err(|source| TasksFileError::Secret { name, source })?;
+    }
     Ok(Tasks {
         config: file.config.into_iter().map(|(key, value)| (key, value.to_string())).collect(),
-        secrets: file.secrets.into_iter().map(secret).collect::<Result<_, TasksFileError>>()?,
+        secrets,
         tasks: file.tasks,
     })
 }
 
-impl Tasks {
-    /// Adds the secrets in these files. Blocks the thread.
-    pub fn add_secrets(&mut self, files: &[(String, PathBuf)]) -> Result<(), AuthorError> {
-        let read = |(name, path): &(String, PathBuf)| {
-            let value = read_bounded(path, MAX_FILE_BYTES)?;
-            let value = SecretValue::new(Zeroizing::new(without_bom(&value).trim_ascii_end().to_vec()));
-            Ok((name.clone(), value.map_err(|why| file_error(path, why))?))
-        };
-        let given = files.iter().map(read).collect::<Result<Vec<_>, AuthorError>>()?;
-        self.secrets = self.secrets.with(given);
-        Ok(())
-    }
+/// Like [`parse`], with an error that names the file.
+pub(super) fn parse_file(path: &Path, text: &str) -> Result<Tasks, AuthorError> {
+    parse(text).map_err(|why| AuthorError::Tasks(file_error(path, why)))
 }
 
 /// Reads a `tasks.toml`, and returns its text too. Returns `None` if there is no such file. Blocks the thread.
@@ -440,147 +442,8 @@ pub fn read(path: &Path) -> Result<Option<(Tasks, String)>, AuthorError> {
         return Ok(None);
     }
     let text = read_text(path, MAX_FILE_BYTES)?;
-    let tasks = parse(&text).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
-    Ok(Some((tasks, text)))
+    Ok(Some((parse_file(path, &text)?, text)))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const WHOLE: &str = r#"
-[config]
-feed = "EUR/USD"
-number = 7
-
-[secrets]
-api-key = "not-a-real-one"
-
-[[task]]
-name = "first"
-request = "EUR"
-index = 3
-time = 12
-block = 100
-
-[[task.call]]
-to = "0x2222222222222222222222222222222222222222"
-data = "0x01"
-returns = "0x02"
-
-[[task.call]]
-to = "0x2222222222222222222222222222222222222222"
-data = "0x01"
-block = 90
-reverts = ""
-
-[[task.log]]
-address = "0x2222222222222222222222222222222222222222"
-block = 95
-
-[[task.http]]
-method = "POST"
-url = "https://api.example.org:443?q"
-body = "b"
-status = 404
-headers = { x-own = "1" }
-returns = "{}"
-
-[[task.response]]
-key = "0"
-payload = "0xff"
-digest = "0x0000000000000000000000000000000000000000000000000000000000000001"
-
-[[task]]
-name = "second"
-request = "0x"
-refused = "plugin-invalid-task"
-"#;
-
-    #[test]
-    fn a_secret_file_on_the_command_line_takes_precedence() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
-        std::fs::write(&path, "a-secret-key\n").unwrap();
-        let mut tasks = parse("[secrets]\nother = \"another-key\"").unwrap();
-        tasks.add_secrets(&[("api-key".to_owned(), path.clone())]).unwrap();
-        assert_eq!(format!("{:?}", tasks.secrets), r#"{"api-key", "other"}"#);
-        std::fs::remove_file(&path).unwrap();
-        assert!(tasks.add_secrets(&[("api-key".to_owned(), path)]).is_err());
-    }
-
-    #[test]
-    fn a_whole_file_is_read() {
-        let tasks = parse(WHOLE).unwrap();
-        assert_eq!(tasks.config["feed"], "EUR/USD");
-        assert_eq!(tasks.config["number"], "7");
-        let [first, second] = tasks.tasks.as_slice() else { unreachable!() };
-        assert_eq!(
-            (&first.task.request[..], first.task.index, first.task.reference_block.number),
-            (&b"EUR"[..], 3, 100)
-        );
-        assert!(matches!(&first.expected, Some(TaskResult::Responses(responses)) if responses.len() == 1));
-        assert_eq!(second.expected, Some(TaskResult::Refused("plugin-invalid-task".to_owned())));
-    }
-
-    #[test]
-    fn an_error_names_the_line() {
-        for (from, to, expected) in [
-            ("index = 3", "indx = 3", ["line 12", "indx"]),
-            ("name = \"second\"", "name = \"first\"", ["two tasks", "first"]),
-            ("name = \"second\"", "name = \"\"", ["line 44", "1 to 64"]),
-            ("returns = \"0x02\"", "", ["line 9", "`returns` or `reverts`"]),
-            ("request = \"EUR\"", "request = \"0x1\"", ["line 11", "two digits from 0 to f"]),
-            ("key = \"0\"", "key = \"0\"\nother = 1", ["line 41", "other"]),
-            ("time = 12", "time = -1", ["line 13", "non-negative"]),
-            ("time = 12", "refused = \"x\"", ["line 9", "keep one of them"]),
-            ("feed = \"EUR/USD\"", "feed = [1]", ["line 3", "write text"]),
-            ("not-a-real-one", "x", ["api-key", "bytes"]),
-            ("https://api", "api", ["line 31", "no scheme"]),
-            ("method = \"POST\"", "method = \"PO ST\"", ["line 31", "method"]),
-            ("status = 404", "status = 4", ["line 31", "status"]),
-            ("x-own = \"1\"", "\"x own\" = \"1\"", ["line 31", "header"]),
-            ("returns = \"{}\"", "", ["line 31", "either `returns`"]),
-            ("returns = \"{}\"", "fails = true", ["line 31", "no status"]),
-        ] {
-            let text = WHOLE.replacen(from, to, 1);
-            assert_ne!(text, WHOLE, "{from}");
-            let why = parse(&text).unwrap_err().to_string();
-            assert!(expected.iter().all(|part| why.contains(part)), "{to}: {why}");
-        }
-        let many: String = (0..257).map(|number| format!("[[task]]\nname = \"{number}\"\nrequest = \"\"\n")).collect();
-        assert!(parse(&many).unwrap_err().to_string().contains("at most 256"));
-    }
-
-    #[test]
-    fn the_tasks_template_documents_exactly_the_supported_keys() {
-        let head = include_str!("../../../../plugins/incredible-squaring/tasks.toml");
-        let head: String =
-            head.lines().filter_map(|line| line.strip_prefix("#   ")).map(|line| format!("{line}\n")).collect();
-        let tasks = parse(&head).unwrap();
-        assert_eq!((tasks.config.len(), tasks.tasks.len()), (1, 1));
-        use eigenshift_config::toml::keys;
-        let sections = [
-            keys::<TasksFile>(),
-            keys::<TaskTable>(),
-            keys::<Call>(),
-            keys::<Block>(),
-            keys::<Log>(),
-            keys::<crate::author::exchange::ExchangeTable>(),
-            keys::<Response>(),
-        ];
-        for key in sections.into_iter().flatten() {
-            let is_explained = [format!("{key} = "), format!("[{key}]"), format!("{key}]]")];
-            assert!(is_explained.iter().any(|text| head.contains(text)), "{key}");
-        }
-    }
-
-    #[test]
-    fn written_bytes_are_read_back_unchanged() {
-        for bytes in [&b""[..], b"0", b"EUR/USD", b"0x12", b"\"", b"a\\n", b"\n", &[0xff; 3]] {
-            let data = TextOrHex(Bytes::copy_from_slice(bytes));
-            let text: toml::Table = format!("x = \"{}\"", data.to_text()).parse().unwrap();
-            assert_eq!(text["x"].as_str().unwrap().parse(), Ok(data), "{bytes:?}");
-        }
-    }
-}
+mod tests;

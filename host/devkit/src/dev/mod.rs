@@ -3,10 +3,12 @@
 //! - `stage` has the chain, the operators and the plugin. `contract` reads the author's own contract. `endpoint` lets
 //!   wallets and other tools use the chain.
 //! - `requests` gives the requests for tasks. `report` prints what happens in the cluster.
+//! - `questions` reports events and timers that get no task.
 //! - `watch` notices new builds.
 
 mod contract;
 mod endpoint;
+mod questions;
 mod report;
 mod requests;
 mod stage;
@@ -25,10 +27,11 @@ use eigenshift_types::Bytes;
 
 use crate::author::project::{Project, ProjectBundle};
 use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
-use crate::author::{AuthorError, SourceLocator, log};
+use crate::author::{AuthorError, SecretArgs, SourceLocator, log_with};
 use crate::demo::{self, prices::Prices};
 use crate::{Error, note, say};
 use contract::Contract;
+use questions::Reasons;
 use report::Report;
 use requests::Requests;
 use stage::{LoadedPlugin, Stage, Target};
@@ -49,7 +52,7 @@ pub struct DevArgs {
     /// Time from the end of one task to the next request, for example 2s or 500ms.
     #[arg(long, default_value = "2s", value_parser = Duration::from_text)]
     every: Duration,
-    /// Stop after this number of tasks. The command fails if one of them has no result.
+    /// Stop after this number of tasks. The command fails if one of them has no result, or if an event or a timer gets no task.
     #[arg(long, value_parser = number_parser::<u64>(1, None))]
     tasks: Option<u64>,
     /// The compiler's JSON of your contract. A plugin that sends its answers to a contract needs it. [default:
@@ -66,19 +69,8 @@ pub struct DevArgs {
     /// How many operators run the plugin.
     #[arg(long, value_name = "NUMBER", default_value = "3", value_parser = number_parser::<u8>(1, Some(9)))]
     operators: u8,
-    /// A file with a secret for the plugin, which overrides the one in tasks.toml. Repeat the option for several secrets.
-    #[arg(long = "secret", value_name = "NAME=FILE", value_parser = secret)]
-    secrets: Vec<(String, PathBuf)>,
-}
-
-/// A value of `--secret` that is not `NAME=FILE`.
-#[derive(Debug, thiserror::Error)]
-#[error("write the secret's name, =, and a file")]
-struct InvalidSecretArg;
-
-fn secret(text: &str) -> Result<(String, PathBuf), InvalidSecretArg> {
-    let (name, file) = text.split_once('=').ok_or(InvalidSecretArg)?;
-    Ok((name.to_owned(), file.into()))
+    #[command(flatten)]
+    secrets: SecretArgs,
 }
 
 /// The log filter. It shows the plugin's own log lines, and why the plugin gives no response. It omits what operators report about each
@@ -101,9 +93,9 @@ fn example() -> Result<ProjectBundle, AuthorError> {
     Ok(ProjectBundle { bundle, manifest })
 }
 
-/// Returns the tasks in `tasks.toml` that are not recorded as refused.
+/// Returns the tasks in `tasks.toml` that have a request, and are not recorded as refused.
 fn unrefused_tasks(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask> {
-    tasks.tasks.iter_mut().filter(|task| !matches!(task.expected, Some(TaskResult::Refused(_))))
+    tasks.tasks.iter_mut().filter(|task| !task.has_event() && !matches!(task.expected, Some(TaskResult::Refused(_))))
 }
 
 /// Chooses where the requests come from.
@@ -132,7 +124,8 @@ fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Ta
 
 /// Runs until the process receives a signal, or enough tasks are answered.
 pub async fn dev(args: DevArgs) -> Result<(), Error> {
-    log(LOG);
+    let reasons = Reasons::default();
+    log_with(LOG, reasons.layer());
     let stop = eigenshift_env::real::termination();
     tokio::pin!(stop);
     let project = Project::at(&args.plugin);
@@ -140,7 +133,9 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let is_example = args.plugin == Path::new(".") && project.is_missing();
     let plugin = if is_example { example()? } else { project.bundle()? };
     let mut tasks = tasks::read(&project.tasks)?.map(|(tasks, _)| tasks).unwrap_or_default();
-    tasks.add_secrets(&args.secrets)?;
+    let secrets = args.secrets.read()?;
+    tasks.secrets.merge(&secrets);
+    tasks.secrets.require(&plugin.manifest)?;
     let beside = Some(&project.contract).filter(|path| path.is_file());
     let contract = args.contract.as_ref().or(beside).map(|path| Contract::read(path, &args.arguments)).transpose()?;
     match &contract {
@@ -148,9 +143,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
         None if args.arguments.is_empty() => {}
         None => eprintln!("warning: --argument has no effect: name the contract with --contract"),
     }
-    for (name, _) in args.secrets.iter().filter(|(name, _)| !plugin.manifest.secrets.contains(name)) {
-        eprintln!("warning: the plugin does not get the secret {name:?}: add it to `secrets` in avs.toml");
-    }
+    secrets.warn_if_unlisted(&plugin.manifest);
     let prices = Prices::read(None)?;
     let target = match &contract {
         Some(contract) => Target::Own(contract),
@@ -188,6 +181,8 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let ended = tokio::select! {
         ended = report.run(&stage, args.tasks) => Some(ended),
         ended = create_tasks(&stage, requests, must_create) => Some(ended),
+        ended = questions::watch(&stage, &reasons, args.tasks.is_some()) => Some(ended),
+        ended = questions::watch_timers(&reasons), if args.tasks.is_some() => Some(ended),
         never = replace_builds(&stage, &report, &project, Watch::from(stamp), plugin) => match never {},
         () = &mut stop => None,
     };

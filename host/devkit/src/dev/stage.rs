@@ -13,7 +13,9 @@ use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
 use eigenshift_node::{Approval, Curve, Logic, OperatorKeys, PluginOptions};
 use eigenshift_plugin::egress::Policy;
-use eigenshift_plugin::{Answers, Grants, Host, HttpPolicy, Import, Manifest, Plugin, Roots, Sources, TenantOptions};
+use eigenshift_plugin::{
+    Answers, Grants, Host, HttpPolicy, Import, LoadError, Manifest, Plugin, Roots, Sources, TenantOptions,
+};
 use eigenshift_types::{Address, B256, Bundle, Bytes, keccak256};
 
 use super::DevArgs;
@@ -102,7 +104,7 @@ impl Stage {
             host: author::host(&env)?,
             publisher: Wallet::random(&env)?,
             grants: Grants { config: tasks.config.clone(), ..Grants::for_author(&plugin.manifest) },
-            provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.clone(), http, sources },
+            provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.for_host(), http, sources },
             has_contract: !matches!(target, Target::Cluster),
             scratch: tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?,
             cluster: LocalCluster::new(env, Arc::new(chain))?,
@@ -170,7 +172,11 @@ impl Stage {
     pub async fn load(&self, ProjectBundle { bundle, manifest }: ProjectBundle) -> Result<LoadedPlugin, AuthorError> {
         let keyvalue = author::store(&self.cluster.env, &manifest, self.scratch.path()).await?;
         let tenant = self.host.tenant_with(TenantOptions { keyvalue, ..self.provided.clone() });
-        let plugin = self.host.load_for(&tenant, bundle.clone(), &self.grants).await.map_err(AuthorError::Load)?;
+        let plugin = self.host.load_for(&tenant, bundle.clone(), &self.grants).await;
+        let plugin = plugin.map_err(|error| match error {
+            LoadError::SecretMissing { name } => AuthorError::SecretMissing { name },
+            error => AuthorError::Load(error),
+        })?;
         if plugin.has_task_submission() && !self.has_contract {
             return Err(AuthorError::NeedsContract);
         }

@@ -1,0 +1,93 @@
+//! The live phase of `eigenshift plugin test`: runs tasks once against a real chain and real HTTP servers, and adds the replies to the
+//! text of `tasks.toml`.
+//!
+//! Nothing is judged here. A live response arrives in pieces and has more headers than its recording, so a live run uses other fuel than a
+//! replay. The verdict comes from two replays of the new text, which is also what every later test reads.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
+use eigenshift_env::Env;
+use eigenshift_env::files::file_error;
+use eigenshift_plugin::Host;
+use eigenshift_types::{Address, B256};
+
+use super::error::AuthorError;
+use super::hosts::RecordedHosts;
+use super::project::{Project, ProjectBundle};
+use super::record::{append_task, record_reads};
+use super::runner::{DataSources, LoadedVersion, Run};
+use super::secrets::SecretValues;
+use super::tasks;
+use super::transaction::event_tasks;
+
+/// Where the live phase gets its data.
+pub struct Live<'a> {
+    pub rpc: Option<&'a RpcUrl>,
+    pub is_online: bool,
+    /// Only the events of this transaction run. Needs `rpc`.
+    pub tx: Option<B256>,
+    pub service_manager: Option<Address>,
+    /// The secrets of the command line.
+    pub secrets: &'a SecretValues,
+}
+
+pub struct Captured {
+    /// `tasks.toml` with the new replies.
+    pub text: String,
+    /// The live run of each task, by name.
+    pub runs: BTreeMap<String, Run>,
+    /// Keeps the compiled code in memory for the replays.
+    _version: LoadedVersion,
+}
+
+/// Runs the tasks in `text`, which is the content of `path`.
+pub async fn capture(
+    env: &Env,
+    host: &Host,
+    project: &Project,
+    bundle: &ProjectBundle,
+    path: &Path,
+    mut text: String,
+    live: &Live<'_>,
+) -> Result<Captured, AuthorError> {
+    let chain = match live.rpc {
+        Some(url) => {
+            let chain = EthereumChain::connect(url, EthereumOptions::default(), env).await;
+            Some(Arc::new(chain.map_err(AuthorError::Endpoint)?) as Arc<dyn Chain>)
+        }
+        None => None,
+    };
+    let mut tasks = tasks::parse_file(path, &text)?;
+    tasks.secrets.merge(live.secrets);
+    let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online));
+    let sources = DataSources { chain: chain.clone(), hosts };
+    let version = LoadedVersion::load(env, host, project, bundle, &tasks, sources).await?;
+    match (chain, live.tx) {
+        (Some(chain), Some(tx)) => {
+            let mut names = Vec::new();
+            for event in event_tasks(chain.as_ref(), &version.plugin, tx, live.service_manager).await? {
+                if tasks.tasks.iter().all(|task| task.name != event.name) {
+                    text = append_task(&text, event.table);
+                }
+                names.push(event.name);
+            }
+            tasks = tasks::parse_file(path, &text)?;
+            tasks.tasks.retain(|task| names.contains(&task.name));
+        }
+        (Some(chain), None) => {
+            let newest = chain.head().await.map_err(AuthorError::Endpoint)?;
+            tasks.tasks.iter_mut().for_each(|task| task.set_default_block(newest));
+        }
+        (None, _) => {}
+    }
+    version.encode_requests(&mut tasks).await;
+    let mut runs = BTreeMap::new();
+    for task in &tasks.tasks {
+        runs.insert(task.name.clone(), version.run(task).await);
+    }
+    let text = record_reads(&text, &tasks.tasks).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
+    Ok(Captured { text, runs, _version: version })
+}

@@ -1,0 +1,111 @@
+//! Takes an event through the callbacks in a cluster's order: trigger, observation, response and submission. All of them see the
+//! event's block.
+
+use std::sync::Arc;
+
+use eigenshift_plugin::ChainReader;
+use eigenshift_types::logic::{
+    ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Trigger, TriggerPlan,
+};
+use eigenshift_types::{B256, Bytes, EventLog};
+
+use super::{NO_TASK_CODE, Runner, TRANSACTION_REFUSED_CODE, is_guest_error};
+use crate::author::transaction::{event_filters, is_selected};
+
+/// Size of the head of `NonSignerStakesAndSignature`, in ABI words.
+const PROOF_HEAD_WORDS: usize = 12;
+
+/// Returns a stand-in for a certificate's proof, because nobody signs in a test. It has an offset and zeros, so that a plugin can decode
+/// it as a proof without non-signers.
+fn empty_proof() -> Bytes {
+    [B256::with_last_byte(32).to_vec(), vec![0; 32 * PROOF_HEAD_WORDS]].concat().into()
+}
+
+fn no_task(message: String) -> ProcessError {
+    ProcessError::Rejected { code: NO_TASK_CODE.to_owned(), message }
+}
+
+impl Runner<'_> {
+    pub(super) async fn answer_event(
+        &mut self,
+        log: EventLog,
+        chain: Arc<dyn ChainReader>,
+    ) -> Result<Vec<Signable>, ProcessError> {
+        let task = self.create_task(log, Arc::clone(&chain)).await?;
+        let items = self.responses(&task, Arc::clone(&chain)).await?;
+        for Signable { payload, digest, .. } in &items {
+            self.step("response", format!("{}; digest {digest}", self.schema.format_response(payload)));
+        }
+        if self.plugin.has_task_submission() {
+            let outcome = match self.submit(&task, &items, chain).await {
+                // The stand-in for the proof may be the cause, so this does not fail the task.
+                Err(ProcessError::Call(error)) if is_guest_error(&error) => format!("none: {error}"),
+                outcome => outcome?,
+            };
+            self.step("submission", outcome);
+        }
+        Ok(items)
+    }
+
+    async fn create_task(&mut self, log: EventLog, chain: Arc<dyn ChainReader>) -> Result<Task, ProcessError> {
+        let plugin = self.plugin;
+        let recorded = self.recorded;
+        let service = &recorded.task.service;
+        let block = log.block;
+        self.step(
+            "event",
+            format!("of {} in block {}; service manager {}", log.address, block.number, service.service_manager),
+        );
+        if !is_selected(&self.call(event_filters(plugin, service)).await?, &log) {
+            return Err(no_task("the plugin's event filters do not select the event".to_owned()));
+        }
+        let trigger = Trigger::Event(log);
+        match self.call(plugin.on_trigger(service, block, &trigger, chain)).await? {
+            TriggerPlan::Create(new) => {
+                let index = new.index.unwrap_or(recorded.task.index);
+                self.step("trigger", format!("task {index}: {}", self.schema.format_request(&new.request)));
+                Ok(Task { index, request: new.request, ..recorded.task.clone() })
+            }
+            TriggerPlan::Transact(call) => Err(no_task(format!("the plugin sends {} to {}", call.data, call.to))),
+            TriggerPlan::Ignore(reason) => Err(no_task(format!("the plugin ignores the event: {reason}"))),
+        }
+    }
+
+    /// Asks the plugin for the transaction, as if every response were certified. Returns a description of its decision.
+    async fn submit(
+        &mut self,
+        task: &Task,
+        items: &[Signable],
+        chain: Arc<dyn ChainReader>,
+    ) -> Result<String, ProcessError> {
+        let plugin = self.plugin;
+        let block = task.reference_block;
+        if self.call(plugin.is_answered(task, block, Arc::clone(&chain))).await? {
+            return Ok("none: the contract already has an answer in this block".to_owned());
+        }
+        let certificate = |item: &Signable| SubmissionCertificate {
+            key: item.key.clone(),
+            payload: item.payload.clone(),
+            digest: item.digest,
+            quorums: vec![0],
+            proof: empty_proof(),
+        };
+        let certificates: Vec<SubmissionCertificate> = items.iter().map(certificate).collect();
+        match self.call(plugin.submit(task, &certificates, false, block, chain)).await? {
+            SubmissionDecision::Submit(transaction) => {
+                plugin.check_transaction(&task.service, &transaction).map_err(|error| ProcessError::Rejected {
+                    code: TRANSACTION_REFUSED_CODE.to_owned(),
+                    message: error.to_string(),
+                })?;
+                let outcome = format!(
+                    "to {} with {} wei and a proof of zeros: {}",
+                    transaction.to, transaction.value, transaction.data
+                );
+                self.submission = Some(transaction.into());
+                Ok(outcome)
+            }
+            SubmissionDecision::NotYet => Ok("none: the plugin waits for more certificates".to_owned()),
+            SubmissionDecision::Fail(reason) => Ok(format!("none: the plugin gives up: {reason}")),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+use std::path::Path;
+
+use eigenshift_plugin::Manifest;
+
+use super::*;
+
+type Project = BTreeMap<String, String>;
+
+/// Returns a project for each of the 16 combinations.
+fn all(name: &str) -> Vec<(Language, &'static Recipe, Project)> {
+    let mut all = Vec::new();
+    for &language in Language::value_variants() {
+        for recipe in &RECIPES {
+            all.push((language, recipe, project(language, recipe, name, Ruint::Fixed).into_iter().collect()));
+        }
+    }
+    all
+}
+
+#[test]
+fn a_project_has_its_own_name_and_does_not_mention_the_copied_plugin() {
+    for (language, recipe, files) in all("my-own-avs") {
+        let case = format!("{language:?} {}", recipe.plugin);
+        assert_eq!(Manifest::parse(&files["avs.toml"]).unwrap().name, "my-own-avs", "{case}");
+        for (path, text) in files.iter().filter(|(path, _)| !path.starts_with(SDK_FOLDER) && *path != "README.md") {
+            let text = text.to_lowercase().replace(['-', '_'], "");
+            for copied in RECIPES.iter().map(|recipe| recipe.plugin.replace('-', "")) {
+                assert!(!text.contains(&copied), "{case}: {path}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_name_may_contain_the_name_of_a_copied_plugin() {
+    let name = "my-onchain-weather-go";
+    for (language, recipe, files) in all(name) {
+        assert_eq!(Manifest::parse(&files["avs.toml"]).unwrap().name, name, "{language:?} {}", recipe.plugin);
+    }
+}
+
+#[test]
+fn a_project_has_the_files_of_its_language_and_no_build_output() {
+    for (language, recipe, files) in all("a") {
+        let case = format!("{language:?} {}", recipe.plugin);
+        for (owner, paths) in [
+            (Language::Rust, ["Cargo.toml", "Cargo.lock", "src/lib.rs", "eigenshift/wit/deps/cli/cli.wit"]),
+            (Language::Js, ["package.json", "package-lock.json", "src/plugin.ts", "src/keccak.ts"]),
+            (Language::Python, ["requirements.txt", "src/fetch.py", "src/plugin.py", "src/keccak.py"]),
+            (Language::Go, ["go.mod", "main.go", "eigenshift/go.mod", "eigenshift/avs/avs.go"]),
+        ] {
+            for path in paths {
+                assert_eq!(files.contains_key(path), owner == language, "{case}: {path}");
+            }
+        }
+        for path in files.keys() {
+            assert!(Path::new(path).is_relative() && !path.contains("//"), "{case}: {path}");
+            assert!(!(path.starts_with(SDK_FOLDER) && path.ends_with("_test.go")), "{case}: {path}");
+            for output in ["build/", "node_modules/", "target/", "types/", "contracts/out/", "plugin.wasm"] {
+                assert!(!path.starts_with(output), "{case}: {path}");
+            }
+        }
+        for path in ["Cargo.toml", "Cargo.lock", "tasks.toml"] {
+            assert!(files.get(path).is_none_or(|text| text.parse::<toml::Table>().is_ok()), "{case}: {path}");
+        }
+    }
+}
+
+#[test]
+fn templates_decide_on_the_contract_and_on_observations() {
+    for (language, recipe, files) in all("a") {
+        let case = format!("{language:?} {}", recipe.plugin);
+        let manifest = Manifest::parse(&files["avs.toml"]).unwrap();
+        assert_eq!(manifest.observe.is_some(), recipe.has(Template::Observe), "{case}");
+        assert_eq!(manifest.triggers.is_empty(), !recipe.has(Template::Onchain), "{case}");
+        for path in ["contract.json", "contracts/ICertificateChecker.sol"] {
+            assert_eq!(files.contains_key(path), recipe.has(Template::Onchain), "{case}: {path}");
+        }
+        if let Some(package) = files.get("package.json") {
+            assert_eq!(package.contains(" -d http"), !recipe.has(Template::Observe), "{case}");
+        }
+    }
+}
+
+#[test]
+fn all_languages_share_the_recorded_tasks_and_the_contract() {
+    for (language, recipe, files) in all("a") {
+        let rust: Project = project(Language::Rust, recipe, "a", Ruint::Fixed).into_iter().collect();
+        for path in ["tasks.toml", "contract.json"] {
+            assert_eq!(files.get(path), rust.get(path), "{language:?} {}: {path}", recipe.plugin);
+        }
+    }
+}
+
+#[test]
+fn a_project_refers_to_no_file_outside_its_folder() {
+    for (language, recipe, files) in all("a") {
+        for (path, text) in files.iter().filter(|(path, _)| *path == "go.mod" || path.starts_with("contracts/")) {
+            assert!(!text.contains("../"), "{language:?} {}: {path}", recipe.plugin);
+        }
+    }
+}
+
+#[test]
+fn the_readme_has_the_commands_of_the_project_s_language() {
+    for (language, recipe, files) in all("a") {
+        let case = format!("{language:?} {}", recipe.plugin);
+        let command = format!("eigenshift plugin new a --lang {}", language.to_possible_value().unwrap().get_name());
+        assert!(files["README.md"].contains(&command), "{case}");
+        assert!(language == Language::Rust || !files["README.md"].contains("\ncargo test"), "{case}");
+    }
+}
