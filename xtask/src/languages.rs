@@ -1,4 +1,4 @@
-//! Build the plugins in TypeScript and Python, with the commands that `examples/plugin-*` show.
+//! Build the plugins in Go, TypeScript and Python, with the commands that `examples/plugin-*` show.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -45,19 +45,31 @@ const PLUGINS: [Plugin; 2] = [
     },
 ];
 
+/// Go has its own cache, and its builds are reproducible, so this plugin is built in place each time.
+const GO_PLUGIN: Guest = Guest {
+    name: "incredible-squaring-go",
+    imports: &["log"],
+    unused: &["preview1"],
+    exports: &["task-lifecycle"],
+    leftover: None,
+};
+
 /// The file that the tools write.
 const COMPONENT: &str = "plugin.wasm";
 
 /// Builds all plugins, and writes their components and manifests into [`Workspace::components`].
 pub fn build(workspace: &Workspace) -> Result<()> {
     std::fs::create_dir_all(workspace.components())?;
-    for plugin in PLUGINS {
-        let name = plugin.guest.name;
-        let begin = Instant::now();
-        let component = plugin.component(workspace).with_context(|| format!("plugin {name}"))?;
-        let built = plugin.guest.publish(workspace, &component)?;
-        eprintln!("setup: plugin {name} is {built}, in {:.1} s", begin.elapsed().as_secs_f32());
-    }
+    publish(workspace, &GO_PLUGIN, || Ok(eigenshift_build::go::build(&workspace.plugins().join(GO_PLUGIN.name))?))?;
+    PLUGINS.iter().try_for_each(|plugin| publish(workspace, &plugin.guest, || plugin.component(workspace)))
+}
+
+fn publish(workspace: &Workspace, guest: &Guest, build: impl FnOnce() -> Result<Vec<u8>>) -> Result<()> {
+    let name = guest.name;
+    let begin = Instant::now();
+    let component = build().with_context(|| format!("plugin {name}"))?;
+    let built = guest.publish(workspace, &component)?;
+    eprintln!("setup: plugin {name} is {built}, in {:.1} s", begin.elapsed().as_secs_f32());
     Ok(())
 }
 

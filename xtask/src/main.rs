@@ -2,7 +2,8 @@
 //!
 //! # Layout
 //! - `stages`: the tiers and stages of `test`. `suite`: builds and runs the workspace's tests. `checks`: formatting, lints, licences.
-//! - `languages`: builds the plugins in TypeScript and Python. `demo_plugin`: keeps the demo's plugin built with the sources.
+//! - `languages`: builds the plugins in Go, TypeScript and Python. `go`: lints and tests all Go code.
+//!   `go_bindings`: generates the Go SDK's bindings. `demo_plugin`: keeps the demo's plugin built with the sources.
 //! - `docs`: writes and checks the documentation. `walkthroughs`: runs its commands.
 //! - `fuzz`: runs the fuzz targets, for seconds or for hours. `sim`: runs the simulator.
 //! - `chaos`: runs real nodes in network namespaces, with faults.
@@ -29,6 +30,8 @@ mod contracts;
 mod demo_plugin;
 mod docs;
 mod fuzz;
+mod go;
+mod go_bindings;
 mod installed;
 mod languages;
 mod mcl;
@@ -111,7 +114,7 @@ enum Command {
     Scale,
     /// Build the plugins into plugins/target/components
     Guests {
-        /// Also those in TypeScript and Python; needs Node.js 20 and Python 3.10 with venv
+        /// Also those in Go, TypeScript and Python; needs Go 1.25, Node.js 20 and Python 3.10 with venv
         #[arg(long)]
         all_languages: bool,
     },
@@ -128,6 +131,12 @@ enum Command {
     Eigenlayer,
     /// Compile the Solidity contracts, and write their artifacts
     Contracts,
+    /// Write the Go SDK's bindings from the WIT files; needs gofmt
+    GoBindings {
+        /// Compare them instead
+        #[arg(long)]
+        check: bool,
+    },
     /// Write the JSON schema of avs.toml
     Schema,
     /// Write docs/reference from the sources
@@ -197,6 +206,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Anvil => chain_tools::install(workspace).map(|tools| println!("{}", tools.anvil.display())),
         Command::Eigenlayer => eigenlayer::contracts(workspace).map(|file| println!("{}", file.display())),
         Command::Contracts => contracts::write(workspace),
+        Command::GoBindings { check } => go_bindings::run(workspace, check),
         Command::Schema => schema(workspace),
         Command::Docs { check: false } => docs::write(workspace),
         Command::Docs { check: true } => docs::stage(workspace).and_then(|()| docs::book(workspace)),

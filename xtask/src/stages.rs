@@ -13,7 +13,8 @@ use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
 use crate::suite::{Group, Options, Suite};
 use crate::{
-    chaos, checks, contracts, demo_plugin, docs, fuzz, languages, packaged, page, releases, shipping, sim, walkthroughs,
+    chaos, checks, contracts, demo_plugin, docs, fuzz, go, go_bindings, languages, packaged, page, releases, shipping,
+    sim, walkthroughs,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,15 +71,18 @@ const STAGES: &[Stage] = &[
     stage(Tier::Extended, "mixed", releases::previous),
     stage(Tier::Extended, "operators", walkthroughs::operators),
     stage(Tier::Extended, "languages", languages::stage),
+    stage(Tier::Extended, "go", go::stage),
     stage(Tier::Extended, "walkthroughs", walkthroughs::run),
     background(Tier::Extended, "book", docs::book),
     stage(Tier::Release, "advisories", checks::advisories),
+    stage(Tier::Release, "go-bindings", |workspace| go_bindings::run(workspace, true)),
     stage(Tier::Release, "extra-long", |workspace| {
         Suite::build(workspace)?.run_group(Group::ExtraLong, |_| true, &Options::default())
     }),
     stage(Tier::Release, "found", sim::find_planted),
     stage(Tier::Release, "all-releases", releases::all),
     stage(Tier::Release, "projects", walkthroughs::projects::test_release_projects),
+    stage(Tier::Release, "templates", walkthroughs::templates::stage),
     stage(Tier::Release, "nextest", nextest),
     stage(Tier::Release, "timing", crate::bench::timing),
     stage(Tier::Release, "fuzz", fuzz::stage),

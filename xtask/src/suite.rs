@@ -34,6 +34,8 @@ pub enum Group {
     /// Runs the programs of a release.
     Mixed,
     Languages,
+    /// Needs Go.
+    Go,
     /// Needs an OCI registry and an independent client.
     Shipping,
 }
@@ -51,7 +53,12 @@ impl Group {
             Some(Self::Freeze)
         } else if ["testing/member", "testing/replay"].contains(&package) || test.starts_with("changes::") {
             Some(Self::Mixed)
-        } else if test.starts_with("languages::") || test.starts_with("author::the_template_that_observes") {
+        } else if test.starts_with("go::") || function.starts_with("go_") {
+            Some(Self::Go)
+        } else if test.starts_with("languages::")
+            || test.starts_with("libraries::")
+            || test.starts_with("author::the_template_that_observes")
+        {
             Some(Self::Languages)
         } else if test.starts_with("shipping::") {
             Some(Self::Shipping)
@@ -238,6 +245,9 @@ mod tests {
             ("testing/member", "messages::leaves_the_messages", Some(Group::Freeze)),
             ("testing/member", "two_releases", Some(Group::Mixed)),
             ("host/plugin", "languages::every_language", Some(Group::Languages)),
+            ("host/cli", "go::a_build_fails", Some(Group::Go)),
+            ("host/node", "swap::go_replaces_rust", Some(Group::Go)),
+            ("host/cli", "go::extra_long_a_thousand_tasks", Some(Group::ExtraLong)),
             ("host/cli", "shipping::skopeo_pulls", Some(Group::Shipping)),
             ("host/node", "tasks::a_task_takes_as_long_as_it_must", None),
         ] {

@@ -1,6 +1,8 @@
 //! Run the walkthroughs of the documentation as a reader does, in an empty folder.
 
+mod lints;
 pub mod projects;
+pub mod templates;
 
 use std::ffi::OsString;
 
@@ -13,12 +15,14 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 9] = [
     "examples/plugin-rust/README.md",
     "examples/plugin-rust-onchain/README.md",
     "examples/plugin-js/README.md",
     "examples/plugin-python/README.md",
+    "examples/plugin-go/README.md",
     "examples/plugin-observe/README.md",
+    "examples/plugin-onchain-observe/README.md",
     "docs/state-secrets-http.md",
     "docs/existing-logic.md",
 ];
@@ -135,12 +139,13 @@ grep -rq '"why":"the cluster began with it"' data/audit
 "#;
 
 /// Runs the pages for plugin authors with the `eigenshift` that the tests built, and checks that a crash reports its source line.
+/// Also lints the templates in TypeScript and Python.
 pub fn run(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
     // Most of their tools use one core.
     std::thread::scope(|scope| {
-        let libraries = scope.spawn(|| projects::test_with_libraries(workspace));
+        let libraries = scope.spawn(|| lints::check(workspace).and_then(|()| projects::test_with_libraries(workspace)));
         let pages = write_plugins(workspace);
         libraries.join().map_err(|_| anyhow!("the thread for libraries panicked"))?.and(pages)
     })
@@ -214,11 +219,11 @@ fn section<'a>(text: &'a str, from: &str, to: &str) -> Result<&'a str> {
 
 /// Runs a script in an empty folder.
 fn run_script(workspace: &Workspace, what: &str, script: &str) -> Result<()> {
-    run_script_in(workspace, "page", what, script)
+    run_script_in(workspace, "page", what, script).map(drop)
 }
 
-/// Runs a script in the empty folder `name`. Scripts with different names can run at the same time.
-fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Result<()> {
+/// Runs a script in the empty folder `name`, and returns its output. Scripts with different names can run at the same time.
+fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Result<String> {
     let folder = workspace.root.join(format!("target/xtask/walkthrough-{name}"));
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
@@ -230,9 +235,10 @@ fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) ->
     bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);
     // Share one target folder, because the projects need the same crates.
     bash.env("CARGO_TARGET_DIR", workspace.root.join("target/xtask/walkthrough-crates"));
-    workspace::run_quietly(&mut bash, what)?;
+    let output = workspace::run_quietly(&mut bash, what)?;
     // A project's packages take hundreds of megabytes.
-    std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
+    std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
+    Ok(output)
 }
 
 /// Makes one shell script of a page: it runs the `sh` blocks, and writes the blocks whose first line names a file of
@@ -252,8 +258,8 @@ fn script(text: &str) -> String {
 
 fn named_file(line: &str) -> Option<&str> {
     let file = line.strip_prefix("// ").or_else(|| line.strip_prefix("# "))?;
-    (["src/", "tests/"].iter().any(|folder| file.starts_with(folder))
-        || ["avs.toml", "tasks.toml", "eigenshift.toml"].contains(&file))
+    (["src/", "tests/", "logic/"].iter().any(|folder| file.starts_with(folder))
+        || ["avs.toml", "tasks.toml", "eigenshift.toml", "main.go"].contains(&file))
     .then_some(file)
 }
 

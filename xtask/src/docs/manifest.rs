@@ -106,6 +106,7 @@ fn value(key: &Value) -> String {
             let (least, most) = range("minimum", "maximum");
             format!("{} to {}", grouped(least), grouped(most))
         }
+        (Value::String(kind), _) if kind == "boolean" => "`true` or `false`".to_owned(),
         (Value::String(kind), _) if kind == "array" => {
             format!("at most {}, each: {}", key["maxItems"], value(&key["items"]))
         }

@@ -1,0 +1,113 @@
+//! Take each template in each language from `plugin new` to a first answer, and run its tests.
+
+use anyhow::{Context, Result, ensure};
+use eigenshift_testing::setup::workspace::Workspace;
+
+use super::run_script_in;
+use crate::suite::Suite;
+
+pub(super) const TEMPLATES: [&str; 4] = ["plain", "onchain", "observe", "onchain,observe"];
+
+/// Each language, with the command that runs the unit tests of a built project.
+const LANGUAGES: [(&str, &str); 4] = [
+    ("rust", "cargo test"),
+    ("js", "npm test"),
+    ("python", ".venv/bin/python3 -m unittest discover -s test"),
+    ("go", "go test ./logic"),
+];
+
+/// Selects combinations. Its words are languages, templates, or both: `go observe js:onchain,observe`.
+const FILTER: &str = "EIGENSHIFT_TEMPLATES";
+
+/// Starts the line on which a script reports its time.
+const MARK: &str = "seconds to the first answer: ";
+
+#[derive(Clone, Copy, Debug)]
+struct Combination {
+    language: &'static str,
+    template: &'static str,
+    unit_tests: &'static str,
+}
+
+impl Combination {
+    fn label(self) -> String {
+        format!("{}:{}", self.language, self.template)
+    }
+
+    fn matches(self, word: &str) -> bool {
+        word == self.language || word == self.template || word == self.label()
+    }
+
+    /// The tests come last, so that the time is that of an author who wants to see an answer first.
+    fn script(self) -> String {
+        let Self { language, template, unit_tests } = self;
+        // The Rust projects share a target folder, so each needs its own package name.
+        let name = format!("my-{}", template.replace(',', "-"));
+        let recorded = if template.contains("observe") { " --recorded" } else { "" };
+        format!(
+            "eigenshift plugin new {name} --lang {language} --template {template}\n\
+             cd {name}\n\
+             eigenshift plugin build\n\
+             timeout 600 eigenshift dev --tasks 1{recorded}\n\
+             echo \"{MARK}$SECONDS\"\n\
+             {unit_tests}\n\
+             eigenshift plugin test\n"
+        )
+    }
+}
+
+/// Returns the combinations that a word of `filter` names, or all if it has no words.
+fn select(filter: &str) -> Result<Vec<Combination>> {
+    let all = LANGUAGES
+        .map(|(language, unit_tests)| TEMPLATES.map(|template| Combination { language, template, unit_tests }));
+    let mut selected = all.concat();
+    let words: Vec<&str> = filter.split_whitespace().collect();
+    for word in &words {
+        ensure!(
+            selected.iter().any(|combination| combination.matches(word)),
+            "{FILTER} has the unknown word {word:?}: write a language, a template, or both, as in js:onchain,observe"
+        );
+    }
+    selected.retain(|combination| words.is_empty() || words.iter().any(|word| combination.matches(word)));
+    Ok(selected)
+}
+
+/// Runs the combinations one at a time, so that their times are comparable. A failure does not stop the others.
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    let selected = select(&std::env::var(FILTER).unwrap_or_default())?;
+    Suite::build(workspace)?;
+    println!("time from `plugin new` to the end of `dev --tasks 1`, with a debug build and this machine's caches:");
+    let mut failed = Vec::new();
+    for combination in selected {
+        let label = combination.label();
+        match seconds_to_answer(workspace, combination) {
+            Ok(seconds) => println!("{label:<24}{seconds:>5} s"),
+            Err(error) => {
+                println!("{label:<24}{error:#}");
+                failed.push(label);
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "some templates failed; repeat them with {FILTER}='{}'", failed.join(" "));
+    Ok(())
+}
+
+fn seconds_to_answer(workspace: &Workspace, combination: Combination) -> Result<u64> {
+    let output = run_script_in(workspace, "template", &combination.label(), &combination.script())?;
+    output.lines().find_map(|line| line.strip_prefix(MARK)?.parse().ok()).context("the script printed no time")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Combination, select};
+
+    #[test]
+    fn a_filter_selects_by_language_template_or_both_and_refuses_unknown_words() {
+        let labels =
+            |filter: &str| select(filter).ok().map(|all| Vec::from_iter(all.into_iter().map(Combination::label)));
+        assert_eq!(labels(" ").map(|all| all.len()), Some(16));
+        assert_eq!(labels("go onchain").map(|all| all.len()), Some(7));
+        assert_eq!(labels("js:onchain,observe"), Some(vec!["js:onchain,observe".to_owned()]));
+        assert_eq!(labels("go golang"), None);
+    }
+}
