@@ -7,7 +7,7 @@ use eigenshift_plugin::{Manifest, files};
 use eigenshift_types::Bundle;
 
 use super::error::AuthorError;
-use super::template::Language;
+use super::template::{Language, SDK_FOLDER};
 
 /// The component that a build writes, in every language.
 pub const COMPONENT: &str = "plugin.wasm";
@@ -74,6 +74,10 @@ impl Project {
 
 /// Recognises a project's language by its files.
 pub fn language(folder: &Path) -> Result<Language, AuthorError> {
+    // A Go project may have a package.json for its contracts' tools, and any other project a go.mod for a tool of its own.
+    if folder.join("go.mod").is_file() && folder.join(SDK_FOLDER).join("go.mod").is_file() {
+        return Ok(Language::Go);
+    }
     [
         ("Cargo.toml", Language::Rust),
         ("package.json", Language::Js),
@@ -83,4 +87,22 @@ pub fn language(folder: &Path) -> Result<Language, AuthorError> {
     .into_iter()
     .find_map(|(name, language)| folder.join(name).is_file().then_some(language))
     .ok_or_else(|| AuthorError::NoProject(folder.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_project_with_the_go_sdk_is_go_despite_a_package_json() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        for name in ["package.json", "go.mod"] {
+            std::fs::write(folder.join(name), "").unwrap();
+        }
+        assert_eq!(language(folder).unwrap(), Language::Js);
+        std::fs::create_dir(folder.join(SDK_FOLDER)).unwrap();
+        std::fs::write(folder.join(SDK_FOLDER).join("go.mod"), "").unwrap();
+        assert_eq!(language(folder).unwrap(), Language::Go);
+    }
 }

@@ -391,7 +391,7 @@ fn observe<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ObserveS
 #[schemars(inline)]
 struct Runtime {
     /// How many calls one instance of the component serves. With 0 every call gets a fresh instance: that costs a Rust plugin almost
-    /// no time, and a JavaScript or Python plugin about a millisecond. A reused instance still has the memory of earlier calls, and
+    /// no time, but other languages must start their runtime. A reused instance still has the memory of earlier calls, and
     /// results must not depend on it.
     #[serde(with = "Number::<0, 10_000>")]
     reuse_calls: u32,

@@ -147,7 +147,7 @@ impl Language {
 
 /// The folder of a Rust or Go project that holds the vendored SDK. It must be inside the project: the path of an external crate becomes
 /// part of that crate's symbols, so the component would differ from machine to machine.
-const SDK_FOLDER: &str = "eigenshift";
+pub(super) const SDK_FOLDER: &str = "eigenshift";
 
 /// The beginnings of the paths that belong to the plain plugin in TypeScript or Python. All templates share its other files.
 const PLAIN_ONLY: [&str; 4] = ["avs.toml", "src/plugin.", "src/squaring.", "test/"];
