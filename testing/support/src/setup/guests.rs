@@ -17,6 +17,23 @@ const TARGET: Target = Target::Unknown;
 /// Interfaces that every component may import. `types` has no functions, and `wasi:http` and timers need the others.
 const ALWAYS_ALLOWED_IMPORTS: [&str; 4] = ["eigenshift:avs/types@", "wasi:io/", "wasi:clocks/", "wasi:cli/stderr@"];
 
+/// In [`Guest::unused`], this name stands for the imports of the adapter for WASI preview 1, which Go's runtime needs.
+const PREVIEW1: &str = "preview1";
+const PREVIEW1_IMPORTS: [&str; 12] = [
+    "cli/environment",
+    "cli/exit",
+    "cli/stdin",
+    "cli/stdout",
+    "cli/terminal-input",
+    "cli/terminal-output",
+    "cli/terminal-stderr",
+    "cli/terminal-stdin",
+    "cli/terminal-stdout",
+    "filesystem/preopens",
+    "filesystem/types",
+    "random/random",
+];
+
 /// A plugin that ships with the project, with the interfaces that its component must have.
 pub struct Guest {
     /// Name of its folder in `plugins/` and of its component.
@@ -179,6 +196,10 @@ impl Guest {
         if let Some(leftover) = self.leftover {
             exports.remove(leftover);
         }
+        if self.unused.contains(&PREVIEW1) {
+            // The standard streams reach the log, too.
+            imports.extend(interfaces("log"));
+        }
         let imported = &names(self.imports) | &names(self.unused);
         for (what, found, expected) in [("imports", imports, imported), ("exports", exports, names(self.exports))] {
             if found != expected {
@@ -195,6 +216,7 @@ fn interfaces(name: &str) -> Vec<String> {
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
         "http" => ["outgoing-handler", "types"].map(|name| format!("wasi:http/{name}@0.2.12")).to_vec(),
         "observer" => vec!["eigenshift:observation/observer@0.1.0".to_owned()],
+        PREVIEW1 => PREVIEW1_IMPORTS.map(|name| format!("wasi:{name}@0.2.12")).to_vec(),
         "secrets" => vec!["eigenshift:secrets/store@0.1.0".to_owned()],
         name => vec![format!("{PACKAGE}/{name}@0.1.0")],
     }
