@@ -27,6 +27,9 @@ pub struct Options {
     /// Operators in each cluster [default: chosen by the seed]
     #[arg(long, value_parser = clap::value_parser!(u64).range(3..=9))]
     nodes: Option<u64>,
+    /// Signature scheme of the operators [default: bls]
+    #[arg(long, value_parser = ["bls", "ecdsa"])]
+    scheme: Option<String>,
     /// Run only this seed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -54,6 +57,10 @@ pub struct Options {
 }
 
 impl Options {
+    fn ecdsa() -> Self {
+        Self { scheme: Some("ecdsa".to_owned()), ..Self::default() }
+    }
+
     fn range(&self) -> Range<u64> {
         self.from..self.from.saturating_add(self.seeds)
     }
@@ -91,6 +98,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
         _ => nodes(seed),
     };
     run.arg("--nodes").arg(options.nodes.unwrap_or(default_nodes).to_string());
+    if let Some(scheme) = &options.scheme {
+        run.args(["--scheme", scheme]);
+    }
     if has_adversary {
         run.arg("--adversary");
     }
@@ -195,6 +205,9 @@ pub fn rounds(workspace: &Workspace) -> Result<()> {
 /// The number of fixed seeds and of new seeds in each run of the `sim` stage.
 const FIXED_SEEDS: u64 = 8;
 const NEW_SEEDS: u64 = 6;
+/// The same for ECDSA. Four consecutive seeds cover faults, the adversary and outages.
+const FIXED_ECDSA_SEEDS: u64 = 4;
+const NEW_ECDSA_SEEDS: u64 = 2;
 
 /// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
 /// build would take longer than it saves on these seeds.
@@ -205,12 +218,16 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     // Two runs never start in the same second.
     let first = now.as_secs() * NEW_SEEDS;
     println!("sim: seeds 0 to {}, and {first} to {}", FIXED_SEEDS - 1, first + NEW_SEEDS - 1);
-    check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())
+    check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())?;
+    println!("sim: ECDSA seeds 0 to {}, and {first} to {}", FIXED_ECDSA_SEEDS - 1, first + NEW_ECDSA_SEEDS - 1);
+    check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())
 }
 
-/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages.
+/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then 300
+/// ECDSA seeds in the default mode.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })
+    command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })?;
+    command(workspace, &Options { seeds: 300, ..Options::ecdsa() })
 }

@@ -359,7 +359,8 @@ impl Checker {
         // Questions that were already open do not count.
         let first = self.record().questions.len() as u64;
         let is_answered = || self.record().answers.keys().any(|index| u64::from(*index) >= first);
-        let is_bound = self.cluster.attack.is_some_and(|attack| attack.version >= 4 || attack.is_scripted);
+        let version = self.cluster.settings.ledger_version;
+        let is_bound = self.cluster.attack.is_some_and(|attack| version >= 4 || attack.is_scripted);
         let answered = async {
             if is_bound {
                 until("questions keep getting answers", ANSWER_TIMEOUT, || (!is_answered()).then(|| self.describe()))
@@ -371,7 +372,7 @@ impl Checker {
             start.elapsed()
         };
         let (held_up, ()) = futures::future::join(answered, sleep(length)).await;
-        if self.cluster.settings.ledger_version >= 4 {
+        if version >= 4 {
             // A malicious leader may plan the same trigger again after its earlier plan has ended.
             let open = Mutex::new(self.read(unfinished).unwrap_or_default());
             let is_open = || {
@@ -409,8 +410,9 @@ impl Checker {
         let record = self.read_chain().await.map_or_else(|_| self.record(), Arc::new);
         let mut signed = BTreeMap::new();
         for operator in self.honest() {
-            let own = self.cluster.truth.digests_of(&operator.keys.bls.operator_id().to_string());
-            for (digest, request) in digests.iter().filter(|(digest, _)| own.contains(&digest.to_string())) {
+            let own = self.cluster.truth.digests_of(&operator.id().to_string());
+            let has_signed = |digest: B256| own.contains(&self.cluster.signed_digest(digest).to_string());
+            for (digest, request) in digests.iter().filter(|(digest, _)| has_signed(**digest)) {
                 if record.questions.iter().all(|question| question.request != *request) {
                     fail(
                         "honest operators sign only what was asked",

@@ -6,7 +6,7 @@
 //! # Layout
 //! - `entropy`: random bytes and time for libraries that ask the operating system.
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
-//!   contract. `logic`: the AVS's logic.
+//!   contract. `registry`: the registry of each signature scheme. `logic`: the AVS's logic.
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
@@ -32,6 +32,7 @@ mod outages;
 mod ports;
 mod questions;
 mod recorder;
+mod registry;
 mod report;
 mod rollouts;
 mod rotations;
@@ -47,6 +48,7 @@ mod votes;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use eigenshift_bls::Scheme;
 use eigenshift_env::sim::{Dice, World};
 use eigenshift_ledger::settings::Mode;
 
@@ -58,6 +60,7 @@ use truth::Truth;
 struct Options {
     seed: u64,
     nodes: u64,
+    scheme: Scheme,
     /// The scenario to run instead of random faults.
     scenario: Option<(&'static str, Scenario)>,
     /// Whether to run malicious members instead of random faults.
@@ -81,10 +84,19 @@ struct Options {
     verbose: bool,
 }
 
+impl Options {
+    /// The start of the command that reproduces the run.
+    fn command(&self, nodes: u64) -> String {
+        let scheme = if self.scheme == Scheme::Ecdsa { " --scheme ecdsa" } else { "" };
+        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme} --verbose", self.seed)
+    }
+}
+
 fn options() -> Option<Options> {
     let mut options = Options {
         seed: 0,
         nodes: 3,
+        scheme: Scheme::default(),
         scenario: None,
         adversary: false,
         outages: false,
@@ -102,6 +114,13 @@ fn options() -> Option<Options> {
         match argument.as_str() {
             "--seed" => options.seed = arguments.next()?.parse().ok()?,
             "--nodes" => options.nodes = arguments.next()?.parse().ok().filter(|nodes| (3..=9).contains(nodes))?,
+            "--scheme" => {
+                options.scheme = match arguments.next()?.as_str() {
+                    "bls" => Scheme::default(),
+                    "ecdsa" => Scheme::Ecdsa,
+                    _ => return None,
+                };
+            }
             "--scenario" => {
                 let name = arguments.next()?;
                 options.script = scripts::NAMES.into_iter().chain(outages::NAMES).find(|known| *known == name);
@@ -144,19 +163,20 @@ async fn attack(options: &Options) -> String {
         || if options.outages { "--outages" } else { "--adversary" }.to_owned(),
         |name| format!("--scenario {name}"),
     );
-    let name = format!("cargo xtask sim --seed {seed} --nodes {nodes} --verbose {how}");
+    let name = format!("{} {how}", options.command(nodes));
     recorder::start(name, &world, &truth, false, options.verbose);
     let (attack, tactics) = options.script.and_then(scripts::find).unzip();
     let drawn = || options.outages.then(|| outages::draw(&dice));
     let (honest, outages) = options.script.and_then(outages::find).or_else(drawn).unzip();
     let attack = attack.or(honest).unwrap_or_else(|| Attack::draw(&dice));
-    let cluster = Cluster::start(Kind::Attacked(attack), false, seed, nodes, world.clone(), truth).await;
+    let cluster =
+        Cluster::start(Kind::Attacked(attack), options.scheme, false, seed, nodes, world.clone(), truth).await;
     tracing::info!("{attack:?}, {:?}", cluster.settings);
     let summary = match outages {
         Some(outages) => outages::run(&cluster, &dice, &outages).await,
         None => adversary::run(&cluster, &dice, tactics).await,
     };
-    let version = attack.version;
+    let version = cluster.settings.ledger_version;
     let simulated = world.age().as_secs_f64();
     let fingerprint = world.fingerprint();
     format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
@@ -170,8 +190,11 @@ async fn simulate(options: &Options) -> String {
     let measures = options.rounds.or(options.rotation).is_some();
     let world = if measures { World::steady(rounds::ONE_WAY_DELAY) } else { World::rough(options.seed) };
     let truth = Truth::default();
-    let name = format!("cargo xtask sim --seed {} --nodes {} --verbose", options.seed, options.nodes);
+    let name = options.command(options.nodes);
     let has_neighbour = options.scenario.is_some_and(|(name, _)| name == "shared-account");
+    if has_neighbour && options.scheme == Scheme::Ecdsa {
+        report::untested("two AVSs share a signing key, which only BLS allows");
+    }
     let name = options.scenario.map_or(name.clone(), |(scenario, _)| format!("{name} --scenario {scenario}"));
     recorder::start(name, &world, &truth, has_neighbour, options.verbose);
     let is_about_observations = options.scenario.is_some_and(|(name, _)| name.starts_with("observed-"));
@@ -192,7 +215,7 @@ async fn simulate(options: &Options) -> String {
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
     let observes = options.observes || is_about_observations || (is_storm && options.seed % 5 == 4);
-    let cluster = Cluster::start(kind, observes, options.seed, nodes, world.clone(), truth).await;
+    let cluster = Cluster::start(kind, options.scheme, observes, options.seed, nodes, world.clone(), truth).await;
     if options.rounds.is_some() {
         return rounds::count(&cluster).await;
     }
@@ -217,7 +240,7 @@ async fn simulate(options: &Options) -> String {
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

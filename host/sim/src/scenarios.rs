@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eigenshift_bls::Signature;
 use eigenshift_consensus::Role;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_ledger::{Command, Phase, Task};
-use eigenshift_types::{Bitmap, Certificate, Outcome, TaskIndex};
+use eigenshift_types::{Certificate, Outcome, TaskIndex};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join};
 use tokio::time::{Instant, sleep, timeout};
@@ -285,13 +284,11 @@ async fn certified_twice(cluster: Arc<Cluster>) {
     let Some(known) = task.certificates.values().next() else { return };
     // Sign with all operators, or with all but one if the first certificate already has all signatures.
     let absent = (known.signers.count() == set.operators.len()).then_some(0);
-    let signers = Bitmap::from_fn(set.operators.len(), |position| Some(position) != absent);
-    let signing = cluster.operators.iter().map(|operator| &operator.keys.bls).filter(|key| {
-        let position = set.operators.iter().position(|record| record.id == key.operator_id());
-        position.is_some_and(|position| signers.contains(position))
+    let signatures = cluster.operators.iter().filter_map(|operator| {
+        let position = set.position(operator.id()).filter(|position| Some(*position) != absent)?;
+        Some((position, operator.keys.bls.sign(known.digest)))
     });
-    let signatures = signing.map(|key| (key.sign(known.digest), 1));
-    let signature = Signature::weighted_sum(cluster.settings.curve, signatures).encode();
+    let (signers, signature) = cluster.combine(&set, signatures.collect());
     let certificate = Box::new(Certificate { signers, signature, ..known.clone() });
     let again = Command::Certificate { assignment_epoch: task.assignment_epoch, certificate };
     if handle.propose(&again).await.is_err() {

@@ -44,6 +44,12 @@ fn seeds_with_faults_violate_no_invariant() {
 }
 
 #[test]
+fn an_ecdsa_seed_with_faults_violates_no_invariant() {
+    let (passed, last) = run(&["--scheme", "ecdsa", "--seed", "2"]);
+    assert!(passed, "{last:?}");
+}
+
+#[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_more_seeds_are_deterministic() {
     for seed in ["2", "6"] {

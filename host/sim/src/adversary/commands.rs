@@ -1,7 +1,7 @@
 //! Generates commands whose fields are plausible, but often false. Each variant of [`Command`] has a generator.
 
 use alloy_sol_types::SolValue;
-use eigenshift_bls::Signature;
+use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::{
@@ -11,10 +11,10 @@ use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChang
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
-    Address, B256, Bitmap, BlockRef, Bytes, Certificate, Join, NodeId, Outcome, SignedJoin, Stake, TaskSpec, keccak256,
+    Address, B256, BlockRef, Bytes, Certificate, Join, NodeId, Outcome, SignedJoin, Stake, TaskSpec, keccak256,
 };
 
-use super::{Loot, pick};
+use super::{Loot, ecdsa, pick};
 use crate::checker::{INVENTED, Record};
 use crate::cluster::{Cluster, Operator};
 use crate::questions::{self, Request, Response, Style};
@@ -105,7 +105,7 @@ generators! {
     },
     Turn: 1 => |view| {
         let seed = view.state.rotation.undecided.unwrap_or_default();
-        Some(Command::Turn { seed, operator: view.operator.keys.bls.operator_id() })
+        Some(Command::Turn { seed, operator: view.operator.id() })
     },
     Rotate: 1 => |_| Some(Command::Rotate),
     Complaint: 3 => |view| {
@@ -372,7 +372,8 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits })))
 }
 
-/// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures.
+/// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It
+/// also tampers with half of the ECDSA certificates.
 fn certificate(view: &View<'_>) -> Option<Command> {
     let is_wanted = |task: &&Task| task.aggregator == view.node && task.certificates.is_empty();
     let task = view.pick(view.state.live_tasks().filter(is_wanted))?;
@@ -384,16 +385,17 @@ fn certificate(view: &View<'_>) -> Option<Command> {
         0 => Certificate { task: index, ..view.pick(view.loot.certificates.values())?.clone() },
         1 => Certificate { payload: if view.dice.once_in(2) { invented } else { Bytes::new() }, ..collected? },
         2 => {
-            let digest = keccak256(&invented);
-            let is_ally =
-                |position| view.allies.iter().any(|ally| set.position(ally.keys.bls.operator_id()) == Some(position));
-            let signatures = view.allies.iter().map(|ally| (ally.keys.bls.sign(digest), 1));
-            let signature = Signature::weighted_sum(view.settings()?.curve, signatures).encode();
-            let signers = Bitmap::from_fn(set.operators.len(), is_ally);
+            let digest = view.cluster.signed_digest(keccak256(&invented));
+            let signatures =
+                view.allies.iter().filter_map(|ally| Some((set.position(ally.id())?, ally.keys.bls.sign(digest))));
+            let (signers, signature) = view.cluster.combine(set, signatures.collect());
             Certificate { task: index, key: questions::key().ok()?, payload: invented, digest, signers, signature }
         }
         _ => collected?,
     };
+    // Check the scheme first: an extra draw would change the runs of BLS seeds.
+    let tampers = view.cluster.settings.scheme() == Scheme::Ecdsa && view.dice.once_in(2);
+    let certificate = if tampers { ecdsa::tamper(certificate, set, view.operator, view.dice)? } else { certificate };
     Some(Command::Certificate { assignment_epoch: task.assignment_epoch, certificate: Box::new(certificate) })
 }
 

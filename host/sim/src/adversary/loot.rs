@@ -3,15 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_aggregation::{Operators, contract_parts};
+use eigenshift_aggregation::{ContractParts, Operators, contract_parts};
 use eigenshift_bls::Signature;
 use eigenshift_chain::registry::ProofForm;
 use eigenshift_ledger::{Command, State};
-use eigenshift_types::{B256, Bitmap, Bytes, Certificate, ResponseEnvelope, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, Certificate, ResponseEnvelope, keccak256};
 
 use crate::checker::Record;
 use crate::cluster::{Cluster, Operator};
-use crate::questions::{Response, answerCall, value};
+use crate::questions::{Request, Response, answerCall, value};
+
+/// A certified answer to a question.
+pub struct Submission {
+    request: Request,
+    response: Response,
+    parts: ContractParts,
+    /// The block of the question.
+    reference: BlockRef,
+}
+
+impl Submission {
+    pub async fn calldata(self, cluster: &Cluster) -> Option<Bytes> {
+        let Self { request, response, parts, reference } = self;
+        let settings = &cluster.settings;
+        let form = ProofForm::read(&cluster.chain, settings.registry, settings.curve, &parts, reference).await.ok()?;
+        let proof = form.encode(&parts).ok()?;
+        Some(answerCall { request, response, proof }.abi_encode().into())
+    }
+}
 
 #[derive(Default)]
 pub struct Loot {
@@ -26,14 +45,14 @@ pub struct Loot {
 }
 
 impl Loot {
-    pub fn take_from(&mut self, state: &State, record: &Record) {
+    pub fn take_from(&mut self, cluster: &Cluster, state: &State, record: &Record) {
         let genuine = state
             .tasks
             .values()
             .filter(|task| record.operators.as_ref().is_some_and(|set| set.digest == task.spec.set_digest));
         for certificate in genuine.flat_map(|task| task.certificates.values()) {
             if !self.certificates.contains_key(&certificate.digest)
-                && keccak256(&certificate.payload) == certificate.digest
+                && cluster.signed_digest(keccak256(&certificate.payload)) == certificate.digest
             {
                 self.certificates.insert(certificate.digest, certificate.clone());
             }
@@ -55,42 +74,38 @@ impl Loot {
         }
         self.responses.push(response.clone());
         let set = record.operators.as_ref()?;
-        let curve = cluster.settings.curve;
+        let scheme = cluster.settings.scheme();
         let mut signatures = BTreeMap::new();
         for known in self.responses.iter().filter(|known| known.digest == response.digest) {
             let id = set.by_address(state.members.get(&known.node)?.operator())?.id;
-            signatures.insert(set.position(id)?, Signature::decode(curve, &known.signature).ok()?);
+            signatures.insert(set.position(id)?, Signature::decode(scheme, &known.signature).ok()?);
         }
         let needed = (set.operators.len() * usize::from(crate::contract::THRESHOLD)).div_ceil(100);
         if signatures.len() + allies.len() < needed {
             return None;
         }
         for ally in allies {
-            signatures.insert(set.position(ally.keys.bls.operator_id())?, ally.keys.bls.sign(response.digest));
+            signatures.insert(set.position(ally.id())?, ally.keys.bls.sign(response.digest));
         }
-        let signers = Bitmap::from_fn(set.operators.len(), |position| signatures.contains_key(&position));
-        let signature =
-            Signature::weighted_sum(curve, signatures.into_values().map(|signature| (signature, 1))).encode();
+        let (signers, signature) = cluster.combine(set, signatures);
         let ResponseEnvelope { task, key, payload, digest, .. } = response;
         self.certificates.insert(digest, Certificate { task, key, payload, digest, signers, signature });
         Some(())
     }
 
-    /// Returns calldata that answers an open question with a certificate that has not been submitted yet. `include_correct` also allows
+    /// Returns an answer to an open question, with a certificate that has not been submitted yet. `include_correct` also allows
     /// correct answers, with which the adversary front-runs an honest aggregator.
-    pub fn next_call(&mut self, cluster: &Cluster, record: &Record, include_correct: bool) -> Option<Bytes> {
+    pub fn next_submission(&mut self, cluster: &Cluster, record: &Record, include_correct: bool) -> Option<Submission> {
         let mut unsent = self.certificates.values().filter(|certificate| !self.submitted.contains(&certificate.digest));
-        let (certificate, request, response) = unsent.find_map(|certificate| {
+        let (certificate, question, response) = unsent.find_map(|certificate| {
             let response = Response::abi_decode(&certificate.payload).ok()?;
             let question = record.unanswered().find(|question| question.request.index == response.question)?;
-            (include_correct || response.value != value(&question.request))
-                .then(|| (certificate, question.request.clone(), response))
+            (include_correct || response.value != value(&question.request)).then_some((certificate, question, response))
         })?;
         let certificate = certificate.clone();
         self.submitted.insert(certificate.digest);
         let operators = Operators::from_set(record.operators.as_ref()?).ok()?;
         let parts = contract_parts(&operators, &cluster.settings.quorums, &certificate).ok()?;
-        let proof = ProofForm::SignatureParams(cluster.settings.curve).encode(&parts).ok()?;
-        Some(answerCall { request, response, proof }.abi_encode().into())
+        Some(Submission { request: question.request.clone(), response, parts, reference: question.event.block })
     }
 }

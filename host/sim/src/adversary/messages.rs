@@ -7,8 +7,8 @@ use alloy_sol_types::SolValue;
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{AskHandler, Refusal};
 use eigenshift_engine::{Ack, AvsHandle};
-use eigenshift_ledger::Command;
 use eigenshift_ledger::command::Claim;
+use eigenshift_ledger::{Command, Task};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{B256, Bytes, NodeId, NodeSignature, ResponseEnvelope, frame, keccak256};
 use futures::FutureExt;
@@ -16,7 +16,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Adversary, pick};
+use super::{Adversary, ecdsa, pick};
 use crate::cluster::Operator;
 use crate::questions::{self, Request, Response};
 
@@ -133,29 +133,51 @@ impl Adversary {
 
     /// Sends an aggregator a randomly chosen wrong response, or replays an honest operator's response to some task.
     pub(super) async fn send_response(&self, avs: &AvsHandle, operator: &Operator) -> Option<()> {
-        let identity = avs.identity();
-        let (task, assignment_epoch, aggregator) = avs.read(|state| {
-            pick(&self.dice, state.live_tasks()).map(|task| (task.spec.index, task.assignment_epoch, task.aggregator))
-        })?;
+        let task = avs.read(|state| pick(&self.dice, state.live_tasks()).cloned())?;
+        let index = task.spec.index;
         let value = keccak256(self.dice.below(4).to_be_bytes());
-        let payload: Bytes = Response { question: task, task, value }.abi_encode().into();
-        let digest = keccak256(&payload);
-        let own = ResponseEnvelope {
+        let own = self.envelope(avs, operator, &task, &Response { question: index, task: index, value })?;
+        let replayed = pick(&self.dice, &self.loot.lock().responses).cloned();
+        let replayed = replayed.filter(|_| self.dice.once_in(2));
+        let replayed =
+            replayed.map(|known| ResponseEnvelope { task: index, assignment_epoch: task.assignment_epoch, ..known });
+        ask(avs, task.aggregator, "response", frame::canonical(&replayed.unwrap_or(own))).await.map(drop)
+    }
+
+    /// Sends an aggregator the correct response with an unusual ECDSA signature. If the aggregator counted a malleated one, the contract
+    /// would refuse the certificate.
+    pub(super) async fn send_malleated_response(&self, avs: &AvsHandle, operator: &Operator) -> Option<()> {
+        let task = avs.read(|state| pick(&self.dice, state.live_tasks()).cloned())?;
+        let request = Request::abi_decode(&task.spec.request).ok()?;
+        let response = Response { question: request.index, task: task.spec.index, value: questions::value(&request) };
+        let mut envelope = self.envelope(avs, operator, &task, &response)?;
+        envelope.signature = ecdsa::sign_unusually(&operator.keys.bls, envelope.digest, &self.dice)?;
+        ask(avs, task.aggregator, "response", frame::canonical(&envelope)).await.map(drop)
+    }
+
+    /// Signs a response as an honest operator would.
+    fn envelope(
+        &self,
+        avs: &AvsHandle,
+        operator: &Operator,
+        task: &Task,
+        response: &Response,
+    ) -> Option<ResponseEnvelope> {
+        let identity = avs.identity();
+        let payload: Bytes = response.abi_encode().into();
+        let digest = self.cluster.signed_digest(keccak256(&payload));
+        Some(ResponseEnvelope {
             cluster_id: identity.cluster,
             epoch: identity.epoch,
             node: identity.node,
-            task,
-            assignment_epoch,
+            task: task.spec.index,
+            assignment_epoch: task.assignment_epoch,
             key: questions::key().ok()?,
             payload,
             digest,
             extension: Bytes::new(),
             signature: operator.keys.bls.sign(digest).encode(),
             envelope_signature: NodeSignature::default(),
-        };
-        let replayed = pick(&self.dice, &self.loot.lock().responses).cloned();
-        let replayed =
-            replayed.filter(|_| self.dice.once_in(2)).map(|known| ResponseEnvelope { task, assignment_epoch, ..known });
-        ask(avs, aggregator, "response", frame::canonical(&replayed.unwrap_or(own))).await.map(drop)
+        })
     }
 }

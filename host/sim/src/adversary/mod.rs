@@ -6,8 +6,10 @@
 //! # Layout
 //! - this file: the run. `scripts`: named tactics, for the planted bugs.
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
+//! - `ecdsa`: malleated, repeated and reordered signatures.
 
 mod commands;
+mod ecdsa;
 mod loot;
 mod messages;
 pub mod scripts;
@@ -16,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
@@ -50,6 +53,8 @@ pub enum Trick {
     Replay,
     RequestTask,
     WrongResponse,
+    /// It sends correct responses with malleated or fresh signatures. Only for ECDSA.
+    Malleate,
     /// It submits correct answers before their aggregators do.
     FrontRun,
     /// As leader, it transfers leadership to its ally. Otherwise it triggers an election.
@@ -89,18 +94,20 @@ pub struct Tactic {
 }
 
 impl Tactic {
-    fn draw(dice: &Dice) -> Self {
+    fn draw(dice: &Dice, scheme: Scheme) -> Self {
         use {Mishap::*, Trick::*};
         // An attack with only a few kinds of commands reaches deeper states, because all kinds together cancel each other out.
         let rarity = 12 + 10 * dice.below(3);
         let commands = GENERATORS.iter().filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
         let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
         let mishaps = [Crash, Restart, Pause, NewUrls, NewUrls, EndpointBehind, Reorganisation];
+        // Check the scheme first: an extra draw would change the runs of BLS seeds.
+        let malleates = scheme == Scheme::Ecdsa && dice.once_in(2);
         Self {
             leads: dice.once_in(2),
             withholds: !dice.once_in(5),
             commands: commands.collect(),
-            tricks: tricks.into_iter().filter(|_| dice.once_in(5)).collect(),
+            tricks: tricks.into_iter().filter(|_| dice.once_in(5)).chain(malleates.then_some(Malleate)).collect(),
             mishap: pick(dice, mishaps).filter(|_| dice.once_in(2)),
             pace: dice.between(Duration::from_millis(100), Duration::from_secs(2)),
             length: dice.between(Duration::from_secs(15), Duration::from_secs(35)),
@@ -137,8 +144,9 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
         loot: Mutex::default(),
         accepted: Mutex::default(),
     });
+    let scheme = cluster.settings.scheme();
     let mut longest = Duration::ZERO;
-    for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(|_| Tactic::draw(dice)).collect()) {
+    for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(|_| Tactic::draw(dice, scheme)).collect()) {
         tracing::info!("operators {:?} attack: {tactic:?}", adversary.members);
         longest = longest.max(adversary.attack(&tactic).await);
     }
@@ -248,7 +256,7 @@ impl Adversary {
             sleep(dice.between(Duration::from_millis(5), pace)).await;
             let Some(avs) = operator.handle() else { continue };
             let record = self.checker.record();
-            avs.read(|state| self.loot.lock().take_from(state, &record));
+            avs.read(|state| self.loot.lock().take_from(&self.cluster, state, &record));
             self.submit(operator, tactic.tricks.contains(&Trick::FrontRun)).await;
             for (_, _, generate) in
                 GENERATORS.iter().filter(|(name, ..)| tactic.commands.contains(name) && dice.once_in(2))
@@ -311,6 +319,7 @@ impl Adversary {
                 self.request_task(avs).await
             }
             Trick::WrongResponse => drop(self.send_response(avs, operator).await),
+            Trick::Malleate => drop(self.send_malleated_response(avs, operator).await),
             Trick::KeepPower if dice.once_in(4) => {
                 let ally =
                     self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);
@@ -332,7 +341,8 @@ impl Adversary {
     async fn submit(&self, operator: &Operator, include_correct: bool) -> Option<()> {
         let chain = &self.cluster.chain;
         let wallet = &operator.keys.wallet;
-        let call = self.loot.lock().next_call(&self.cluster, &self.checker.record(), include_correct)?;
+        let submission = self.loot.lock().next_submission(&self.cluster, &self.checker.record(), include_correct)?;
+        let call = submission.calldata(&self.cluster).await?;
         let request = TransactionRequest::call(self.cluster.service.service_manager, call);
         let nonce = chain.transaction_count(wallet.address()).await.ok()?;
         chain.send(&chain.prepare(wallet, &request, nonce, 4).await.ok()?).await.ok()

@@ -3,20 +3,22 @@
 mod operating;
 mod operator;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use eigenshift_bls::{Scheme, Signature};
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
 use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, RotationSettings};
 use eigenshift_ledger::{Member, Settings, State};
-use eigenshift_node::local::{deploy_registry, register_operators, setup};
-use eigenshift_node::{Curve, OperatorKeys};
-use eigenshift_types::{Address, NodeId, Quorums, Service};
+use eigenshift_node::OperatorKeys;
+use eigenshift_node::local::setup;
+use eigenshift_types::{Address, B256, Bitmap, Bytes, NodeId, OperatorSet, Quorums, Registry, Service, SigningDomain};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -25,6 +27,7 @@ use tracing::Instrument;
 use crate::contract::{self, THRESHOLD};
 use crate::endpoint::Endpoint;
 use crate::questions::{self, Digests, Style};
+use crate::registry;
 use crate::report::{fail, untested};
 use crate::truth::Truth;
 pub use operating::observe;
@@ -61,6 +64,7 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attack {
     pub style: Style,
+    /// The ledger version, unless the registry needs a later one.
     pub version: u32,
     /// If `None`, it is drawn from the seed.
     pub rotation: Option<(Mode, Policy)>,
@@ -105,7 +109,7 @@ impl Attack {
         }
     }
 
-    fn settings(self, registry: Address, publisher: Address, dice: &Dice) -> Settings {
+    fn settings(self, registry: Registry, publisher: Address, dice: &Dice) -> Settings {
         let drawn = settings(registry, publisher, dice);
         let policy = if dice.once_in(4) { Policy::IntervalMs(20_000) } else { drawn.rotation.policy };
         let (mode, policy) = self.rotation.unwrap_or((drawn.rotation.mode, policy));
@@ -188,7 +192,7 @@ async fn set_up<T, E: std::fmt::Display>(what: &str, work: impl Future<Output = 
 }
 
 /// Draws the settings of a cluster.
-fn settings(registry: Address, publisher: Address, dice: &Dice) -> Settings {
+fn settings(registry: Registry, publisher: Address, dice: &Dice) -> Settings {
     let mode = if dice.once_in(2) { Mode::Assignment } else { Mode::Leadership };
     let policy = match dice.below(3) {
         0 => Policy::AfterTask,
@@ -209,7 +213,7 @@ fn settings(registry: Address, publisher: Address, dice: &Dice) -> Settings {
 }
 
 /// The settings of [`Kind::Steady`].
-fn steady(mode: Mode, registry: Address, publisher: Address, nodes: u64) -> Settings {
+fn steady(mode: Mode, registry: Registry, publisher: Address, nodes: u64) -> Settings {
     let defaults = Settings::new(registry);
     let policy = if mode == Mode::Leadership { Policy::Sticky } else { Policy::AfterTask };
     Settings {
@@ -245,7 +249,15 @@ pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
 
 impl Cluster {
     /// Deploys the contracts, registers the operators and starts their nodes.
-    pub async fn start(kind: Kind, observes: bool, seed: u64, nodes: u64, world: World, truth: Truth) -> Arc<Self> {
+    pub async fn start(
+        kind: Kind,
+        scheme: Scheme,
+        observes: bool,
+        seed: u64,
+        nodes: u64,
+        world: World,
+        truth: Truth,
+    ) -> Arc<Self> {
         let dice = Dice::new(seed.wrapping_add(1));
         // The chain and its owner are on a machine that never fails.
         let env = Machine::new(&world, 200).env();
@@ -255,7 +267,7 @@ impl Cluster {
         let front_runner = set_up("the front-runner", wallet()).await;
         let mut keys = Vec::new();
         for _ in 0..nodes {
-            keys.push(set_up("keys", async { OperatorKeys::random(&env, Curve::Bn254) }).await);
+            keys.push(set_up("keys", async { OperatorKeys::generate(&env, scheme) }).await);
         }
         let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), front_runner.address()]);
         let options = EmbeddedOptions {
@@ -266,18 +278,18 @@ impl Cluster {
         };
         let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
         let by_owner = setup(&chain, &env, &owner);
-        let registry = set_up("the registry", deploy_registry(&by_owner, Curve::Bn254)).await;
+        let (registry, certificate_checker) = set_up("the registry", registry::deploy(&by_owner, scheme)).await;
         let submits = kind != Kind::Drawn || !dice.once_in(3);
         let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
         let service_manager = if attack.is_some() {
             truth.expect_attacks();
-            set_up("the contract", questions::deploy(&by_owner, registry)).await
+            set_up("the contract", questions::deploy(&by_owner, certificate_checker)).await
         } else if kind.is_drawn() {
-            set_up("the contract", contract::deploy(&by_owner, registry)).await
+            set_up("the contract", contract::deploy(&by_owner, certificate_checker)).await
         } else {
             Address::repeat_byte(5)
         };
-        set_up("the operators", register_operators(&by_owner, registry, &keys)).await;
+        set_up("the operators", registry::register(&by_owner, registry, &keys)).await;
         // A task's reference block is older than the head, and the operators must be registered at that block.
         sleep(BLOCK_INTERVAL * 3).await;
         let service = Service {
@@ -327,6 +339,7 @@ impl Cluster {
                 Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
             }
         };
+        let settings = Settings { ledger_version: settings.ledger_version.max(settings.since()), ..settings };
         let neighbour = (kind == Kind::Shared).then(|| {
             let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), front_runner.clone())).collect();
             Neighbour { settings: steady(Mode::Assignment, registry, publisher.address(), nodes), endpoints }
@@ -367,6 +380,17 @@ impl Cluster {
         }
         cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
         cluster
+    }
+
+    /// Returns what operators sign for a digest of the AVS's logic.
+    pub fn signed_digest(&self, digest: B256) -> B256 {
+        SigningDomain::of(&self.settings.registry, None).signed_digest(digest)
+    }
+
+    /// Returns the signers and the signature of a certificate. `signatures` is keyed by position in `set`.
+    pub fn combine(&self, set: &OperatorSet, signatures: BTreeMap<usize, Signature>) -> (Bitmap, Bytes) {
+        let signers = Bitmap::from_fn(set.operators.len(), |position| signatures.contains_key(&position));
+        (signers, self.settings.scheme().combine(signatures.into_values().map(|signature| (signature, 1))))
     }
 
     async fn until_running(&self, at: usize) {

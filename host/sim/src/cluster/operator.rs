@@ -9,7 +9,7 @@ use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::{Machine, SimDisk};
 use eigenshift_env::{Disk, Env};
 use eigenshift_node::{Node, OperatorKeys};
-use eigenshift_types::{ClusterId, NodeKey, SignedJoin};
+use eigenshift_types::{ClusterId, NodeKey, OperatorId, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -87,6 +87,11 @@ pub struct Operator {
 }
 
 impl Operator {
+    /// The operator's id in operator sets.
+    pub fn id(&self) -> OperatorId {
+        self.keys.bls.contract_key().id_in_set(self.keys.wallet.address())
+    }
+
     pub fn order(&self, order: Order) {
         // The receiver lives as long as the simulation.
         let _ = self.orders.send(order);
