@@ -187,10 +187,30 @@ fn long_the_demo_runs_on_eigenlayers_contracts() {
     command.args(["--tasks", "3", "--operators", "3"]).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
     let out = finish(&mut command, TIMEOUT).success();
     assert_passed(&out, 3);
-    assert!(out.contains("with EigenLayer's contracts"), "{out}");
+    assert!(out.contains("with EigenLayer's contracts") && out.contains("Signatures: BLS"), "{out}");
 
     let refused = finish(command.env_remove("EIGENSHIFT_EIGENLAYER"), TIMEOUT);
     assert!(refused.code == Some(1) && refused.err.contains("cargo xtask demo -- --eigenlayer"), "{refused:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_the_demo_runs_on_an_ecdsa_operator_set_also_after_a_crash() {
+    let _alone = alone();
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--eigenlayer"]);
+    command.args(["--scheme", "ecdsa", "--tasks", "6"]).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
+    let out = finish(&mut command, TIMEOUT).success();
+    assert_passed(&out, 6);
+    assert!(out.contains("Signatures: ECDSA") && !out.contains("BLS"), "{out}");
+    assert!(out.contains("the leader, is killed"), "{out}");
+}
+
+#[test]
+fn ecdsa_needs_eigenlayers_contracts() {
+    let folder = tempfile::tempdir().unwrap();
+    let refused = demo(folder.path(), &["--scheme", "ecdsa"]);
+    assert!(refused.code == Some(2) && refused.err.contains("--eigenlayer"), "{refused:?}");
 }
 
 #[test]

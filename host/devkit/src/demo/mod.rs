@@ -22,6 +22,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use eigenshift_config::{FromText, number_parser};
 use eigenshift_env::files::file_error;
+use eigenshift_node::{Curve, Scheme};
 use eigenshift_types::{Bytes, TaskIndex};
 
 use crate::{Error, author};
@@ -37,6 +38,23 @@ pub enum ChainKind {
     Embedded,
     /// Foundry's anvil, started for the demo. The environment variable ANVIL names the program.
     Anvil,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum SchemeKind {
+    /// BLS over BN254. The contract checks one aggregate signature.
+    Bls,
+    /// ECDSA, with an operator set of EigenLayer. The contract checks each signature.
+    Ecdsa,
+}
+
+impl From<SchemeKind> for Scheme {
+    fn from(kind: SchemeKind) -> Self {
+        match kind {
+            SchemeKind::Bls => Self::Bls(Curve::Bn254),
+            SchemeKind::Ecdsa => Self::Ecdsa,
+        }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -57,6 +75,9 @@ pub struct DemoArgs {
     /// of the repository: `cargo xtask demo -- --eigenlayer` downloads the contracts.
     #[arg(long)]
     pub eigenlayer: bool,
+    /// The signature scheme of the operators' keys. ECDSA needs --eigenlayer.
+    #[arg(long, value_enum, default_value_t = SchemeKind::Bls, requires_if("ecdsa", "eigenlayer"))]
+    pub scheme: SchemeKind,
     /// Give each operator slightly different prices, and the last one wildly wrong ones. Their median goes on the chain.
     /// Needs at least 4 operators.
     #[arg(long, conflicts_with = "picture")]

@@ -12,8 +12,8 @@ use eigenshift_chain::{Chain, EmbeddedChain, Error as ChainError, EthereumChain,
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_ledger::{Phase, State};
-use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
+use eigenshift_node::{Logic, OperatorKeys};
 use eigenshift_plugin::{Grants, files};
 use eigenshift_types::{Address, Bundle, Bytes, Outcome, TaskIndex};
 use serde_json::json;
@@ -22,7 +22,7 @@ use super::contracts::{self, Deployment};
 use super::prices::{Prices, Row};
 use super::{ChainKind, DemoArgs, differing, eigenlayer};
 use crate::cluster::{
-    ClusterSpec, LocalCluster, STEP_TIMEOUT, Signers, embedded_chain, local_settings, random_operators, shared_plugins,
+    ClusterSpec, LocalCluster, STEP_TIMEOUT, Signers, embedded_chain, local_settings, shared_plugins,
 };
 use crate::{Error, author, note};
 
@@ -121,13 +121,14 @@ impl Stage {
         }
         let env = Env::real();
         let owner = Wallet::random(&env)?;
-        let operators = random_operators(&env, args.operators as usize)?;
+        let operators = (0..args.operators).map(|_| OperatorKeys::generate(&env, args.scheme.into()));
+        let operators = operators.collect::<Result<Vec<_>, _>>()?;
         let mut accounts: Vec<Address> = operators.iter().map(|operator| operator.wallet.address()).collect();
         accounts.push(owner.address());
         let local = LocalChain::start(args.chain, &env, accounts).await?;
         let chain = local.chain();
         let mut deployment = if args.eigenlayer {
-            eigenlayer::deploy(&setup(chain.as_ref(), &env, &owner), &operators, prices).await?
+            eigenlayer::deploy(&setup(chain.as_ref(), &env, &owner), args.scheme, &operators, prices).await?
         } else {
             contracts::deploy(chain.as_ref(), &env, &owner, &operators, prices).await?
         };

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write, stdout};
 use std::path::Path;
 
 use super::prices::{Feed, Prices, display};
-use super::{ChainKind, DemoArgs, DemoRun, FinishedTask, contracts, signatures_needed};
+use super::{ChainKind, DemoArgs, DemoRun, FinishedTask, SchemeKind, contracts, signatures_needed};
 use crate::say;
 
 pub(super) struct View {
@@ -28,6 +28,12 @@ impl View {
             "EigenShift demo: {operators} operators with equal stakes, {} tasks, one every {:?}, on {chain}{contracts}",
             args.tasks, args.every
         ));
+        say(match args.scheme {
+            SchemeKind::Bls => "Signatures: BLS. The contract checks one aggregate signature for each price.",
+            SchemeKind::Ecdsa => {
+                "Signatures: ECDSA, with an operator set. The contract checks each signer's signature."
+            }
+        });
         let file = args.prices.as_ref().and_then(|path| path.file_name());
         let file =
             file.map_or("euro reference rates of the European Central Bank".into(), |name| name.to_string_lossy());
