@@ -47,7 +47,7 @@ pub async fn run(env: &Env) {
     for size in SIZES {
         // Registrations need not wait for the next second.
         chain.raw_request("evm_setAutomine", json!([true])).await.unwrap();
-        let operators = new_operators(&chain, env, size - registered).await;
+        let operators = new_operators(&chain, env, Curve::Bn254.into(), size - registered).await;
         register_operators(&owner, contract, &operators).await.unwrap();
         registered = size;
         keep_time(&chain).await;

@@ -2,6 +2,8 @@
 //!
 //! Each kind of operator registry has an anvil of its own: this project's registry, EigenLayer's middleware, and an
 //! operator table of EigenLayer.
+//!
+//! With the argument `gas`, only the comparison of signature schemes runs. It starts no nodes, and a debug build gives the same figures.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -11,7 +13,9 @@
 )]
 
 mod calls;
+mod committee;
 mod eigenlayer;
+mod gas;
 mod submission;
 
 use std::time::{Duration, Instant};
@@ -19,13 +23,15 @@ use std::time::{Duration, Instant};
 use eigenshift_chain::ethereum::anvil::{AnvilNode, fund};
 use eigenshift_chain::{EthereumChain, EthereumOptions};
 use eigenshift_env::Env;
-use eigenshift_node::{Curve, OperatorKeys};
+use eigenshift_node::{OperatorKeys, Scheme};
 use eigenshift_types::{OperatorSet, U256};
 
 use eigenlayer::Kind;
 
 /// Number of operators in a large operator set. EigenLayer's middleware allows no more.
 const LARGE_SET_SIZE: usize = 200;
+
+const MAX_CONCURRENT_REGISTRATIONS: usize = 8;
 
 /// Number of timed reads of an operator set.
 const READS: usize = 21;
@@ -37,8 +43,8 @@ async fn connect_with_fast_polling(node: &AnvilNode, env: &Env) -> EthereumChain
 }
 
 /// Generates operator keys, and funds their accounts.
-async fn new_operators(chain: &EthereumChain, env: &Env, count: usize) -> Vec<OperatorKeys> {
-    let keys: Vec<_> = (0..count).map(|_| OperatorKeys::random(env, Curve::Bn254).unwrap()).collect();
+async fn new_operators(chain: &EthereumChain, env: &Env, scheme: Scheme, count: usize) -> Vec<OperatorKeys> {
+    let keys: Vec<_> = (0..count).map(|_| OperatorKeys::generate(env, scheme).unwrap()).collect();
     let accounts: Vec<_> = keys.iter().map(|keys| keys.wallet.address()).collect();
     fund(chain, &accounts, U256::from(10).pow(U256::from(21))).await.unwrap();
     keys
@@ -60,6 +66,10 @@ async fn print_snapshot(registry: &str, read: impl AsyncFn() -> OperatorSet) {
 #[tokio::main]
 async fn main() {
     let env = Env::real();
+    gas::run(&env).await;
+    if std::env::args().skip(1).eq(["gas"]) {
+        return;
+    }
     calls::run(&env).await;
     submission::run(&env, Kind::Middleware).await;
     submission::run(&env, Kind::Table).await;

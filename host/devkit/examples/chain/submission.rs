@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::eigenlayer::{Avs, Kind};
-use crate::{LARGE_SET_SIZE, connect_with_fast_polling, new_operators, print_snapshot};
+use crate::{LARGE_SET_SIZE, MAX_CONCURRENT_REGISTRATIONS, connect_with_fast_polling, new_operators, print_snapshot};
 use eigenshift_devkit::demo::contracts::{self, Deployment};
 use eigenshift_devkit::demo::prices::Prices;
 
@@ -27,16 +27,13 @@ const LATE_OPERATORS: usize = 2;
 /// Tokens that an operator stakes. A late operator stakes a tenth of this, so that the others reach the stake threshold without it.
 const TOKENS: u128 = 1_000_000;
 
-const MAX_CONCURRENT_REGISTRATIONS: usize = 8;
-
 /// One feed with one source, so an answer has one certificate.
 const PRICES: &str = "unix_seconds,EUR/USD@ecb\n1767225600,1.17\n";
 
+/// `kind` must have BLS keys.
 pub async fn run(env: &Env, kind: Kind) {
-    let (checker, registry) = match kind {
-        Kind::Middleware => ("middleware", "middleware"),
-        Kind::Table => ("verifier", "table"),
-    };
+    let registry = kind.name();
+    let checker = if kind == Kind::Table { "verifier" } else { registry };
     let (node, nodes_chain) = anvil(env).await;
     let chain = connect_with_fast_polling(&node, env).await;
     let plan = Plan {
@@ -60,7 +57,7 @@ pub async fn run(env: &Env, kind: Kind) {
     measure_gas(&mut cluster, &chain, &avs, checker).await;
     cluster.end().await;
 
-    let others = new_operators(&chain, env, LARGE_SET_SIZE - OPERATORS).await;
+    let others = new_operators(&chain, env, kind.scheme(), LARGE_SET_SIZE - OPERATORS).await;
     stream::iter(&others)
         .for_each_concurrent(MAX_CONCURRENT_REGISTRATIONS, async |keys| {
             avs.enrol(&setup(&chain, env, &keys.wallet), keys, TOKENS).await
@@ -72,7 +69,7 @@ pub async fn run(env: &Env, kind: Kind) {
 }
 
 /// Deploys the price oracle and its feed, and writes a price.
-async fn deploy_oracle(owner: &Setup<'_>, avs: &Avs) -> Address {
+pub async fn deploy_oracle(owner: &Setup<'_>, avs: &Avs) -> Address {
     let prices = Prices::parse(PRICES).unwrap();
     let oracle = contracts::deploy_oracle(owner, avs.deploy_checker(owner).await).await.unwrap();
     let feeds = contracts::deploy_feeds(owner, oracle, &prices).await.unwrap();
@@ -119,7 +116,7 @@ async fn print_gas(chain: &EthereumChain, tx: B256, verifier: Address, name: &st
     println!("checker_gas_{name} {} gas", gas(first_call(&trace, verifier).expect("a call of the verifier")));
 }
 
-fn gas(entry: &Value) -> U256 {
+pub fn gas(entry: &Value) -> U256 {
     serde_json::from_value(entry["gasUsed"].clone()).unwrap()
 }
 

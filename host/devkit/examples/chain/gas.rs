@@ -1,0 +1,106 @@
+//! Compares the registries by the gas of one whole answer transaction of the price oracle, with one price source.
+//!
+//! A figure is named `answer_gas_REGISTRY_SIGNERS_of_OPERATORS`. Keys are random, so the calldata's cost varies slightly between runs.
+
+use alloy_primitives::I256;
+use alloy_primitives::aliases::U80;
+use alloy_sol_types::SolCall;
+use eigenshift_chain::EthereumChain;
+use eigenshift_chain::deploy::Setup;
+use eigenshift_devkit::demo::contracts::THRESHOLD;
+use eigenshift_env::Env;
+use eigenshift_node::Scheme;
+use eigenshift_node::local::setup;
+use eigenshift_testing::chain::anvil::anvil;
+use eigenshift_types::{Address, B256, Bytes, U256};
+use serde_json::json;
+
+use crate::committee::Committee;
+use crate::eigenlayer::Kind;
+use crate::submission::{deploy_oracle, gas};
+use crate::{connect_with_fast_polling, new_operators};
+
+/// Numbers of operators. EigenLayer advises ECDSA below 30.
+const SIZES: [usize; 3] = [4, 16, 30];
+
+mod abi {
+    #![allow(missing_docs, reason = "the contract documents itself")]
+    alloy_sol_types::sol! {
+        struct Task { uint32 index; bytes32 feed; uint32 createdBlock; bytes quorumNumbers; uint8 thresholdPercentage; }
+        struct Response { uint32 taskIndex; bytes32 source; int256 price; uint80 roundId; uint64 updatedAt; }
+        struct Answer { Response response; bytes proof; }
+
+        function taskCount() returns (uint32);
+        function createTask(bytes32 feed) returns (uint32);
+        function responseDigest(Response response) returns (bytes32);
+        function respondToTask(Task task, Answer[] submitted);
+    }
+}
+
+pub async fn run(env: &Env) {
+    for kind in Kind::ALL {
+        for size in SIZES {
+            measure(env, kind, size).await;
+        }
+    }
+}
+
+async fn measure(env: &Env, kind: Kind, size: usize) {
+    let (node, _) = anvil(env).await;
+    let chain = connect_with_fast_polling(&node, env).await;
+    let funded = new_operators(&chain, env, Scheme::Ecdsa, 1).await;
+    let owner = setup(&chain, env, &funded[0].wallet);
+    let committee = Committee::deploy(&chain, &owner, kind, size).await;
+    let oracle = deploy_oracle(&owner, &committee.avs).await;
+    let print = async |signers: usize, suffix: &str| {
+        let gas = answer(&chain, &owner, oracle, &committee, signers).await;
+        println!("answer_gas_{}_{signers}_of_{size}{suffix} {gas} gas", kind.name());
+    };
+    if kind == Kind::Table {
+        // `BN254CertificateVerifier` caches an operator's table entry the first time that the operator is a non-signer.
+        print(committee.min_signers(), "_first").await;
+    }
+    print(committee.min_signers(), "").await;
+    print(size, "").await;
+}
+
+/// Creates a task, answers it with this many signers, and returns the gas of the answer.
+async fn answer(
+    chain: &EthereumChain,
+    owner: &Setup<'_>,
+    oracle: Address,
+    committee: &Committee,
+    signers: usize,
+) -> U256 {
+    let feed = B256::right_padding_from(b"EUR/USD");
+    let index = read(chain, oracle, &abi::taskCountCall {}).await;
+    let created = owner.send(oracle, abi::createTaskCall { feed }.abi_encode()).await.unwrap().block;
+    // Registries accept only a reference block in the past, also when the gas is estimated.
+    chain.raw_request("evm_mine", json!([])).await.unwrap();
+    let task = abi::Task {
+        index,
+        feed,
+        createdBlock: created.number.try_into().unwrap(),
+        quorumNumbers: Bytes::from_static(&[0]),
+        thresholdPercentage: THRESHOLD,
+    };
+    let response = abi::Response {
+        taskIndex: index,
+        source: B256::right_padding_from(b"ecb"),
+        price: I256::try_from(117_000_000_i64).unwrap(),
+        roundId: U80::from(1_u8),
+        updatedAt: 1_767_225_600,
+    };
+    let digest = read(chain, oracle, &abi::responseDigestCall { response: response.clone() }).await;
+    let proof = committee.proof(chain, digest, signers, created).await;
+    let respond = abi::respondToTaskCall { task, submitted: vec![abi::Answer { response, proof }] };
+    let tx = owner.send(oracle, respond.abi_encode()).await.unwrap().tx;
+    gas(&chain.raw_request("eth_getTransactionReceipt", json!([tx])).await.unwrap())
+}
+
+/// Calls a contract in the newest block.
+async fn read<C: SolCall>(chain: &EthereumChain, contract: Address, call: &C) -> C::Return {
+    let request = json!([{ "to": contract, "data": Bytes::from(call.abi_encode()) }, "latest"]);
+    let output: Bytes = serde_json::from_value(chain.raw_request("eth_call", request).await.unwrap()).unwrap();
+    C::abi_decode_returns(&output).unwrap()
+}
