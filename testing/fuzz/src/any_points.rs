@@ -1,11 +1,13 @@
 //! Decode points through `any`: the result must be that of the curve's own decoder. The first byte picks the curve.
+//! The remaining bytes are also decoded as ECDSA values.
 
 use eigenshift_bls::any::{ContractKey, PublicKey, Signature};
-use eigenshift_bls::{Curve, bls12381, bn254};
+use eigenshift_bls::{Curve, Scheme, bls12381, bn254, ecdsa};
 
 /// Panics if `input` reveals a bug.
 pub fn check(input: &[u8]) {
     let Some((first, bytes)) = input.split_first() else { return };
+    check_ecdsa(bytes);
     let curve = if first & 1 == 0 { Curve::Bn254 } else { Curve::Bls12381 };
 
     let (contract_key, public_key, signature) = match curve {
@@ -32,5 +34,16 @@ pub fn check(input: &[u8]) {
     }
     if let Ok(signature) = signature {
         assert_eq!((signature.curve(), signature.is_identity(), signature.encode().as_ref()), (curve, false, bytes));
+    }
+}
+
+fn check_ecdsa(bytes: &[u8]) {
+    let key = ecdsa::decode_key(bytes);
+    assert_eq!(ContractKey::decode(Scheme::Ecdsa, bytes), key.map(ContractKey::Ecdsa));
+    assert_eq!(PublicKey::decode(Scheme::Ecdsa, bytes), key.map(PublicKey::Ecdsa));
+    let signature = ecdsa::Signature::decode(bytes).map(Signature::Ecdsa);
+    assert_eq!(Signature::decode(Scheme::Ecdsa, bytes), signature);
+    if let Ok(signature) = signature {
+        assert_eq!((signature.is_identity(), signature.encode().as_ref()), (false, bytes));
     }
 }

@@ -37,7 +37,7 @@ pub fn check(input: &[u8]) {
             write_and_open(&key, Format::Web3, kdf);
             write_and_open(&key, Format::Eip2335WithCurve, kdf);
         }
-        Ok(SecretKey::Bls12381(_)) => panic!("a key of another curve"),
+        Ok(SecretKey::Bls12381(_) | SecretKey::Ecdsa(_)) => panic!("a key of another scheme"),
         Err(error) => assert!(["wrong-password", "wrong-curve", "damaged-keystore"].contains(&error.code())),
     }
 }

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use alloy_primitives::{Address, B256, Bytes};
+use alloy_primitives::{Address, B256, Bytes, keccak256};
 use eigenshift_aggregation::operators::assemble;
 use eigenshift_bls::bn254::{G1, SecretKey};
+use eigenshift_bls::{ContractKey, ecdsa};
 use eigenshift_ledger::command::{Bootstrap, Claim, CreateTask, Intent};
 use eigenshift_ledger::settings::{Mode, Settings};
 use eigenshift_ledger::{Command, LedgerEntry, Machine, Payload, Reply, SignedCommand, State, TriggerId};
 use eigenshift_types::{
     Bitmap, BlockRef, Certificate, ClusterId, CommandId, Epoch, Join, NodeId, NodeKey, NodeSignature, OperatorRecord,
-    OperatorSet, ResponseKey, Service, SignedJoin, Stake, TaskIndex, TaskSpec,
+    OperatorSet, Registry, ResponseKey, Service, SignedJoin, Stake, StakeRegistry, TableRegistry, TaskIndex, TaskSpec,
 };
 use k256::ecdsa::SigningKey;
 
@@ -24,6 +25,11 @@ pub struct Operator {
 impl Operator {
     pub fn address(&self) -> Address {
         Address::from_public_key(self.account.verifying_key())
+    }
+
+    /// The operator's signing key in an ECDSA cluster.
+    pub fn ecdsa(&self) -> ecdsa::SecretKey {
+        ecdsa::SecretKey::from_bytes(&keccak256(self.address()).0).unwrap()
     }
 }
 
@@ -57,6 +63,15 @@ pub fn key(name: &str) -> ResponseKey {
 
 pub fn block(number: u64) -> BlockRef {
     BlockRef { number, hash: B256::left_padding_from(&number.to_be_bytes()) }
+}
+
+/// One registry of each kind with ECDSA keys.
+pub fn ecdsa_registries() -> [Registry; 2] {
+    let address = Address::repeat_byte(9);
+    [
+        Registry::EcdsaOperatorSet(TableRegistry { registry: address, verifier: address, avs: address, id: 0 }),
+        Registry::EcdsaStakeRegistry(StakeRegistry { address, block: 1 }),
+    ]
 }
 
 pub fn sign_hash(account: &SigningKey, hash: B256) -> Bytes {
@@ -121,6 +136,9 @@ impl Sim {
         // Version 2 has the rules that all versions share. Tests of later rules name their version.
         settings.ledger_version = 2;
         change(&mut settings);
+        if settings.registry.kind().is_ecdsa() {
+            sim.set = sim.ecdsa_set(block(5));
+        }
         let bootstrap = sim.bootstrap(settings);
         sim.operators[0].node = NodeId(1);
         assert!(matches!(sim.log_as(0, &bootstrap), Reply::Accepted(_)));
@@ -136,6 +154,22 @@ impl Sim {
         let set = Command::OperatorSet(Box::new(sim.set.clone()));
         assert!(matches!(sim.log_as(0, &set), Reply::Accepted(_)));
         sim
+    }
+
+    /// The operators with their ECDSA keys. The set's order differs from that of [`Sim::operators`].
+    pub fn ecdsa_set(&self, block: BlockRef) -> OperatorSet {
+        let record = |operator: &Operator| {
+            let key = ContractKey::Ecdsa(operator.ecdsa().address());
+            OperatorRecord {
+                id: key.id_in_set(operator.address()),
+                address: operator.address(),
+                g1: key.encode(),
+                g2: Bytes::new(),
+                stakes: vec![Stake::from(100)],
+                table_index: None,
+            }
+        };
+        assemble(block, &[0], self.operators.iter().map(record).collect()).unwrap()
     }
 
     pub fn bootstrap(&self, settings: Settings) -> Command {
@@ -242,17 +276,29 @@ impl Sim {
         Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits }))
     }
 
-    /// A certificate for a response that the operators with these numbers (ascending) signed.
+    /// A certificate for a response that the operators at these positions of the set (ascending) signed.
     pub fn certificate(&self, task: TaskIndex, name: &str, signers: &[usize], answer: u8) -> Certificate {
-        let signatures = signers.iter().map(|signer| (self.operators[*signer].bls.sign(digest(answer)), 1));
         Certificate {
             task,
             key: key(name),
             payload: Bytes::copy_from_slice(&[answer]),
             digest: digest(answer),
             signers: Bitmap::from_fn(4, |position| signers.contains(&position)),
-            signature: G1::weighted_sum(signatures).encode().to_vec().into(),
+            signature: self.signature(signers, digest(answer)),
         }
+    }
+
+    fn signature(&self, signers: &[usize], digest: B256) -> Bytes {
+        if self.state().settings.as_ref().is_some_and(|settings| settings.registry.kind().is_ecdsa()) {
+            let sign = |position: &usize| {
+                let account = self.set.operators[*position].address;
+                let signer = self.operators.iter().find(|operator| operator.address() == account).unwrap();
+                signer.ecdsa().sign(digest).encode()
+            };
+            return signers.iter().flat_map(sign).collect();
+        }
+        let signatures = signers.iter().map(|signer| (self.operators[*signer].bls.sign(digest), 1));
+        G1::weighted_sum(signatures).encode().to_vec().into()
     }
 
     pub fn certify(&self, task: TaskIndex, name: &str, signers: &[usize], answer: u8) -> Command {

@@ -32,7 +32,7 @@ fn a_valid_certificate_verifies_and_its_check_has_the_stakes(curve: Curve) {
     let signers = [(0, 1), (1, 2), (4, 1)];
     let keys = signers.map(|(position, weight): (usize, u64)| (cluster.secrets[position].public_key(), weight));
     let expected = PublicKey::weighted_sum(curve, keys);
-    assert_eq!((check.aggregate_key, check.digest), (expected, digest(5)));
+    assert_eq!((check.signatures[0].0, check.digest), (expected, digest(5)));
 }
 
 fn a_batch_of_certificates_names_the_invalid_one(curve: Curve) {
@@ -41,7 +41,8 @@ fn a_batch_of_certificates_names_the_invalid_one(curve: Curve) {
     wrong.digest = digest(6);
     let checks: Vec<_> = [valid(&cluster), wrong, cluster.certificate(&[(1, 2), (2, 2)], 7)]
         .iter()
-        .map(|certificate| check_certificate(&cluster.operators, &quorums(&[66, 60]), certificate).unwrap().item())
+        .map(|certificate| check_certificate(&cluster.operators, &quorums(&[66, 60]), certificate).unwrap())
+        .flat_map(|check| check.items().collect::<Vec<_>>())
         .collect();
     assert_eq!(verify_each(&checks), [true, false, true]);
 }
@@ -139,7 +140,7 @@ fn an_identity_aggregate_key_is_refused() {
         // With a third signer the certificate is valid, and its aggregate key is the third signer's key.
         let all = cluster.certificate(&[(0, 1), (1, 1), (2, 1)], 5);
         let check = check_certificate(&cluster.operators, &quorums(&[100]), &all).unwrap();
-        assert_eq!(check.aggregate_key, secret(curve, 1002).public_key());
+        assert_eq!(check.signatures[0].0, secret(curve, 1002).public_key());
         assert!(check.verifies());
     }
 }

@@ -9,7 +9,7 @@ use eigenshift_aggregation::{
     Accepted, Event, Handle, Operators, Policy, Response, ResponseError, TaskAggregation, check_certificate,
 };
 use eigenshift_bls::any::verify;
-use eigenshift_bls::{Curve, DecodeError, SecretKey, Signature};
+use eigenshift_bls::{Curve, DecodeError, SecretKey};
 use eigenshift_env::Pool;
 use eigenshift_env::threads::Job;
 use eigenshift_types::{
@@ -103,6 +103,11 @@ impl Cluster {
         Self::on(curve, &vec![&[100_u128][..]; count])
     }
 
+    /// Returns the curve of a cluster with BLS keys.
+    pub fn curve(&self) -> Curve {
+        self.operators.scheme().curve().unwrap()
+    }
+
     pub fn task(&self, task: TaskIndex, thresholds: &[u8], window: Duration) -> TaskAggregation {
         TaskAggregation {
             task,
@@ -135,7 +140,6 @@ impl Cluster {
     /// Makes a certificate. `signers` are positions in the set, each with the weight of its signature.
     pub fn certificate(&self, signers: &[(usize, u64)], value: u8) -> Certificate {
         let signatures = signers.iter().map(|(signer, weight)| (self.secrets[*signer].sign(digest(value)), *weight));
-        let signature = Signature::weighted_sum(self.operators.curve(), signatures);
         Certificate {
             task: 1,
             key: key("k"),
@@ -144,7 +148,7 @@ impl Cluster {
             signers: eigenshift_types::Bitmap::from_fn(self.secrets.len(), |position| {
                 signers.iter().any(|(signer, _)| *signer == position)
             }),
-            signature: signature.encode(),
+            signature: self.operators.scheme().combine(signatures),
         }
     }
 

@@ -10,6 +10,7 @@
 mod cases;
 mod certificates;
 mod defects;
+mod ecdsa;
 mod fixture;
 mod invariants;
 mod keyless;

@@ -24,7 +24,7 @@ fn an_assembled_set_aggregates_only_operators_with_stake() {
     let quorum = &cluster.operators.quorums()[1];
     assert_eq!(quorum.total, Stake::from(12));
     let keys = [0, 2].map(|position: usize| (cluster.secrets[position].contract_key(), 1));
-    assert_eq!(quorum.aggregate, ContractKey::weighted_sum(Curve::Bn254, keys));
+    assert_eq!(quorum.aggregate, ContractKey::weighted_sum(Curve::Bn254, keys).encode());
     assert_eq!(cluster.operators.position(cluster.secrets[1].operator_id()), Some(1));
     assert_eq!((cluster.operators.len(), cluster.operators.digest()), (3, cluster.set.digest));
     assert_eq!((cluster.operators.quorum_position(1), cluster.operators.quorum_position(2)), (Some(1), None));

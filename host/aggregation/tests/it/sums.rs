@@ -26,7 +26,7 @@ fn cancelling(cluster: &Cluster, first: usize, second: usize) -> [Response; 2] {
     for (response, (operator, up)) in responses.iter_mut().zip([(first, true), (second, false)]) {
         let own = U256::from_be_bytes(*cluster.secrets[operator].to_bytes());
         let other = if up { own + U256::ONE } else { own - U256::ONE };
-        let other = SecretKey::from_bytes(cluster.operators.curve(), &other.to_be_bytes()).unwrap();
+        let other = SecretKey::from_bytes(cluster.curve(), &other.to_be_bytes()).unwrap();
         response.signature = other.sign(digest(1)).encode();
     }
     responses

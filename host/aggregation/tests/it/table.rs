@@ -57,7 +57,7 @@ fn in_a_table_a_key_counts_once_and_everybody_else_is_a_non_signer() {
     let check = check_certificate(&operators, &quorums(&[100, 66]), &signed).unwrap();
     assert!(check.verifies());
     let keys = [0, 2].map(|position: usize| (cluster.secrets[position].public_key(), 1));
-    assert_eq!(check.aggregate_key, PublicKey::weighted_sum(Curve::Bn254, keys));
+    assert_eq!(check.signatures[0].0, PublicKey::weighted_sum(Curve::Bn254, keys));
 
     let parts = contract_parts(&operators, &quorums(&[100, 66]), &signed).unwrap();
     assert_eq!(parts.non_signers, [1, 3].map(|position: usize| cluster.secrets[position].contract_key().encode()));

@@ -171,6 +171,7 @@ fn secrets_are_not_printed(curve: Curve) {
     let printed = match secret(curve, 0x1234_5678) {
         SecretKey::Bn254(secret) => format!("{secret:?}"),
         SecretKey::Bls12381(secret) => format!("{secret:?}"),
+        SecretKey::Ecdsa(_) => panic!("a key of another scheme"),
     };
     assert_eq!(printed, "SecretKey(..)");
 }

@@ -10,6 +10,7 @@
 mod accounts;
 mod batch;
 mod bls12381;
+mod ecdsa;
 mod encodings;
 mod key_files;
 mod keystores;

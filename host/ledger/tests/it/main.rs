@@ -9,6 +9,7 @@
 
 mod authors;
 mod bundles;
+mod ecdsa;
 mod endings;
 mod golden;
 mod health;

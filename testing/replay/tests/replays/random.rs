@@ -10,7 +10,7 @@ use eigenshift_ledger::command::{
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::{Command, LedgerEntry, Payload, Reply, Settings, SignedCommand, TriggerId};
-use eigenshift_testing::ledger::{CLUSTER, EPOCH, Sim, block, digest, key, service, sign_hash};
+use eigenshift_testing::ledger::{CLUSTER, EPOCH, Sim, block, digest, ecdsa_registries, key, service, sign_hash};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{CommandId, NodeId, Outcome, Stake, TaskIndex, frame};
 use rand::rngs::StdRng;
@@ -211,7 +211,7 @@ impl Log {
         let aggregator = self.sim.operators.iter().position(|operator| Some(operator.node) == aggregator);
         let aggregator = aggregator.unwrap_or(leader);
         let sequence = self.sim.state().activations;
-        let (name, author, command) = match self.dice.random_range(0..44) {
+        let (name, author, command) = match self.dice.random_range(0..45) {
             0..5 => ("CreateTask", leader, self.create()),
             5..10 => {
                 let signers: &[usize] = if self.once_in(6) { &[0, 1] } else { &[0, 1, 2] };
@@ -293,6 +293,7 @@ impl Log {
                 let digest = if self.dice.random() { right } else { self.hash() };
                 ("StateDigest", anyone, Command::StateDigest { index, digest })
             }
+            43 => ("ECDSA", leader, self.with_ecdsa()),
             _ => ("Bootstrap", leader, self.sim.bootstrap(self.settings_now())),
         };
         (name, if self.once_in(10) { anyone } else { author }, command)
@@ -357,6 +358,24 @@ impl Log {
             // An upgrade, or an attempt to go back.
             _ => settings.ledger_version = if settings.ledger_version == 2 { 3 } else { 2 },
         }
+        self.replace(settings)
+    }
+
+    /// A command with an ECDSA registry or ECDSA keys. Releases before ledger version 4 know neither, so it is never accepted.
+    fn with_ecdsa(&mut self) -> Command {
+        let mut settings = self.settings_now();
+        settings.registry = *ecdsa_registries().choose(&mut self.dice).unwrap();
+        if self.dice.random() {
+            settings.ledger_version = 4;
+        }
+        match self.dice.random_range(0..3) {
+            0 => self.replace(settings),
+            1 => self.sim.bootstrap(settings),
+            _ => Command::OperatorSet(Box::new(self.sim.ecdsa_set(block(self.sim.index)))),
+        }
+    }
+
+    fn replace(&mut self, settings: Settings) -> Command {
         let revision = self.sim.state().settings_revision + u64::from(!self.once_in(8));
         let approvals = self.sim.approvals(Claim::Settings { revision, digest: settings.digest() });
         Command::ClusterSettings { settings: Box::new(settings), revision, approvals }

@@ -211,9 +211,7 @@ impl Case {
                     let response = cluster.response(task, "k", operator, signed);
                     (Response { digest: digest(stated), ..response }, expected)
                 }
-                Do::Outsider(task, value, expected) => {
-                    (outsider_response(cluster.operators.curve(), task, value), expected)
-                }
+                Do::Outsider(task, value, expected) => (outsider_response(cluster.curve(), task, value), expected),
                 Do::At(time) => {
                     aggregator.at(ms(time)).await;
                     continue;
@@ -279,7 +277,7 @@ fn seen(cluster: &Cluster, quorums: &Quorums, event: Event) -> Seen {
 /// Checks all data of the certificate. Returns the positions of the signers and of the non-signers.
 fn checked(cluster: &Cluster, quorums: &Quorums, certificate: &Certificate) -> (Vec<usize>, Vec<usize>) {
     assert_eq!(certificate.digest, digest(certificate.payload[0]));
-    let curve = cluster.operators.curve();
+    let curve = cluster.curve();
     let signers = cluster.signers(quorums, certificate);
     let column = |number: &u8| cluster.set.quorums.iter().position(|quorum| quorum.number == *number).unwrap();
     let has_stake =
