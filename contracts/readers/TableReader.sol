@@ -28,6 +28,15 @@ interface IKeyRegistrar {
         external
         view
         returns (BN254.G1Point memory, BN254.G2Point memory);
+    function getECDSAAddress(OperatorSet memory set, address operator) external view returns (address);
+    function getOperatorFromSigningKey(OperatorSet memory set, bytes memory key) external view returns (address, bool);
+    function getOperatorSetCurveType(OperatorSet memory set) external view returns (uint8);
+}
+
+/// @dev A row of an operator table with ECDSA keys.
+struct EcdsaOperatorInfo {
+    address key;
+    uint256[] weights;
 }
 
 interface ICertificateVerifier {
@@ -42,9 +51,13 @@ interface ICertificateVerifier {
     function latestReferenceTimestamp(OperatorSet memory set) external view returns (uint32);
     function maxOperatorTableStaleness(OperatorSet memory set) external view returns (uint32);
     function getOperatorSetInfo(OperatorSet memory set, uint32 time) external view returns (OperatorSetInfo memory);
+    // Only the verifier for ECDSA keys has these two.
+    function getOperatorInfos(OperatorSet memory set, uint32 time) external view returns (EcdsaOperatorInfo[] memory);
+    function domainSeparator() external view returns (bytes32);
 }
 
 interface IOperatorTableUpdater {
+    function ecdsaCertificateVerifier() external view returns (address);
     function getReferenceBlockNumberByTimestamp(uint32 time) external view returns (uint32);
     function isRootValidByTimestamp(uint32 time) external view returns (bool);
 }
@@ -72,6 +85,9 @@ contract TableReader {
         bytes32 root;
         uint32 maxStaleness;
         bool valid;
+        /// Zero if the verifier is the one for BN254 keys.
+        bytes32 ecdsaDomain;
+        EcdsaOperatorInfo[] ecdsaOperators;
     }
 
     /// @notice Returns the operators that a table made at the block of the call has, in the table's order. Operators
@@ -102,6 +118,19 @@ contract TableReader {
         }
     }
 
+    /// @notice Returns the operator that registered each ECDSA key, or zero if nobody did.
+    function accounts(ICrossChainRegistry registry, OperatorSet calldata set, address[] calldata keys)
+        external
+        view
+        returns (address[] memory found)
+    {
+        IKeyRegistrar registrar = registry.keyRegistrar();
+        found = new address[](keys.length);
+        for (uint256 i = 0; i < keys.length; i++) {
+            (found[i],) = registrar.getOperatorFromSigningKey(set, abi.encodePacked(keys[i]));
+        }
+    }
+
     /// @notice Returns the table that the verifier has of a time. Time 0 stands for the newest one. The root is zero if
     /// there is no table, or if it is empty.
     function table(ICertificateVerifier verifier, OperatorSet calldata set, uint32 time)
@@ -112,7 +141,13 @@ contract TableReader {
         IOperatorTableUpdater updater = verifier.operatorTableUpdater();
         found.time = time == 0 ? verifier.latestReferenceTimestamp(set) : time;
         found.sourceBlock = updater.getReferenceBlockNumberByTimestamp(found.time);
-        found.root = verifier.getOperatorSetInfo(set, found.time).operatorInfoTreeRoot;
+        if (updater.ecdsaCertificateVerifier() == address(verifier)) {
+            found.ecdsaDomain = verifier.domainSeparator();
+            found.ecdsaOperators = verifier.getOperatorInfos(set, found.time);
+            if (found.ecdsaOperators.length > 0) found.root = keccak256(abi.encode(found.ecdsaOperators));
+        } else {
+            found.root = verifier.getOperatorSetInfo(set, found.time).operatorInfoTreeRoot;
+        }
         found.maxStaleness = verifier.maxOperatorTableStaleness(set);
         found.valid = updater.isRootValidByTimestamp(found.time);
     }

@@ -32,8 +32,8 @@ pub fn verify_aggregates(responses: Vec<AdmittedResponse>) -> AggregateVerdicts 
     let mut unverified = Vec::new();
     let mut groups: BTreeMap<AggregateId, Vec<AdmittedResponse>> = BTreeMap::new();
     for response in responses {
-        // An operator's second response may become evidence, so it is verified individually.
-        if response.first.is_some() {
+        // An operator's second response may become evidence, so it is verified individually. So is every ECDSA signature.
+        if response.first.is_some() || response.signature.scheme().curve().is_none() {
             unverified.push(response);
         } else {
             groups.entry(response.aggregate_id()).or_default().push(response);
@@ -54,7 +54,7 @@ pub fn verify_aggregates(responses: Vec<AdmittedResponse>) -> AggregateVerdicts 
 /// Aggregates the public keys and the signatures of a group. `None` if the group is empty.
 fn aggregate(group: &[AdmittedResponse]) -> Option<(PublicKey, B256, Signature)> {
     let first = group.first()?;
-    let curve = first.public_key.curve();
+    let curve = first.public_key.scheme().curve()?;
     let key = PublicKey::weighted_sum(curve, group.iter().map(|response| (response.public_key, 1)));
     let signature = Signature::weighted_sum(curve, group.iter().map(|response| (response.signature, 1)));
     Some((key, first.digest, signature))

@@ -2,7 +2,7 @@
 
 use eigenshift_bls::any::verify;
 use eigenshift_bls::{DecodeError, PublicKey, Signature};
-use eigenshift_types::{B256, Bytes, Certificate, Quorums, Stake};
+use eigenshift_types::{Address, B256, Bytes, Certificate, Quorums, Stake};
 
 use crate::operators::Operator;
 use crate::quorums::{QuorumStake, Shortfall};
@@ -35,31 +35,30 @@ pub enum CertificateError {
 /// A certificate that passed every check except the slow signature check, which is [`verifies`](Self::verifies).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateCheck {
-    /// Aggregate of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`].
-    pub aggregate_key: PublicKey,
+    /// Each key must verify the signature beside it. For BLS there is one pair of aggregates, in which each signer is weighted by its
+    /// [`TaskQuorums::multiplicity`]. For ECDSA there is one pair for each signer, in the order of the set.
+    pub signatures: Vec<(PublicKey, Signature)>,
     pub digest: B256,
-    pub signature: Signature,
     /// Signed and total stake of each of the task's quorums, in their order.
     pub stakes: Vec<QuorumStake>,
 }
 
 impl CertificateCheck {
-    /// Returns the argument for [`verify_each`](eigenshift_bls::any::verify_each), which checks many certificates at
+    /// Returns the arguments for [`verify_each`](eigenshift_bls::any::verify_each), which checks many certificates at
     /// once.
-    #[must_use]
-    pub fn item(&self) -> (PublicKey, B256, Signature) {
-        (self.aggregate_key, self.digest, self.signature)
+    pub fn items(&self) -> impl Iterator<Item = (PublicKey, B256, Signature)> {
+        self.signatures.iter().map(|(key, signature)| (*key, self.digest, *signature))
     }
 
     #[must_use]
     pub fn verifies(&self) -> bool {
-        verify(&self.aggregate_key, self.digest, &self.signature)
+        self.signatures.iter().all(|(key, signature)| verify(key, self.digest, signature))
     }
 }
 
 /// Checks everything about a certificate except the signature itself, which needs a slow pairing. The bitmap must match the set, every
-/// signer must have stake in the task's quorums, the thresholds must be met in exact integer arithmetic, and the signature must be a valid
-/// curve point. The public keys come from the set, not from the certificate.
+/// signer must have stake in the task's quorums, the thresholds must be met in exact integer arithmetic, and the signature must be
+/// well-formed. The public keys come from the set, not from the certificate.
 pub fn check_certificate(
     operators: &Operators,
     quorums: &Quorums,
@@ -97,18 +96,28 @@ fn check_resolved(
     {
         return Err(CertificateError::BelowThreshold { quorum, signed, total, threshold });
     }
-    let signature = Signature::decode(operators.curve(), &certificate.signature)?;
-    let aggregate_key = PublicKey::weighted_sum(operators.curve(), keys);
-    if aggregate_key.is_identity() {
+    let signatures = operators.scheme().split(&keys, &certificate.signature)?;
+    if signatures.iter().any(|(key, _)| key.is_identity()) {
         return Err(CertificateError::IdentityKey);
     }
     let stakes = quorums.stakes(&signed).collect();
-    Ok(CertificateCheck { aggregate_key, digest: certificate.digest, signature, stakes })
+    Ok(CertificateCheck { signatures, digest: certificate.digest, stakes })
 }
 
-/// What a contract needs to check a certificate, besides the digest.
+/// One signature of an ECDSA certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EcdsaSigner {
+    pub account: Address,
+    /// Address of the signing key.
+    pub key: Address,
+    pub signature: Bytes,
+}
+
+/// What a contract needs to check a certificate, besides the digest. An ECDSA certificate has only `ecdsa_signers` and `quorums`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContractParts {
+    /// The signers of an ECDSA certificate, ascending by operator id. Empty for BLS.
+    pub ecdsa_signers: Vec<EcdsaSigner>,
     /// G1 public keys of the operators that have stake in the task but did not sign, ascending by operator id. If the set is an operator
     /// table, non-signers without stake are listed too.
     pub non_signers: Vec<Bytes>,
@@ -133,17 +142,38 @@ pub fn contract_parts(
 ) -> Result<ContractParts, CertificateError> {
     let resolved = TaskQuorums::resolve(operators, quorums)?;
     let check = check_resolved(operators, &resolved, certificate)?;
+    let (signers_key, signature) = match check.signatures.as_slice() {
+        [aggregates] if operators.scheme().curve().is_some() => aggregates,
+        signatures => {
+            let ecdsa_signers = ecdsa_signers(operators, certificate, signatures);
+            return Ok(ContractParts { ecdsa_signers, quorums: quorums.numbers.clone(), ..ContractParts::default() });
+        }
+    };
     let non_signer = |(position, operator): (usize, &Operator)| {
         let counts = operator.table_index.is_some() || resolved.multiplicity(operator) > 0;
         (counts && !certificate.signers.contains(position)).then(|| operator.contract_key.encode())
     };
-    let aggregate_key = |index: usize| operators.quorums().get(index).map(|quorum| quorum.aggregate.encode());
+    let aggregate_key = |index: usize| operators.quorums().get(index).map(|quorum| quorum.aggregate.clone());
     Ok(ContractParts {
+        ecdsa_signers: Vec::new(),
         non_signers: operators.all().iter().enumerate().filter_map(non_signer).collect(),
         witnesses: witnesses(operators, &certificate.signers),
         quorum_aggregate_keys: resolved.indices().filter_map(aggregate_key).collect(),
         quorums: quorums.numbers.clone(),
-        signers_aggregate_key: check.aggregate_key.encode(),
-        signature: check.signature.encode(),
+        signers_aggregate_key: signers_key.encode(),
+        signature: signature.encode(),
     })
+}
+
+fn ecdsa_signers(
+    operators: &Operators,
+    certificate: &Certificate,
+    signatures: &[(PublicKey, Signature)],
+) -> Vec<EcdsaSigner> {
+    let signers = operators.all().iter().enumerate().filter(|(position, _)| certificate.signers.contains(*position));
+    let signer = |((_, operator), (_, signature)): ((usize, &Operator), &(PublicKey, Signature))| {
+        let key = operator.contract_key.address()?;
+        Some(EcdsaSigner { account: operator.account, key, signature: signature.encode() })
+    };
+    signers.zip(signatures).filter_map(signer).collect()
 }

@@ -1,7 +1,7 @@
 //! Evidence against an operator that signed two digests for one response key of a task.
 
 use eigenshift_bls::any::verify;
-use eigenshift_bls::{Curve, PublicKey, Signature};
+use eigenshift_bls::{PublicKey, Scheme, Signature};
 use eigenshift_types::{B256, Bytes, OperatorId, ResponseKey, TaskIndex};
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,8 @@ pub struct Evidence {
     pub task: TaskIndex,
     pub key: ResponseKey,
     pub operator: OperatorId,
-    pub curve: Curve,
+    #[serde(rename = "curve")]
+    pub scheme: Scheme,
     /// The operator's verification key, uncompressed. Compare it with the operator's key in the registry.
     pub public_key: Bytes,
     /// The response that came first. It counts for the certificate.
@@ -39,9 +40,9 @@ impl Evidence {
     /// Returns whether `public_key` signed both digests, and the digests differ.
     #[must_use]
     pub fn holds(&self) -> bool {
-        let Ok(key) = PublicKey::decode(self.curve, &self.public_key) else { return false };
+        let Ok(key) = PublicKey::decode(self.scheme, &self.public_key) else { return false };
         let is_signed = |response: &ConflictingResponse| {
-            let signature = Signature::decode(self.curve, &response.signature);
+            let signature = Signature::decode(self.scheme, &response.signature);
             signature.is_ok_and(|signature| verify(&key, response.digest, &signature))
         };
         self.first.digest != self.second.digest && is_signed(&self.first) && is_signed(&self.second)

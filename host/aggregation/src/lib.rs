@@ -31,7 +31,7 @@
 //! - An operator counts for one digest per response key. If it signs a second one, both signatures are kept as evidence, and the second one
 //!   counts towards no certificate.
 //! - A certificate adds a signature once for each quorum in which the signer has stake. Contracts that aggregate the quorums' public keys
-//!   require this. With an operator table, each signature counts once.
+//!   require this. With an operator table or ECDSA keys, each signature counts once.
 //! - If signatures were verified only as an aggregate, either all of them count or none. A signature becomes evidence only after it was
 //!   verified individually.
 //! - If an operator sends an invalid signature, its next responses are verified separately, after those of the others.
@@ -59,7 +59,9 @@ pub mod service;
 pub mod table;
 pub mod task;
 
-pub use certificate::{CertificateCheck, CertificateError, ContractParts, check_certificate, contract_parts};
+pub use certificate::{
+    CertificateCheck, CertificateError, ContractParts, EcdsaSigner, check_certificate, contract_parts,
+};
 pub use error::Error;
 pub use evidence::{ConflictingResponse, Evidence};
 pub use operators::Operators;

@@ -1,8 +1,8 @@
 //! Operator sets with decoded keys.
 
 use eigenshift_bls::any::all_match;
-use eigenshift_bls::{ContractKey, Curve, DecodeError, PublicKey, bls12381};
-use eigenshift_types::{B256, BlockRef, OperatorId, OperatorRecord, OperatorSet, QuorumRecord, Stake};
+use eigenshift_bls::{ContractKey, Curve, DecodeError, PublicKey, Scheme, bls12381};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId, OperatorRecord, OperatorSet, QuorumRecord, Stake};
 
 use crate::Error;
 use crate::error::Group;
@@ -12,8 +12,9 @@ pub const MAX_OPERATORS: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Operator {
-    /// keccak256 of `contract_key`, the G1 public key that contracts aggregate.
+    /// See [`ContractKey::id_in_set`].
     pub id: OperatorId,
+    pub account: Address,
     pub contract_key: ContractKey,
     /// The key that verifies the operator's signatures. It is the identity point if the registry does not have the key.
     pub public_key: PublicKey,
@@ -41,8 +42,8 @@ pub struct Quorum {
     pub number: u8,
     /// Sum of the operators' stakes in this quorum.
     pub total: Stake,
-    /// Aggregate of the G1 public keys of the operators with stake in this quorum.
-    pub aggregate: ContractKey,
+    /// Aggregate of the G1 public keys of the operators with stake in this quorum, encoded. Empty for ECDSA.
+    pub aggregate: Bytes,
 }
 
 /// An operator set that passed the checks of [`Operators::from_set`]. Share it in an `Arc`, because the checks are
@@ -50,7 +51,7 @@ pub struct Quorum {
 #[derive(Clone, Debug)]
 pub struct Operators {
     digest: B256,
-    curve: Curve,
+    scheme: Scheme,
     quorums: Vec<Quorum>,
     operators: Vec<Operator>,
 }
@@ -61,6 +62,16 @@ impl Operators {
     ///
     /// Takes about 0.3 ms per operator, most of it for the subgroup check of the G2 key.
     pub fn from_set(set: &OperatorSet) -> Result<Self, Error> {
+        Self::decode(set, scheme_of(&set.operators))
+    }
+
+    /// Like [`Self::from_set`], for a cluster with this scheme. In a BLS cluster, ECDSA keys are malformed points, as they are for releases
+    /// that do not know ECDSA. The caller must still compare the curve.
+    pub fn for_cluster(set: &OperatorSet, scheme: Scheme) -> Result<Self, Error> {
+        Self::decode(set, if scheme == Scheme::Ecdsa { scheme } else { curve_of(&set.operators).into() })
+    }
+
+    fn decode(set: &OperatorSet, scheme: Scheme) -> Result<Self, Error> {
         if set.operators.is_empty() || set.operators.len() > MAX_OPERATORS {
             return Err(Error::SetSize { found: set.operators.len() });
         }
@@ -71,18 +82,17 @@ impl Operators {
         if set.digest != set.compute_digest() {
             return Err(Error::Digest);
         }
-        let curve = curve_of(&set.operators);
-        let operators = decode(curve, &set.operators, set.quorums.len())?;
-        let quorums = quorum_totals(curve, &operators, set.quorums.iter().map(|quorum| quorum.number))?;
+        let operators = decode(scheme, &set.operators, set.quorums.len())?;
+        let quorums = quorum_totals(scheme, &operators, set.quorums.iter().map(|quorum| quorum.number))?;
         for (found, stated) in quorums.iter().zip(&set.quorums) {
             if found.total != stated.total_stake {
                 return Err(Error::StakeSum { quorum: found.number });
             }
-            if stated.aggregate_g1 != found.aggregate.encode() {
+            if stated.aggregate_g1 != found.aggregate {
                 return Err(Error::AggregateKey { quorum: found.number });
             }
         }
-        Ok(Self { digest: set.digest, curve, quorums, operators })
+        Ok(Self { digest: set.digest, scheme, quorums, operators })
     }
 
     #[must_use]
@@ -91,8 +101,8 @@ impl Operators {
     }
 
     #[must_use]
-    pub fn curve(&self) -> Curve {
-        self.curve
+    pub fn scheme(&self) -> Scheme {
+        self.scheme
     }
 
     #[must_use]
@@ -142,36 +152,37 @@ pub fn assemble(block: BlockRef, numbers: &[u8], mut records: Vec<OperatorRecord
         return Err(Error::SetQuorumOrder);
     }
     records.sort_by_key(|record| record.id);
-    let curve = curve_of(&records);
-    let quorums = quorum_totals(curve, &decode(curve, &records, numbers.len())?, numbers.iter().copied())?
+    let scheme = scheme_of(&records);
+    let quorums = quorum_totals(scheme, &decode(scheme, &records, numbers.len())?, numbers.iter().copied())?
         .into_iter()
-        .map(|quorum| QuorumRecord {
-            number: quorum.number,
-            total_stake: quorum.total,
-            aggregate_g1: quorum.aggregate.encode(),
-        })
+        .map(|quorum| QuorumRecord { number: quorum.number, total_stake: quorum.total, aggregate_g1: quorum.aggregate })
         .collect();
     let mut set = OperatorSet { digest: B256::ZERO, block, quorums, operators: records };
     set.digest = set.compute_digest();
     Ok(set)
 }
 
-/// Returns the curve that matches the length of the first key. [`decode`] refuses keys of the other curve.
+/// Returns the scheme that matches the length of the first key. [`decode`] refuses keys of other schemes.
+fn scheme_of(records: &[OperatorRecord]) -> Scheme {
+    let is_address = records.first().is_some_and(|record| record.g1.len() == Address::len_bytes());
+    if is_address { Scheme::Ecdsa } else { curve_of(records).into() }
+}
+
 fn curve_of(records: &[OperatorRecord]) -> Curve {
     let length = records.first().map_or(0, |record| record.g1.len());
     if length == bls12381::PublicKey::LEN { Curve::Bls12381 } else { Curve::Bn254 }
 }
 
 /// Returns whether no operator has a table index, or the indices are a permutation of `0..len` and the curve is BN254.
-fn has_valid_table_indices(curve: Curve, records: &[OperatorRecord]) -> bool {
+fn has_valid_table_indices(scheme: Scheme, records: &[OperatorRecord]) -> bool {
     let mut indices: Vec<u32> = records.iter().filter_map(|record| record.table_index).collect();
     indices.sort_unstable();
     let complete = indices.len() == records.len() && indices.iter().zip(0..).all(|(index, number)| *index == number);
-    indices.is_empty() || (complete && curve == Curve::Bn254)
+    indices.is_empty() || (complete && scheme == Scheme::Bls(Curve::Bn254))
 }
 
-fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Vec<Operator>, Error> {
-    if !has_valid_table_indices(curve, records) {
+fn decode(scheme: Scheme, records: &[OperatorRecord], quorums: usize) -> Result<Vec<Operator>, Error> {
+    if !has_valid_table_indices(scheme, records) {
         return Err(Error::TableIndices);
     }
     let mut operators: Vec<Operator> = Vec::with_capacity(records.len());
@@ -183,25 +194,33 @@ fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Ve
             return Err(Error::StakeCount { position, found: record.stakes.len(), quorums });
         }
         let key_error = |group| move |source| Error::OperatorKey { position, group, source };
-        let contract_key = ContractKey::decode(curve, &record.g1).map_err(key_error(Group::G1))?;
-        if contract_key.operator_id() != record.id {
+        let contract_key = ContractKey::decode(scheme, &record.g1).map_err(key_error(Group::G1))?;
+        if contract_key.id_in_set(record.address) != record.id {
             return Err(Error::OperatorId { position });
         }
         let public_key = match contract_key {
-            // Over BLS12-381 the G1 key also verifies signatures. A second key would give the set a second encoding.
+            // Over BLS12-381 and for ECDSA, the first key also verifies signatures. A second key would give the set a second encoding.
             ContractKey::Bls12381(key) if record.g2.is_empty() => PublicKey::Bls12381(key),
-            ContractKey::Bls12381(_) => {
+            ContractKey::Ecdsa(key) if record.g2.is_empty() => PublicKey::Ecdsa(key),
+            ContractKey::Bls12381(_) | ContractKey::Ecdsa(_) => {
                 let source = DecodeError::Length { expected: 0, found: record.g2.len() };
                 return Err(key_error(Group::G2)(source));
             }
             // The operator registered before EigenLayer's contracts stored G2 keys. Its stake counts, but it cannot
             // sign.
-            ContractKey::Bn254(_) if record.g2.is_empty() => PublicKey::weighted_sum(curve, []),
-            ContractKey::Bn254(_) => PublicKey::decode(curve, &record.g2).map_err(key_error(Group::G2))?,
+            ContractKey::Bn254(_) if record.g2.is_empty() => PublicKey::weighted_sum(Curve::Bn254, []),
+            ContractKey::Bn254(_) => PublicKey::decode(scheme, &record.g2).map_err(key_error(Group::G2))?,
         };
         let stakes = record.stakes.clone();
         let table_index = record.table_index;
-        operators.push(Operator { id: record.id, contract_key, public_key, stakes, table_index });
+        operators.push(Operator {
+            id: record.id,
+            account: record.address,
+            contract_key,
+            public_key,
+            stakes,
+            table_index,
+        });
     }
     let keys: Vec<(ContractKey, PublicKey)> =
         operators.iter().filter(|operator| operator.can_sign()).map(Operator::keys).collect();
@@ -209,7 +228,7 @@ fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Ve
 }
 
 fn quorum_totals(
-    curve: Curve,
+    scheme: Scheme,
     operators: &[Operator],
     numbers: impl Iterator<Item = u8>,
 ) -> Result<Vec<Quorum>, Error> {
@@ -221,7 +240,8 @@ fn quorum_totals(
             .ok_or(Error::StakeSum { quorum: number })?;
         let staked = operators.iter().filter(|operator| stake(operator) != Stake::default());
         let keys = staked.map(|operator| (operator.contract_key, 1));
-        Ok(Quorum { number, total, aggregate: ContractKey::weighted_sum(curve, keys) })
+        let aggregate = scheme.curve().map(|curve| ContractKey::weighted_sum(curve, keys).encode());
+        Ok(Quorum { number, total, aggregate: aggregate.unwrap_or_default() })
     };
     numbers.enumerate().map(sum).collect()
 }

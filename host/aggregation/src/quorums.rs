@@ -69,11 +69,15 @@ impl TaskQuorums {
     }
 
     /// Returns how many times a certificate adds the operator's key and signature: once for each of the task's quorums in which the
-    /// operator has stake. If the set is an operator table, they are added at most once.
+    /// operator has stake. With an operator table or ECDSA keys, they are added at most once.
     #[must_use]
     pub fn multiplicity(&self, operator: &Operator) -> u64 {
         let quorums = self.stakes_of(operator).filter(|stake| *stake != Stake::default()).count() as u64;
-        if operator.table_index.is_some() { quorums.min(1) } else { quorums }
+        if operator.table_index.is_some() || operator.public_key.scheme().curve().is_none() {
+            quorums.min(1)
+        } else {
+            quorums
+        }
     }
 
     /// Returns the operator's stake in each of the task's quorums.

@@ -52,16 +52,17 @@ pub enum ResponseError {
     /// The operator registered before EigenLayer's contracts stored G2 keys. Nobody can check its signatures.
     #[error("operator {0} has no G2 key on chain: the owner of the registry coordinator must add it")]
     NoKey(OperatorId),
-    /// The bytes of the signature are not a point of the signature's group. The usual cause is the wrong curve or encoding.
+    /// The bytes of the signature are not a point of the signature's group, or are a malleable ECDSA signature. The usual cause is the
+    /// wrong scheme or encoding.
     #[error("the signature is not valid: {0}")]
     Malformed(#[from] DecodeError),
-    /// The signature is a valid point, but the operator's key did not sign this digest with it. The usual reason is a
-    /// BLS key that differs from the registered one.
-    #[error("the signature does not belong to the operator's key and this digest: check the operator's BLS key")]
+    /// The signature is well-formed, but the operator's key did not sign this digest with it. The usual reason is a
+    /// signing key that differs from the registered one.
+    #[error("the signature does not belong to the operator's key and this digest: check the operator's signing key")]
     Incorrect,
     /// The operator signed two different digests for one response key of a task. The first one counts. If both signatures are valid, the
     /// aggregator keeps them as evidence against the operator.
-    #[error("the operator signed digest {first} for this key before: check that no other node uses its BLS key")]
+    #[error("the operator signed digest {first} for this key before: check that no other node uses its signing key")]
     Equivocation {
         /// The digest that counts.
         first: B256,
@@ -72,7 +73,9 @@ pub enum ResponseError {
     TooManyKeys { max: usize },
     /// The operator sent so many invalid signatures for this task that the aggregator ignores its further responses. Each
     /// invalid signature costs expensive checks.
-    #[error("the operator sent {limit} invalid signatures for this task: check its BLS key; it can sign the next task")]
+    #[error(
+        "the operator sent {limit} invalid signatures for this task: check its signing key; it can sign the next task"
+    )]
     TooManyIncorrect { limit: u32 },
     /// The aggregator has too many responses to verify, or is still verifying another response of this operator for the same response key.
     #[error("the aggregator is busy: send the response again later")]

@@ -22,4 +22,9 @@ pub enum DecodeError {
     /// The number is zero, or not below the group order.
     #[error("a secret key is a number from 1 to the group order minus 1: generate a new one")]
     SecretOutOfRange,
+    #[error("expected {expected} bytes, found {found}: an ECDSA key has 20 bytes, and each signature has 65")]
+    EcdsaLength { expected: usize, found: usize },
+    /// Anyone can turn a valid signature into one with a high `s`.
+    #[error("the ECDSA signature is malleable or out of range: send it with a low s (EIP-2), and with v 27 or 28")]
+    EcdsaForm,
 }

@@ -1,10 +1,11 @@
-//! Sign, verify and aggregate BLS signatures exactly as EigenLayer's contracts check them.
+//! Sign, verify and combine BLS and ECDSA signatures exactly as EigenLayer's contracts check them.
 //!
 //! # Layout
-//! - [`any`]: keys and signatures of both curves behind one set of types. A cluster's settings choose the curve. Most
-//!   callers need only this module.
+//! - [`any`]: keys and signatures of every scheme behind one set of types. Most callers need only this module.
+//! - [`scheme`]: the [`Scheme`] that a cluster's settings choose, and how it combines a certificate's signatures.
 //! - [`bn254`]: EigenLayer's scheme. Signatures and operator ids are in G1, verification keys in G2.
 //! - [`bls12381`]: Ethereum's scheme. Keys are in G1, signatures in G2.
+//! - [`ecdsa`]: secp256k1, where a key is known by its address.
 //! - [`error`]: why decoding a point or a secret key failed.
 //! - [`keystore`]: key files, which hold a secret encrypted under a password. Other tools read and write them too.
 //!
@@ -18,16 +19,19 @@
 //! # Not here
 //! - Stakes, thresholds and certificates: `eigenshift-aggregation`.
 //! - Reading and writing key files on disk: the callers.
-//! - Constant-time arithmetic. A multiplication takes time that depends on the secret. This crate does not protect
+//! - Constant-time BLS arithmetic. A multiplication takes time that depends on the secret. This crate does not protect
 //!   against an attacker who can time individual signing operations on the operator's own machine.
 
 pub mod any;
 mod batch;
 pub mod bls12381;
 pub mod bn254;
+pub mod ecdsa;
 pub mod error;
 pub mod keystore;
+pub mod scheme;
 mod transcript;
 
 pub use any::{ContractKey, Curve, PreparedKey, PublicKey, SecretKey, Signature};
 pub use error::DecodeError;
+pub use scheme::Scheme;

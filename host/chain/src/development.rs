@@ -44,6 +44,8 @@ pub enum Key<'a> {
     Publisher(Address),
     /// The key that signs an operator's responses.
     Bls(&'a SecretKey),
+    /// The address of the ECDSA key that signs an operator's responses.
+    Signing(Address),
 }
 
 /// A key whose secret is public. The message names the danger and the fix.
@@ -74,6 +76,12 @@ pub enum KnownKey {
          new bls`, and register that one"
     )]
     Bls,
+    /// Anybody can sign this operator's responses.
+    #[error(
+        "the signing key {0} is a development account whose secret key is public, so anybody can sign with the operator's stake: \
+         create another with `eigenshift keys new ecdsa`, and register that one"
+    )]
+    Signing(Address),
 }
 
 impl Key<'_> {
@@ -83,6 +91,7 @@ impl Key<'_> {
             Self::Operator(account) => is_known(account).then_some(KnownKey::Operator(account)),
             Self::Sender(account) => is_known(account).then_some(KnownKey::Sender(account)),
             Self::Publisher(account) => is_known(account).then_some(KnownKey::Publisher(account)),
+            Self::Signing(account) => is_known(account).then_some(KnownKey::Signing(account)),
             Self::Bls(key) => {
                 let id = key.operator_id();
                 let mut examples =

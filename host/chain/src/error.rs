@@ -27,6 +27,24 @@ pub enum Error {
     /// The AVS's chain has no operator table of the set, or only one that is too old or disabled.
     #[error("the AVS's chain has no valid operator table; wait until EigenLayer transports the next one")]
     NoTable,
+    /// The operator set's keys are not of the scheme that the configuration states.
+    #[error("{}", if *is_ecdsa {
+        "the operator set has ECDSA keys: set registry-kind = \"ecdsa-operator-set\", with the ECDSACertificateVerifier and an ECDSA signing-key"
+    } else {
+        "the operator set has BN254 keys: set registry-kind = \"operator-set\", with the BN254CertificateVerifier and a BLS key"
+    })]
+    OtherScheme { is_ecdsa: bool },
+    /// Operators would sign digests that the verifier does not accept.
+    #[error(
+        "the verifier {verifier} does not have the EIP-712 domain of version 1: check its address, or upgrade EigenShift"
+    )]
+    OtherDomain { verifier: Address },
+    /// The events of a stake registry do not account for its total weight.
+    #[error(
+        "the stake registry's operators have the weight {total}, but its events since block {block} account for {found}: set \
+         registry-block to the block of its deployment, and use an endpoint that serves old logs"
+    )]
+    MissingWeight { found: U256, total: U256, block: u64 },
     #[error("the chain has no final block yet; try again later")]
     NotFinalized,
     /// Another transaction of the account was mined with this nonce. Check the chain before resending.

@@ -65,6 +65,8 @@ pub(crate) enum FilesError {
     MissingGrant(Import),
     #[error("bls-key: {0} has the same key: give each AVS its own, or set share-bls-key = true for both")]
     SharedBlsKey(AvsId),
+    #[error("signing-key: shared-signing-key: {0} has the same ECDSA key: give each AVS its own")]
+    SharedSigningKey(AvsId),
     /// Holds the diagnosis of [`files::structural_error`].
     #[error("component: {0}")]
     Malformed(&'static str),
@@ -83,11 +85,13 @@ pub(crate) fn read_all_avs_files(config: &Config) -> Vec<Result<AvsFiles, Vec<Fi
     let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
     let read = |avs| {
         let files = read_avs_files(avs, &config.node)?;
-        let key = files.keys().1.operator_id();
+        let key = files.keys().1.contract_key().operator_id();
         let conflict =
             keys.iter().find(|(other, other_key)| *other_key == key && !(other.share_bls_key && avs.share_bls_key));
         if let Some((other, _)) = conflict {
-            return Err(vec![FilesError::SharedBlsKey(other.id.clone())]);
+            let error =
+                if avs.registry_kind.is_ecdsa() { FilesError::SharedSigningKey } else { FilesError::SharedBlsKey };
+            return Err(vec![error(other.id.clone())]);
         }
         keys.push((avs, key));
         Ok(files)
@@ -125,8 +129,8 @@ fn lacks_task_source(files: &AvsFiles) -> bool {
 /// the accounts that the configuration names.
 pub(crate) fn known_keys(avs: &AvsConfig, files: Option<&AvsFiles>) -> Vec<KnownKey> {
     let Some(files) = files else { return Operator::known_keys(avs, &[]) };
-    let (account, bls) = files.keys();
-    let mut used_keys = vec![Key::Operator(account.address()), Key::Bls(&bls)];
+    let (account, signing_key) = files.keys();
+    let mut used_keys = vec![Key::Operator(account.address()), signing_key.role()];
     if files.sender() != account.address() {
         used_keys.push(Key::Sender(files.sender()));
     }
@@ -232,10 +236,17 @@ fn read_errors(avs: &AvsConfig) -> Vec<FilesError> {
     // The `validate` module reports a section that sets neither `operator` nor `operator-key`.
     let operator = keys::open_operator_account(avs).err().filter(|_| avs.operator_key.is_some());
     let sender = if avs.sender_signer.is_some() { "sender-signer" } else { "sender-key" };
+    let signing_key = match keys::open_operator_keys(avs) {
+        Err(error @ keys::KeyError::SigningKeyIsAccount(_)) => Some(error),
+        Err(_) => keys::open_signing_key(avs).err().filter(|error| !matches!(error, keys::KeyError::NoSigningKey)),
+        Ok((_, key)) => {
+            keys::open_sender(avs).ok().flatten().and_then(|sender| key.check_is_not(sender.address()).err())
+        }
+    };
     let read: [(&'static str, Option<CliError>); 4] = [
         ("operator-key", operator.map(Into::into)),
         (sender, keys::open_sender(avs).err().map(Into::into)),
-        ("bls-key", keys::open_operator_bls_key(avs).err().map(Into::into)),
+        (avs.signing_key_name(), signing_key.map(Into::into)),
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
     let endpoint_errors = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));

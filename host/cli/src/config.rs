@@ -22,7 +22,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eigenshift_bls::Curve;
+use eigenshift_bls::{Curve, Scheme};
 use eigenshift_chain::{EthereumOptions, RpcUrl};
 use eigenshift_config::{ValueError, listener_url, text};
 use eigenshift_env::files::FileError;
@@ -33,7 +33,8 @@ use eigenshift_plugin::{Import, files};
 use eigenshift_release::Source;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{
-    Address, Amount, AvsId, B256, Bundle, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry,
+    Address, Amount, AvsId, B256, Bundle, ClusterId, NodeId, Registry, RegistryKind, Service, StakeRegistry,
+    TableRegistry,
 };
 use serde::{Deserialize, Deserializer, de};
 
@@ -187,8 +188,8 @@ pub struct AvsConfig {
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,
-    /// HTTP proxy for `rpc`, `source-rpc`, `sender-signer` and `channel`: its URL, or `environment` to follow `HTTPS_PROXY`,
-    /// `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+    /// HTTP proxy for `rpc`, `source-rpc`, `sender-signer`, `signing-signer` and `channel`: its URL, or `environment` to follow
+    /// `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
     /// Default: none, even if these variables are set.
     /// Example: `proxy = "http://proxy.example.org:3128"`
     pub proxy: Option<ProxySetting>,
@@ -203,19 +204,24 @@ pub struct AvsConfig {
     #[serde(with = "text")]
     pub service_manager: Address,
     /// Address of the contract that holds the operators' keys and stakes: this project's operator registry, the
-    /// `SlashingRegistryCoordinator` of EigenLayer's middleware, or EigenLayer's `CrossChainRegistry`.
+    /// `SlashingRegistryCoordinator` or `ECDSAStakeRegistry` of EigenLayer's middleware, or EigenLayer's `CrossChainRegistry`.
     /// Required.
     /// Example: `registry = "0x5FbDB2315678afecb367f032d93F642f64180aa3"`
     #[serde(with = "text")]
     pub registry: Address,
-    /// The kind of contract at `registry`: `operator-registry` (this project's), `middleware` (EigenLayer's), or `operator-set` (an
-    /// operator set of EigenLayer, configured by the four keys below).
+    /// The kind of contract at `registry`: `operator-registry` (this project's), `middleware` (EigenLayer's), `operator-set` or
+    /// `ecdsa-operator-set` (an operator set of EigenLayer, with BLS or ECDSA keys), or `ecdsa-stake-registry` (as in Hello World).
     /// Default: `operator-registry`
     /// Example: `registry-kind = "middleware"`
     #[serde(default)]
     pub registry_kind: RegistryKind,
-    /// Address of EigenLayer's `BN254CertificateVerifier` on the AVS's chain. Required with `registry-kind = "operator-set"`, and not
-    /// allowed otherwise.
+    /// The block in which the registry was deployed. Nodes search its events back to this block. Required with
+    /// `registry-kind = "ecdsa-stake-registry"`, and not allowed otherwise.
+    /// Default: none.
+    /// Example: `registry-block = 21000000`
+    pub registry_block: Option<u64>,
+    /// Address of EigenLayer's `BN254CertificateVerifier` or `ECDSACertificateVerifier` on the AVS's chain. Required for an operator set,
+    /// and not allowed otherwise.
     /// Default: none.
     /// Example: `verifier = "0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"`
     #[serde(default, with = "text")]
@@ -225,13 +231,13 @@ pub struct AvsConfig {
     /// Example: `operator-set = 1`
     #[serde(default)]
     pub operator_set: u32,
-    /// Address that EigenLayer knows as the AVS of the operator set.
+    /// Address that EigenLayer knows as the AVS of the operator set or stake registry.
     /// Default: the value of `service-manager`.
     /// Example: `eigenlayer-avs = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
     #[serde(default, with = "text")]
     pub eigenlayer_avs: Option<Address>,
-    /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's chain. The
-    /// endpoint must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
+    /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's chain. For
+    /// BLS keys, the endpoint must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
     /// Default: the value of `rpc`.
     /// Example: `source-rpc = "https://rpc.example.org"`
     pub source_rpc: Option<Endpoints>,
@@ -396,17 +402,36 @@ pub struct AvsConfig {
     /// Example: `max-spending-per-day = "0.2 ether"`
     #[serde(default, with = "text")]
     pub max_spending_per_day: Option<Amount>,
-    /// File with the operator's BLS key: a key file (EIP-2335, or EigenLayer's format) when `bls-password` is set,
-    /// otherwise 64 hexadecimal digits.
-    /// Required.
+    /// File with the key that signs the operator's responses. For BLS: a key file (EIP-2335, or EigenLayer's format) when `bls-password` is
+    /// set, otherwise 64 hexadecimal digits. `signing-key` is another name for this key.
+    /// Default: none; set this, `signing-key` or `signing-signer`.
     /// Example: `bls-key = "operator.bls.json"`
-    pub bls_key: PathBuf,
+    pub bls_key: Option<PathBuf>,
     /// File with the password of the BLS key file, on one line.
     /// Default: none; `bls-key` is not encrypted.
     /// Example: `bls-password = "bls.password"`
     pub bls_password: Option<PathBuf>,
+    /// File with the key that signs the operator's responses, of the registry's scheme. An ECDSA key has the format of an account's key. It
+    /// must serve this AVS only, and must not be an operator's or a sender's account.
+    /// Default: the value of `bls-key`.
+    /// Example: `signing-key = "signing.json"`
+    pub signing_key: Option<PathBuf>,
+    /// File with the password of the key file in `signing-key`, on one line.
+    /// Default: the value of `bls-password`.
+    /// Example: `signing-password = "signing.password"`
+    pub signing_password: Option<PathBuf>,
+    /// URL of a web3signer that holds the ECDSA signing key, instead of `signing-key`.
+    /// Default: none.
+    /// Example: `signing-signer = "http://127.0.0.1:9000"`
+    #[serde(default, deserialize_with = "signer_url")]
+    pub signing_signer: Option<RpcUrl>,
+    /// Address of the signing key in the web3signer. Required with `signing-signer`, and not allowed otherwise.
+    /// Default: none.
+    /// Example: `signing-address = "0x15d34AAf54267DB7D7c367839AAf71A00a2C6A65"`
+    #[serde(default, with = "text")]
+    pub signing_address: Option<Address>,
     /// Allows several AVSs of this node to use the same BLS key; each of them must set it. Dangerous: a signature made for one AVS
-    /// could be accepted by another.
+    /// could be accepted by another. ECDSA keys are never shared.
     /// Default: `false`.
     /// Example: `share-bls-key = true`
     #[serde(default)]
@@ -542,7 +567,8 @@ impl AvsConfig {
         let keys = [
             (self.operator_key.as_ref(), &self.operator_password),
             (self.sender_key.as_ref(), &self.sender_password),
-            (Some(&self.bls_key), &self.bls_password),
+            (self.bls_key.as_ref(), &self.bls_password),
+            (self.signing_key.as_ref(), &self.signing_password),
         ];
         let keys = keys.into_iter().filter_map(|(key, password)| password.as_ref().or(key));
         let headers =
@@ -563,15 +589,34 @@ impl AvsConfig {
     /// Returns the operator registry.
     pub fn registry(&self) -> Registry {
         let address = self.registry;
+        let set = TableRegistry {
+            registry: address,
+            verifier: self.verifier.unwrap_or_default(),
+            avs: self.eigenlayer_avs.unwrap_or(self.service_manager),
+            id: self.operator_set,
+        };
         match self.registry_kind {
             RegistryKind::OperatorRegistry => Registry::OperatorRegistry(address),
             RegistryKind::Middleware => Registry::Middleware { address },
-            RegistryKind::OperatorSet => Registry::OperatorSet(TableRegistry {
-                registry: address,
-                verifier: self.verifier.unwrap_or_default(),
-                avs: self.eigenlayer_avs.unwrap_or(self.service_manager),
-                id: self.operator_set,
-            }),
+            RegistryKind::OperatorSet => Registry::OperatorSet(set),
+            RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
+            RegistryKind::EcdsaStakeRegistry => {
+                Registry::EcdsaStakeRegistry(StakeRegistry { address, block: self.registry_block.unwrap_or_default() })
+            }
+        }
+    }
+
+    /// Returns the signature scheme of the operators' keys.
+    pub fn scheme(&self) -> Scheme {
+        Scheme::of(self.registry_kind, self.curve)
+    }
+
+    /// Returns the name under which the section configures its signing key, for messages.
+    pub fn signing_key_name(&self) -> &'static str {
+        match (&self.signing_signer, &self.bls_key) {
+            (Some(_), _) => "signing-signer",
+            (None, Some(_)) => "bls-key",
+            (None, None) => "signing-key",
         }
     }
 }

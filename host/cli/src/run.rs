@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use clap::Args;
-use eigenshift_bls::SecretKey;
 use eigenshift_chain::{Chain, Endpoints, EthereumChain, Signer};
 use eigenshift_consensus::Timing;
 use eigenshift_engine::http::HttpClient;
@@ -16,17 +15,18 @@ use eigenshift_engine::{AvsHandle, Timeouts, Timer};
 use eigenshift_env::real::{ignore_hangups, termination};
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
-    AvsOptions, AvsSetup, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Provided,
-    Snapshots, Source, TransactionOptions,
+    AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions,
+    Provided, Snapshots, Source, TransactionOptions,
 };
 use eigenshift_plugin::egress::{Host, Target};
 use eigenshift_plugin::{Compiler, Manifest, TenantOptions, compile};
-use eigenshift_types::{Address, AvsId, Bundle, RegistryKind, SignedJoin, U256};
+use eigenshift_types::{Address, AvsId, Bundle, SignedJoin, U256};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::config::{self, AvsConfig, NodeConfig, has_run, provided};
+use crate::keys::SigningKey;
 use crate::logs::audit::Trail;
 use crate::operator::{Operator, sorted};
 use crate::shutdown::Shutdown;
@@ -91,7 +91,7 @@ pub(crate) struct AvsFiles {
     authorization: Option<SignedJoin>,
     /// The account in `sender-key` or `sender`.
     sender: Option<Arc<dyn Signer>>,
-    bls: Arc<SecretKey>,
+    signing_key: SigningKey,
     pub bundle: Bundle,
     provided: TenantOptions,
 }
@@ -102,9 +102,9 @@ impl AvsFiles {
         self.provided.clone()
     }
 
-    /// The operator's account and BLS key.
-    pub fn keys(&self) -> (Arc<dyn Signer>, Arc<SecretKey>) {
-        (self.wallet.clone(), Arc::clone(&self.bls))
+    /// The operator's account and signing key.
+    pub fn keys(&self) -> (Arc<dyn Signer>, SigningKey) {
+        (self.wallet.clone(), self.signing_key.clone())
     }
 
     /// The account that pays for the AVS's transactions.
@@ -130,8 +130,9 @@ impl AvsFiles {
     }
 
     fn read_with(avs: &AvsConfig, read_bundle: impl FnOnce() -> Result<Bundle, CliError>) -> Result<Self, CliError> {
-        let (wallet, bls) = keys::open_operator_keys(avs)?;
+        let (wallet, signing_key) = keys::open_operator_keys(avs)?;
         let sender = keys::open_sender(avs)?;
+        sender.iter().try_for_each(|sender| signing_key.check_is_not(sender.address()))?;
         // An existing member needs no join authorization, so an invalid authorization must not prevent it from starting.
         let authorization = crate::authorize::read_configured(avs)
             .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
@@ -139,7 +140,7 @@ impl AvsFiles {
         let bundle = read_bundle()?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
-        Ok(Self { wallet, authorization, sender, bls: Arc::new(bls), bundle, provided })
+        Ok(Self { wallet, authorization, sender, signing_key, bundle, provided })
     }
 }
 
@@ -198,7 +199,11 @@ impl SharedContext {
 
 /// Returns the options with which the node starts the AVS. Waits until the chain is reachable, and registers the operator if the
 /// configuration says so.
-async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsOptions, NodeError> {
+async fn avs_options(
+    avs: &AvsConfig,
+    files: AvsFiles,
+    shared: &SharedContext,
+) -> Result<AvsOptions<BlsKey>, NodeError> {
     let SharedContext { env, http_url, own_hosts, data_dir, registering, .. } = shared;
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
@@ -226,7 +231,8 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -
             chain: chain.clone(),
             avs: avs.clone(),
             wallet: files.wallet.clone(),
-            bls: Arc::clone(&files.bls),
+            key: files.signing_key.clone(),
+            replace_key: false,
             url: http_url.clone(),
             quorums: sorted(avs.register.clone()),
         };
@@ -260,7 +266,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -
     Ok(AvsOptions {
         service: avs.service(),
         entrance,
-        bls: files.bls,
+        bls: files.signing_key.into(),
         share_bls_key: avs.share_bls_key,
         wallet: files.wallet,
         transactions: TransactionOptions {
@@ -283,7 +289,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -
 /// Extends [`avs_options`] with the less common options, and has the AVS's channel followed. Every start of an AVS passes through here.
 async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsSetup, NodeError> {
     let authorization = files.authorization.clone();
-    let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
+    let mut setup = AvsSetup::new(avs_options(avs, files, shared).await?);
     setup.statement = authorization;
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
@@ -326,7 +332,7 @@ async fn check_registry(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), No
 /// Fails if contracts see block numbers that differ from the chain's, as on Arbitrum. Operator registries compare these numbers with a
 /// task's reference block; operator tables do not.
 async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), NodeError> {
-    if avs.registry_kind == RegistryKind::OperatorSet {
+    if avs.registry_kind.has_tables() {
         return Ok(());
     }
     // Some endpoints execute only deployed code in `eth_call`. Skip the check for those.
@@ -389,9 +395,9 @@ impl Source for ConfigSource {
         self.section(avs, |_| Ok(())).await.map(drop)
     }
 
+    /// The node calls only [`Self::setup`]. These options could not hold a remote signing key.
     async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError> {
-        let (section, files) = self.section_with_files(avs).await?;
-        avs_options(&section, files, &self.shared).await
+        Err(invalid(format_args!("the options of {avs} are available only as an `AvsSetup`")))
     }
 
     async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {

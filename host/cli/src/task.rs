@@ -17,7 +17,7 @@ use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Registry, TaskIndex};
+use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, TaskIndex};
 
 use crate::client::{AdminClient, AvsArgs, NodeClient};
 use crate::config::AvsConfig;
@@ -319,7 +319,7 @@ async fn operators(avs: &AvsConfig, quorums: &[u8], task: &TaskStatus) -> Result
     let env = Env::real();
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;
     let at = task.reference_block;
-    let Registry::OperatorSet(set) = avs.registry() else {
+    let Some(set) = avs.registry().tables() else {
         return Ok(registry::operators(&chain, avs.registry(), avs.curve, quorums, at).await?);
     };
     let source = match &avs.source_rpc {

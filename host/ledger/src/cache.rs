@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alloy_primitives::{B256, keccak256};
 use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
-use eigenshift_bls::Curve;
+use eigenshift_bls::Scheme;
 use eigenshift_types::{Certificate, OperatorSet, TaskSpec, frame};
 
 use crate::state::State;
@@ -16,7 +16,7 @@ pub(crate) enum InvalidSet {
     #[error(transparent)]
     Content(#[from] eigenshift_aggregation::Error),
     #[error("its keys are over {found}, but the cluster's curve is {expected}")]
-    Curve { found: Curve, expected: Curve },
+    Curve { found: Scheme, expected: Scheme },
 }
 
 /// Why a certificate is refused.
@@ -52,16 +52,18 @@ impl Cache {
         Some(decoded)
     }
 
-    /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
-    pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), InvalidSet> {
-        // Use the cached set only if the new set's digest matches its content. Otherwise the two sets may differ.
-        let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
+    /// Validates a new operator set, whose keys must be of `scheme`. The error text becomes part of the reply.
+    pub(crate) fn check(&mut self, set: &OperatorSet, scheme: Scheme) -> Result<(), InvalidSet> {
+        // Use the cached set only if the new set's digest matches its content. Otherwise the two sets may differ. A cached set of
+        // another scheme is decoded again, so that the reply does not depend on the cache.
+        let known = self.operators.get(&set.digest);
+        let known = known.filter(|known| known.scheme() == scheme && set.compute_digest() == set.digest);
         let decoded = match known {
             Some(known) => Arc::clone(known),
-            None => Arc::new(Operators::from_set(set)?),
+            None => Arc::new(Operators::for_cluster(set, scheme)?),
         };
-        if decoded.curve() != curve {
-            return Err(InvalidSet::Curve { found: decoded.curve(), expected: curve });
+        if decoded.scheme() != scheme {
+            return Err(InvalidSet::Curve { found: decoded.scheme(), expected: scheme });
         }
         self.operators.insert(set.digest, decoded);
         Ok(())

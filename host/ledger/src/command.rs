@@ -202,11 +202,11 @@ impl Command {
     pub const fn since(&self) -> u32 {
         // The match has no wildcards, so that the compiler demands a version for each new command or nested variant.
         match self {
-            Self::Bootstrap(_)
-            | Self::AddOperator { .. }
+            Self::ClusterSettings { settings, .. } => settings.since(),
+            Self::Bootstrap(bootstrap) => bootstrap.settings.since(),
+            Self::AddOperator { .. }
             | Self::ChangeUrls { .. }
             | Self::RemoveOperator { .. }
-            | Self::ClusterSettings { .. }
             | Self::OperatorSet(_)
             | Self::PlanTask(_)
             | Self::ClosePlan { .. }

@@ -129,7 +129,7 @@ impl Machine {
 
     /// Precomputes the expensive curve arithmetic for a batch of entries. Takes `&self`, so that readers of the state are not blocked.
     ///
-    /// All certificates are verified with one product of pairings. A certificate that is invalid, or whose task is
+    /// All BLS certificates are verified with one product of pairings. A certificate that is invalid, or whose task is
     /// created in the same batch, is checked when its entry is applied.
     #[must_use]
     pub fn prepare(&self, entries: &[LedgerEntry]) -> Cache {
@@ -157,15 +157,19 @@ impl Machine {
                     let operators = known.or_else(|| prepared.operators(&self.state, task.spec.set_digest));
                     let Some(operators) = operators else { continue };
                     if let Ok(check) = check_certificate(&operators, &task.spec.quorums, &certificate) {
-                        ids.push(id);
-                        checks.push(check.item());
+                        ids.push((id, check.signatures.len()));
+                        checks.extend(check.items());
                     }
                 }
                 _ => {}
             }
         }
-        let valid = any::verify_each(&checks);
-        prepared.verified.extend(ids.into_iter().zip(valid).filter(|(_, valid)| *valid).map(|(id, _)| id));
+        let mut verdicts = any::verify_each(&checks).into_iter();
+        for (id, signatures) in ids {
+            if verdicts.by_ref().take(signatures).filter(|valid| *valid).count() == signatures {
+                prepared.verified.insert(id);
+            }
+        }
         prepared
     }
 

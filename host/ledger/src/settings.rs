@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use alloy_primitives::{Address, B256};
-use eigenshift_bls::Curve;
+use eigenshift_bls::{Curve, Scheme};
 use eigenshift_types::{Quorums, Registry, RegistryKind};
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,8 @@ pub struct TrialSettings {
 pub struct Settings {
     /// Version of the rules in [`crate::apply`].
     pub ledger_version: u32,
-    /// Curve of the operators' BLS keys. It never changes, because the registry contract supports only one.
+    /// Curve of the operators' BLS keys. It never changes, because the registry contract supports only one. ECDSA clusters keep the
+    /// default; see [`Settings::scheme`].
     pub curve: Curve,
     /// Quorums that must certify each task, and the lowest threshold that a task may set in each.
     pub quorums: Quorums,
@@ -157,6 +158,18 @@ impl Settings {
         }
     }
 
+    /// Returns the signature scheme of the operators' keys.
+    #[must_use]
+    pub const fn scheme(&self) -> Scheme {
+        Scheme::of(self.registry.kind(), self.curve)
+    }
+
+    /// Returns the first ledger version whose nodes can decode these settings.
+    #[must_use]
+    pub const fn since(&self) -> u32 {
+        if self.registry.kind().is_ecdsa() { 4 } else { 2 }
+    }
+
     /// If this software does not support the settings' ledger version or fuel schedule, returns a description of the unsupported value.
     #[must_use]
     pub fn unknown_rules(&self) -> Option<String> {
@@ -177,7 +190,7 @@ impl Settings {
         let has_forbidden_threshold =
             thresholds.iter().any(|threshold| *threshold <= 50) && !self.allow_minority_thresholds;
         let plugin_order = self.rotation.order == Order::Plugin;
-        let rules: [(bool, &'static str); 19] = [
+        let rules: [(bool, &'static str); 21] = [
             (self.unknown_rules().is_none(), "this software does not support this ledger-version or fuel-schedule"),
             (
                 !self.quorums.numbers.is_empty() && self.quorums.numbers.len() <= 16 && ascending,
@@ -186,6 +199,11 @@ impl Settings {
             (
                 self.registry.kind() == RegistryKind::OperatorRegistry || self.curve == Curve::Bn254,
                 "EigenLayer's contracts have keys over bn254 only",
+            ),
+            (self.since() <= self.ledger_version, "ECDSA registries need ledger-version 4"),
+            (
+                self.registry.kind() != RegistryKind::EcdsaStakeRegistry || self.quorums.numbers == [0],
+                "an ECDSA stake registry has only the quorum 0",
             ),
             (thresholds.len() == self.quorums.numbers.len(), "each quorum needs one threshold"),
             (thresholds.iter().all(|threshold| (1..=100).contains(threshold)), "thresholds must be 1 to 100 percent"),

@@ -157,6 +157,30 @@ pub enum NodeError {
         /// The other AVS.
         other: AvsId,
     },
+    /// Another AVS on this node has the same ECDSA key. `share-bls-key` does not apply to ECDSA keys.
+    #[error(
+        "AVS {other} on this node has the same ECDSA key: a signature for one could be valid for the other; give each its own signing-key"
+    )]
+    SharedSigningKey {
+        /// The other AVS.
+        other: AvsId,
+    },
+    /// An ECDSA signing key is also an operator's or a sender's account on this node.
+    #[error(
+        "{account} is both a signing key and an operator's or sender's account, so a plugin could sign messages in the account's name: create a separate key with `eigenshift keys new`, and register it with `eigenshift operator register`"
+    )]
+    SigningKeyIsAccount {
+        /// The account.
+        account: eigenshift_types::Address,
+    },
+    /// The signing key is BLS and the registry holds ECDSA keys, or the reverse.
+    #[error(
+        "the signing key is of the scheme {key}, which the AVS's registry does not hold: correct signing-key or registry-kind"
+    )]
+    KeyScheme {
+        /// The scheme of the configured key.
+        key: eigenshift_bls::Scheme,
+    },
     /// The operator removed the AVS from this node earlier.
     #[error("the AVS was removed from this host; `eigenshift avs add` joins its cluster again")]
     Left,
@@ -250,6 +274,9 @@ impl NodeError {
             Self::Cancelled => "called-off",
             Self::Stopping => "stopping",
             Self::SharedKey { .. } => "shared-bls-key",
+            Self::SharedSigningKey { .. } => "shared-signing-key",
+            Self::SigningKeyIsAccount { .. } => "signing-key-is-account",
+            Self::KeyScheme { .. } => "key-scheme",
             Self::Left => "left",
             Self::FoundedBefore => "founded-before",
             Self::OutboundOnlyBootstrap => "outbound-only-bootstrap",
@@ -304,6 +331,9 @@ impl NodeError {
             | Self::Cancelled
             | Self::Stopping
             | Self::SharedKey { .. }
+            | Self::SharedSigningKey { .. }
+            | Self::SigningKeyIsAccount { .. }
+            | Self::KeyScheme { .. }
             | Self::Left
             | Self::FoundedBefore
             | Self::OutboundOnlyBootstrap
@@ -322,7 +352,12 @@ impl NodeError {
         match self {
             Self::Unknown(_) | Self::NotConfigured(_) => 404,
             Self::Duplicate | Self::Busy | Self::NotPaused(_) | Self::LastMember | Self::NoRecovery(_) => 409,
-            Self::Configuration(_) | Self::SharedKey { .. } | Self::OutboundOnlyBootstrap => 422,
+            Self::Configuration(_)
+            | Self::SharedKey { .. }
+            | Self::SharedSigningKey { .. }
+            | Self::SigningKeyIsAccount { .. }
+            | Self::KeyScheme { .. }
+            | Self::OutboundOnlyBootstrap => 422,
             Self::Stopping | Self::NotLeft(_) => 503,
             #[cfg(feature = "wasm")]
             Self::PluginHost(_) | Self::Plugin(_) | Self::Keyvalue { .. } => 500,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use eigenshift_api::avss::{AvsEntry, AvsState};
 use eigenshift_api::error::ErrorBody;
 use eigenshift_engine::{AvsHandle, BlsKey};
-use eigenshift_types::{AvsId, OperatorId};
+use eigenshift_types::AvsId;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::error::NodeError;
+use crate::key_claim::KeyClaim;
 use crate::launch::{AvsResources, Start};
 use crate::node::{AvsOptions, Inner, Node};
 use crate::setup::AvsSetup;
@@ -38,13 +39,6 @@ const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The lock that an operation on an AVS holds while it runs.
 type Operation = OwnedMutexGuard<()>;
-
-/// The BLS key that an AVS uses.
-struct KeyClaim {
-    key: OperatorId,
-    /// Whether other AVSs of this node may use the same key.
-    shared: bool,
-}
 
 /// One AVS on this node.
 pub(crate) struct Slot {
@@ -352,20 +346,16 @@ impl Inner {
         }
     }
 
-    /// Claims the AVS's BLS key. Fails if another AVS has the same key, unless both allow sharing.
+    /// Claims the AVS's signing key. Fails if it is unfit for the AVS, or conflicts with the keys of another AVS.
     async fn claim(&self, slot: &Slot, options: &AvsOptions<BlsKey>) -> Result<(), NodeError> {
         let bls = options.bls.clone();
-        let key = self.bls_pool.run(move || bls.operator_id()).await.map_err(|_| NodeError::Stopping)?;
-        let claim = KeyClaim { key, shared: options.share_bls_key };
+        let key = self.bls_pool.run(move || bls.contract_key()).await.map_err(|_| NodeError::Stopping)?;
+        let claim = KeyClaim::new(key, options)?;
         // Hold the lock throughout: of two AVSs that start concurrently, the second must see the first one's key.
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {
-            let other_claim = other.claim.lock();
-            if other_claim
-                .as_ref()
-                .is_some_and(|other_claim| other_claim.key == claim.key && !(other_claim.shared && claim.shared))
-            {
-                return Err(NodeError::SharedKey { other: other.avs.clone() });
+            if let Some(other_claim) = other.claim.lock().as_ref() {
+                claim.check_against(other_claim, &other.avs)?;
             }
         }
         *slot.claim.lock() = Some(claim);

@@ -103,6 +103,7 @@ pub mod control;
 pub mod error;
 mod hosting;
 pub mod identity;
+mod key_claim;
 mod launch;
 mod leave;
 #[cfg(feature = "wasm")]
@@ -124,7 +125,7 @@ pub use control::Source;
 pub use eigenshift_api::Logs;
 pub use eigenshift_api::avss::{AvsEntry, Phase};
 pub use eigenshift_api::hosting::{RecoverRequest, Recovering};
-pub use eigenshift_bls::Curve;
+pub use eigenshift_bls::{Curve, Scheme};
 pub use eigenshift_engine::{BlsKey, BlsSigner};
 pub use error::NodeError;
 pub use local::OperatorKeys;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_bls::{Curve, SecretKey};
+use eigenshift_bls::{Curve, Scheme, SecretKey};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error, Signer, TransactionRequest, Wallet, registry};
 use eigenshift_consensus::Timing;
@@ -29,14 +29,19 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct OperatorKeys {
     /// The operator's account.
     pub wallet: Wallet,
-    /// The operator's BLS key for the AVS.
+    /// The operator's signing key for the AVS, BLS or ECDSA.
     pub bls: Arc<SecretKey>,
 }
 
 impl OperatorKeys {
     /// Generates a random account and BLS key.
     pub fn random(env: &Env, curve: Curve) -> Result<Self, Error> {
-        let bls = SecretKey::generate(curve, |bytes| env.random.fill(bytes));
+        Self::generate(env, curve.into())
+    }
+
+    /// Generates a random account, and a signing key of any scheme.
+    pub fn generate(env: &Env, scheme: Scheme) -> Result<Self, Error> {
+        let bls = SecretKey::generate(scheme, |bytes| env.random.fill(bytes));
         Ok(Self { wallet: Wallet::random(env)?, bls: Arc::new(bls) })
     }
 }

@@ -43,6 +43,8 @@ pub struct Descriptor {
     /// The kind of contract at `registry`.
     #[serde(default)]
     pub registry_kind: RegistryKind,
+    /// The block in which an ECDSA stake registry was deployed.
+    pub registry_block: Option<u64>,
     /// The certificate verifier of an operator set.
     #[serde(default, with = "text")]
     pub verifier: Option<Address>,
@@ -187,7 +189,8 @@ impl Descriptor {
     fn problem(&self) -> Option<(&'static str, &'static str)> {
         const ZERO_ADDRESS: &str = "give the contract's address; this is the zero address";
         const NEEDS_SET: &str = "it needs registry-kind = \"operator-set\"";
-        let is_set = self.registry_kind == RegistryKind::OperatorSet;
+        let is_set = self.registry_kind.has_tables();
+        let is_stake_registry = self.registry_kind == RegistryKind::EcdsaStakeRegistry;
         let is_eigenlayer = self.registry_kind != RegistryKind::OperatorRegistry;
         let problems = [
             (self.chain_id == 0 || i64::try_from(self.chain_id).is_err(), "chain-id", "give the chain's number"),
@@ -196,7 +199,27 @@ impl Descriptor {
             (is_set && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
             (!is_set && self.verifier.is_some(), "verifier", NEEDS_SET),
             (!is_set && self.operator_set != 0, "operator-set", NEEDS_SET),
-            (!is_set && self.eigenlayer_avs.is_some(), "eigenlayer-avs", NEEDS_SET),
+            (!is_set && !is_stake_registry && self.eigenlayer_avs.is_some(), "eigenlayer-avs", NEEDS_SET),
+            (
+                is_stake_registry && self.registry_block.is_none(),
+                "registry-kind",
+                "ecdsa-stake-registry needs the key registry-block",
+            ),
+            (
+                !is_stake_registry && self.registry_block.is_some(),
+                "registry-block",
+                "it needs registry-kind = \"ecdsa-stake-registry\"",
+            ),
+            (
+                self.registry_block.is_some_and(|block| i64::try_from(block).is_err()),
+                "registry-block",
+                "give a block's number",
+            ),
+            (
+                self.registry_kind.is_ecdsa() && self.curve != Curve::default(),
+                "curve",
+                "it applies only to BLS keys: delete this line",
+            ),
             (is_eigenlayer && self.curve != Curve::Bn254, "curve", "EigenLayer's contracts accept only bn254 keys"),
             (self.join.len() > MAX_MEMBER_URLS, "join", "give 16 URLs at most"),
             (!(1..=MAX_PUBLISHERS).contains(&self.publishers.len()), "publishers", "give 1 to 64 accounts"),
@@ -233,6 +256,8 @@ impl Descriptor {
             RegistryKind::OperatorRegistry => "operator-registry",
             RegistryKind::Middleware => "middleware",
             RegistryKind::OperatorSet => "operator-set",
+            RegistryKind::EcdsaOperatorSet => "ecdsa-operator-set",
+            RegistryKind::EcdsaStakeRegistry => "ecdsa-stake-registry",
         };
         let entries = [
             ("format", Some(Value::Integer(self.format.into()))),
@@ -241,6 +266,7 @@ impl Descriptor {
             ("service-manager", Some(quoted(&self.service_manager))),
             ("registry", Some(quoted(&self.registry))),
             ("registry-kind", Some(quoted(&kind))),
+            ("registry-block", self.registry_block.and_then(|block| i64::try_from(block).ok()).map(Value::Integer)),
             ("verifier", self.verifier.as_ref().map(quoted)),
             ("operator-set", (self.operator_set != 0).then(|| Value::Integer(self.operator_set.into()))),
             ("eigenlayer-avs", self.eigenlayer_avs.as_ref().map(quoted)),

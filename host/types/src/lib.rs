@@ -10,6 +10,7 @@
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.
 //! - [`task`]: task specifications, outcomes and certificates.
+//! - [`domain`]: what the host adds to a digest before an operator signs it.
 //! - [`logic`]: the values that the host and an AVS's logic exchange.
 //! - [`response`]: a signed response on its way to the aggregator.
 //! - [`join`]: the typed data that an operator signs to join a cluster.
@@ -29,6 +30,7 @@ pub mod amount;
 pub mod block;
 pub mod bundle;
 pub mod chain;
+pub mod domain;
 pub mod duration;
 pub mod frame;
 pub mod ids;
@@ -43,9 +45,10 @@ pub use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 pub use amount::{Amount, InvalidAmount};
 pub use block::{BlockRef, EventLog, Service};
 pub use bundle::{Bundle, sha256};
+pub use domain::SigningDomain;
 pub use ids::{AvsId, ClusterId, CommandId, Epoch, NodeId, OperatorId, ResponseKey, Stake, TaskIndex};
 pub use join::{Join, SignedJoin};
 pub use node_key::{NodeKey, NodePublicKey, NodeSignature};
-pub use operators::{OperatorRecord, OperatorSet, QuorumRecord, Registry, RegistryKind, TableRegistry};
+pub use operators::{OperatorRecord, OperatorSet, QuorumRecord, Registry, RegistryKind, StakeRegistry, TableRegistry};
 pub use response::ResponseEnvelope;
 pub use task::{Bitmap, Certificate, Outcome, Quorums, TaskSpec, certificate_digest, signed_digest};

@@ -17,6 +17,24 @@ pub enum RegistryKind {
     Middleware,
     /// An operator set in EigenLayer's core contracts. Its operator tables are transported to a `BN254CertificateVerifier`.
     OperatorSet,
+    /// An operator set with ECDSA keys. Its operator tables are transported to an `ECDSACertificateVerifier`.
+    EcdsaOperatorSet,
+    /// The `ECDSAStakeRegistry` of EigenLayer's middleware, as the Hello World AVS uses it.
+    EcdsaStakeRegistry,
+}
+
+impl RegistryKind {
+    /// Returns whether operators sign with ECDSA keys instead of BLS keys.
+    #[must_use]
+    pub const fn is_ecdsa(self) -> bool {
+        matches!(self, Self::EcdsaOperatorSet | Self::EcdsaStakeRegistry)
+    }
+
+    /// Returns whether the registry is an operator set, whose tables EigenLayer transports to a certificate verifier.
+    #[must_use]
+    pub const fn has_tables(self) -> bool {
+        matches!(self, Self::OperatorSet | Self::EcdsaOperatorSet)
+    }
 }
 
 /// The contracts that hold an AVS's operators and check its certificates.
@@ -30,6 +48,10 @@ pub enum Registry {
     },
     /// See [`RegistryKind::OperatorSet`].
     OperatorSet(TableRegistry),
+    /// See [`RegistryKind::EcdsaOperatorSet`]. Needs ledger version 4.
+    EcdsaOperatorSet(TableRegistry),
+    /// See [`RegistryKind::EcdsaStakeRegistry`]. Needs ledger version 4.
+    EcdsaStakeRegistry(StakeRegistry),
     /// See [`RegistryKind::OperatorRegistry`]. Encoded as the bare address, for compatibility with data that predates the other kinds.
     #[serde(untagged)]
     OperatorRegistry(Address),
@@ -50,6 +72,8 @@ impl Registry {
             Self::OperatorRegistry(_) => RegistryKind::OperatorRegistry,
             Self::Middleware { .. } => RegistryKind::Middleware,
             Self::OperatorSet(_) => RegistryKind::OperatorSet,
+            Self::EcdsaOperatorSet(_) => RegistryKind::EcdsaOperatorSet,
+            Self::EcdsaStakeRegistry(_) => RegistryKind::EcdsaStakeRegistry,
         }
     }
 
@@ -58,9 +82,28 @@ impl Registry {
     pub const fn address(&self) -> Address {
         match self {
             Self::OperatorRegistry(address) | Self::Middleware { address } => *address,
-            Self::OperatorSet(set) => set.registry,
+            Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => set.registry,
+            Self::EcdsaStakeRegistry(registry) => registry.address,
         }
     }
+
+    /// Returns the operator set, if the registry is one.
+    #[must_use]
+    pub const fn tables(&self) -> Option<TableRegistry> {
+        match self {
+            Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => Some(*set),
+            Self::OperatorRegistry(_) | Self::Middleware { .. } | Self::EcdsaStakeRegistry(_) => None,
+        }
+    }
+}
+
+/// An AVS's `ECDSAStakeRegistry`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StakeRegistry {
+    pub address: Address,
+    /// The block in which the contract was deployed, or an earlier one. The contract has no list of operators, so nodes search its events
+    /// back to this block.
+    pub block: u64,
 }
 
 /// An operator set of EigenLayer, and the contracts that generate and verify its operator tables.
@@ -68,7 +111,7 @@ impl Registry {
 pub struct TableRegistry {
     /// `CrossChainRegistry`, on the chain where operators register with EigenLayer.
     pub registry: Address,
-    /// `BN254CertificateVerifier`, on the AVS's chain.
+    /// `BN254CertificateVerifier` or `ECDSACertificateVerifier`, on the AVS's chain.
     pub verifier: Address,
     /// The account or contract that EigenLayer knows as the AVS.
     pub avs: Address,
@@ -83,25 +126,26 @@ pub struct QuorumRecord {
     pub number: u8,
     /// Sum of the operators' stakes in the quorum.
     pub total_stake: Stake,
-    /// Aggregate public key (APK) in G1 of all operators that have stake in the quorum, encoded as [`OperatorRecord::g1`].
+    /// Aggregate public key (APK) in G1 of all operators that have stake in the quorum, encoded as [`OperatorRecord::g1`]. Empty for
+    /// ECDSA.
     pub aggregate_g1: Bytes,
 }
 
 /// One operator of an [`OperatorSet`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorRecord {
-    /// keccak256 of `g1`.
+    /// keccak256 of `g1`. For ECDSA, keccak256 of `address` and `g1`: a stake registry lets anyone register another operator's key.
     pub id: OperatorId,
     /// The account that registered the operator's keys and signs its join authorizations.
     pub address: Address,
     /// The public key that contracts aggregate into the APK: a point in G1, uncompressed, x and y big-endian. A coordinate
-    /// has 32 bytes for BN254 and 48 for BLS12-381.
+    /// has 32 bytes for BN254 and 48 for BLS12-381. For ECDSA, the 20 bytes of the signing key's address.
     pub g1: Bytes,
     /// The key that verifies BN254 signatures: a point in G2, uncompressed, imaginary parts first (the order of
     /// EIP-197 and of EigenLayer's contracts).
     ///
-    /// Empty for BLS12-381, where `g1` verifies signatures. For BN254, it is empty if the registry does not have the key. The operator's
-    /// stake then counts, but the operator cannot sign.
+    /// Empty for BLS12-381 and ECDSA, where `g1` verifies signatures. For BN254, it is empty if the registry does not have the key. The
+    /// operator's stake then counts, but the operator cannot sign.
     pub g2: Bytes,
     /// Stake in each quorum, in the order of [`OperatorSet::quorums`].
     pub stakes: Vec<Stake>,

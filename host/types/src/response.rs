@@ -8,7 +8,7 @@ use crate::{ClusterId, Epoch, NodeId, ResponseKey, TaskIndex, frame};
 
 /// An operator's signed response, in an envelope that identifies the sending node.
 ///
-/// The connection or the envelope's signature authenticates the sender, so that the aggregator can apply limits per sender. The BLS
+/// The connection or the envelope's signature authenticates the sender, so that the aggregator can apply limits per sender. The
 /// signature inside authenticates the operator's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -30,9 +30,9 @@ pub struct ResponseEnvelope {
     pub payload: Bytes,
     /// The digest that the operator signed.
     pub digest: B256,
-    /// Extra data from the plugin for the aggregator. The BLS signature does not cover it.
+    /// Extra data from the plugin for the aggregator. The operator's signature does not cover it.
     pub extension: Bytes,
-    /// The operator's BLS signature over `digest`: an uncompressed point, in G1 for BN254 and in G2 for BLS12-381.
+    /// The operator's signature over `digest`: an uncompressed point, in G1 for BN254 and in G2 for BLS12-381, or 65 bytes for ECDSA.
     pub signature: Bytes,
     /// Signature of the sender's node key over all fields above. Zero if the connection already authenticates the sender.
     pub envelope_signature: NodeSignature,

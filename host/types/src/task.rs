@@ -1,9 +1,9 @@
 //! Task specifications, outcomes and certificates.
 
-use alloy_primitives::{B256, Bytes, keccak256};
+use alloy_primitives::{B256, Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::{BlockRef, ResponseKey, TaskIndex};
+use crate::{BlockRef, ResponseKey, SigningDomain, TaskIndex};
 
 /// The quorums that must certify a task. In each quorum, the signers' stake must meet the threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,14 +39,10 @@ pub struct TaskSpec {
     pub bundle_digest: B256,
 }
 
-/// Returns the digest that operators sign, given the `digest` that the AVS's logic computed. `table_time` is the task's
-/// [`TaskSpec::table_time`].
-///
-/// EigenLayer's verifier for operator tables expects the table's timestamp in the signed digest. Other contracts expect the logic's digest
-/// unchanged.
+/// Returns the digest that operators with BLS keys sign. [`SigningDomain`] covers every scheme.
 #[must_use]
 pub fn signed_digest(table_time: Option<u32>, digest: B256) -> B256 {
-    table_time.map_or(digest, |time| certificate_digest(time, digest))
+    SigningDomain::of_bls(table_time).signed_digest(digest)
 }
 
 /// How a task ended. The outcome changes only if a majority cannot find the transaction's receipt on chain. The result is then resubmitted,
@@ -129,9 +125,11 @@ pub struct Certificate {
     pub digest: B256,
     /// The operators that signed, as positions in the task's operator set.
     pub signers: Bitmap,
-    /// The signers' aggregate signature, as an uncompressed point: in G1 for BN254, in G2 for BLS12-381. A signature is
+    /// BLS: the signers' aggregate signature, as an uncompressed point: in G1 for BN254, in G2 for BLS12-381. A signature is
     /// added once for each quorum of the task in which its signer has stake; if the registry uses operator tables, each signature is added
     /// only once.
+    ///
+    /// ECDSA: 65 bytes for each signer, in the order of the operator set.
     pub signature: Bytes,
 }
 
@@ -141,7 +139,5 @@ pub struct Certificate {
 /// must include them.
 #[must_use]
 pub fn certificate_digest(table_time: u32, message: B256) -> B256 {
-    let kind = keccak256("BN254Certificate(uint32 referenceTimestamp,bytes32 messageHash)");
-    let time = B256::left_padding_from(&table_time.to_be_bytes());
-    keccak256([kind, time, message].concat())
+    SigningDomain::Bn254Table { time: table_time }.signed_digest(message)
 }

@@ -2,7 +2,7 @@
 pragma solidity ^0.8.27;
 
 import {BN254} from "../../../contracts/BN254.sol";
-import {IKeyRegistrar, OperatorSet} from "../../../contracts/readers/TableReader.sol";
+import {EcdsaOperatorInfo, IKeyRegistrar, OperatorSet} from "../../../contracts/readers/TableReader.sol";
 
 interface IAllocationManager {
     function getMembers(OperatorSet memory set) external view returns (address[] memory);
@@ -30,6 +30,9 @@ contract TableAvs {
         BN254.G1Point aggregatePubkey;
         uint256[] totalWeights;
     }
+
+    /// @dev `CurveType.ECDSA` of `KeyRegistrar`.
+    uint8 private constant ECDSA = 1;
 
     IAllocationManager public immutable allocations;
     IKeyRegistrar public immutable keys;
@@ -79,6 +82,7 @@ contract TableAvs {
 
     function calculateOperatorTableBytes(OperatorSet calldata set) external view returns (bytes memory) {
         (address[] memory operators, uint256[][] memory weights) = getOperatorSetWeights(set);
+        if (keys.getOperatorSetCurveType(set) == ECDSA) return _ecdsaTable(set, operators, weights);
         OperatorSetInfo memory table;
         uint256 width = 1;
         while (width < operators.length) width *= 2;
@@ -99,6 +103,23 @@ contract TableAvs {
             for (uint256 i = 0; i < width / 2; i++) nodes[i] = keccak256(abi.encode(nodes[2 * i], nodes[2 * i + 1]));
         }
         table.operatorInfoTreeRoot = nodes[0];
+        return abi.encode(table);
+    }
+
+    function _ecdsaTable(OperatorSet calldata set, address[] memory operators, uint256[][] memory weights)
+        private
+        view
+        returns (bytes memory)
+    {
+        EcdsaOperatorInfo[] memory table = new EcdsaOperatorInfo[](operators.length);
+        uint256 count = 0;
+        for (uint256 i = 0; i < operators.length; i++) {
+            if (!keys.isRegistered(set, operators[i])) continue;
+            table[count++] = EcdsaOperatorInfo(keys.getECDSAAddress(set, operators[i]), weights[i]);
+        }
+        assembly ("memory-safe") {
+            mstore(table, count)
+        }
         return abi.encode(table);
     }
 }

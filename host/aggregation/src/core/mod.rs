@@ -16,7 +16,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_bls::{Curve, PublicKey, Signature};
+use eigenshift_bls::{PublicKey, Scheme, Signature};
 use eigenshift_types::{B256, Bytes, OperatorId, ResponseKey, TaskIndex};
 
 use crate::{Accepted, Error, Event, KeyProgress, Outcome, Response, ResponseError, TaskAggregation};
@@ -101,8 +101,8 @@ impl AdmittedResponse {
 pub enum Precheck {
     /// The same response was counted before.
     Known(Accepted),
-    /// The signature must be decoded as a point of this curve.
-    Decode(Curve),
+    /// The signature must be decoded as one of this scheme.
+    Decode(Scheme),
 }
 
 /// The result of [`Core::admit`].
@@ -174,7 +174,7 @@ impl Core {
     pub fn admit(&self, response: &Response) -> Result<Admission, ResponseError> {
         match self.precheck(response)? {
             Precheck::Known(accepted) => Ok(Admission::Known(accepted)),
-            Precheck::Decode(curve) => self.admit_decoded(response, Signature::decode(curve, &response.signature)?),
+            Precheck::Decode(scheme) => self.admit_decoded(response, Signature::decode(scheme, &response.signature)?),
         }
     }
 

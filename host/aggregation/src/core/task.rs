@@ -76,7 +76,7 @@ impl Task {
         if self.invalid_signatures.get(&position).is_some_and(|count| *count >= MAX_INVALID_SIGNATURES) {
             return Err(ResponseError::TooManyIncorrect { limit: MAX_INVALID_SIGNATURES });
         }
-        Ok(Precheck::Decode(self.operators.curve()))
+        Ok(Precheck::Decode(self.operators.scheme()))
     }
 
     /// Returns the operator's position in the set, and the operator.
@@ -128,8 +128,8 @@ impl Task {
     fn known_outcome(&self, position: usize, key: &ResponseKey, digest: B256, signature: Signature) -> Option<Outcome> {
         match self.counted(position, key) {
             Some(first) if first.digest == digest => {
-                // An operator has exactly one valid signature per digest, so a signature that differs from the counted one is invalid.
-                let same = first.signature == signature;
+                // With BLS, a signature that differs from the counted one is invalid. An ECDSA signer may produce a new one each time.
+                let same = first.signature == signature || !self.operators.scheme().has_unique_signatures();
                 Some(if same { Ok(Accepted::Duplicate) } else { Err(ResponseError::Incorrect) })
             }
             Some(first) if first.equivocated => Some(Err(ResponseError::Equivocation { first: first.digest })),
@@ -237,7 +237,7 @@ impl Task {
                 task: self.index,
                 key: response.key.clone(),
                 operator: response.operator,
-                curve: self.operators.curve(),
+                scheme: self.operators.scheme(),
                 public_key: response.public_key.encode(),
                 first,
                 second: ConflictingResponse {
@@ -334,7 +334,7 @@ impl Task {
             payload,
             digest,
             signers: Bitmap::from_fn(self.operators.len(), |position| signatures.contains_key(&position)),
-            signature: Signature::weighted_sum(self.operators.curve(), weighted).encode(),
+            signature: self.operators.scheme().combine(weighted),
         }));
     }
 }

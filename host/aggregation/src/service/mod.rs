@@ -13,7 +13,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_bls::{Curve, DecodeError, Signature};
+use eigenshift_bls::{Curve, DecodeError, Scheme, Signature};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, OperatorId, ResponseKey, TaskIndex};
 use futures::StreamExt;
@@ -161,21 +161,23 @@ impl Handle {
     /// Adds a response and waits for its outcome. If the caller stops waiting, the response is still verified and
     /// counted.
     pub async fn add(&self, response: Response) -> Outcome {
-        let curve = match self.aggregator().state.lock().core.precheck(&response)? {
-            Precheck::Decode(curve) => curve,
+        let scheme = match self.aggregator().state.lock().core.precheck(&response)? {
+            Precheck::Decode(scheme) => scheme,
             Precheck::Known(accepted) => return Ok(accepted),
         };
-        match curve {
+        match scheme {
             // Decoding takes a microsecond, so it needs no other thread.
-            Curve::Bn254 => self.verify(&response, Signature::decode(curve, &response.signature)).await,
+            Scheme::Bls(Curve::Bn254) | Scheme::Ecdsa => {
+                self.verify(&response, Signature::decode(scheme, &response.signature)).await
+            }
             // Decoding takes a hundred microseconds, for the subgroup check. So the pool does it, in a task that survives the caller's
             // cancellation.
-            Curve::Bls12381 => {
+            Scheme::Bls(Curve::Bls12381) => {
                 let handle = self.clone();
                 let decode_and_verify = async move {
                     let permit = DecodingPermit::acquire(handle.aggregator(), response.operator)?;
                     let bytes = response.signature.clone();
-                    let decoded = handle.aggregator().pool.run(move || Signature::decode(curve, &bytes)).await;
+                    let decoded = handle.aggregator().pool.run(move || Signature::decode(scheme, &bytes)).await;
                     drop(permit);
                     handle.verify(&response, decoded.map_err(|_| ResponseError::Closed)?).await
                 };

@@ -185,6 +185,7 @@ impl Keystore {
                 let bytes = hex::decode(public_key.strip_prefix("0x").unwrap_or(public_key));
                 bytes.is_ok_and(|bytes| bytes == key.public_key().encode_compressed())
             }
+            SecretKey::Ecdsa(_) => false,
         };
         if belongs { Ok(key) } else { Err(Damage::PublicKey.into()) }
     }
@@ -222,6 +223,9 @@ pub fn new_key_file(
     kdf: Kdf,
     fill: impl FnMut(&mut [u8]),
 ) -> Result<String, KeystoreError> {
+    if let SecretKey::Ecdsa(key) = secret {
+        return AccountKeystore::encrypt(&key.to_bytes(), key.address(), password, kdf, fill);
+    }
     let curve = secret.curve();
     let format = match curve {
         Curve::Bn254 => Format::Web3,
@@ -233,12 +237,13 @@ pub fn new_key_file(
 }
 
 /// Returns the public key as [`new_key_file`] writes it: the G1 key as `E([x,y])` over BN254, the compressed key in
-/// hexadecimal over BLS12-381.
+/// hexadecimal over BLS12-381, the address for ECDSA.
 #[must_use]
 pub fn public_key_text(secret: &SecretKey) -> String {
     match secret {
         SecretKey::Bn254(secret) => bn254::gnark_text(&secret.g1()),
         SecretKey::Bls12381(secret) => hex::encode(secret.public_key().encode_compressed()),
+        SecretKey::Ecdsa(secret) => secret.address().to_string(),
     }
 }
 

@@ -1,24 +1,29 @@
 //! Registers an operator with EigenLayer and with an operator set, and reports the missing steps.
 //!
-//! An operator is in the next operator table once it is an EigenLayer operator, has a BLS key for the set, has allocated stake to the set,
+//! An operator is in the next operator table once it is an EigenLayer operator, has a key for the set, has allocated stake to the set,
 //! and has joined it. This module is stateless: every query reads the chain, so an interrupted registration resumes where it stopped.
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_bls::SecretKey;
+use eigenshift_bls::{ContractKey, SecretKey};
 use eigenshift_types::{OperatorId, Stake, TableRegistry};
 
 use super::enrol::{abi as core, become_operator};
 use super::table::{self, Table};
-use super::{operator_set as abi, read};
-use crate::{Chain, Error, TransactionRequest};
+use super::{ecdsa, operator_set as abi, read};
+use crate::{Chain, Error, Signer, TransactionRequest, Wallet};
+
+/// `CurveType.ECDSA` of `KeyRegistrar`.
+const ECDSA: u8 = 1;
+/// `CurveType.BN254` of `KeyRegistrar`.
+const BN254: u8 = 2;
 
 /// An operator's on-chain registration status for an operator set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegistrationStatus {
     /// Whether the account is an operator of EigenLayer.
     pub is_operator: bool,
-    /// The id (hash) of the BLS public key that the operator has registered for the set.
+    /// The hash of the public key that the operator has registered for the set.
     pub key: Option<OperatorId>,
     /// The operator's allocation from each of the set's strategies.
     pub allocations: Vec<Allocation>,
@@ -106,9 +111,26 @@ impl<'a> OperatorSetContracts<'a> {
         self.registration_status(chain, operator).await
     }
 
+    /// Fails if the AVS has configured its set for keys of the other scheme.
+    pub async fn check_scheme(&self, is_ecdsa: bool) -> Result<(), Error> {
+        match self.curve_type().await? {
+            found @ (ECDSA | BN254) if (found == ECDSA) != is_ecdsa => Err(Error::OtherScheme { is_ecdsa: !is_ecdsa }),
+            _ => Ok(()),
+        }
+    }
+
+    async fn curve_type(&self) -> Result<u8, Error> {
+        self.query(self.key_registrar, abi::getOperatorSetCurveTypeCall { set: self.abi_set() }).await
+    }
+
     async fn registered_key(&self, operator: Address) -> Result<Option<OperatorId>, Error> {
         if !self.query(self.key_registrar, abi::isRegisteredCall { set: self.abi_set(), operator }).await? {
             return Ok(None);
+        }
+        if self.curve_type().await? == ECDSA {
+            let key =
+                self.query(self.key_registrar, abi::getECDSAAddressCall { set: self.abi_set(), operator }).await?;
+            return Ok(Some(ContractKey::Ecdsa(key).operator_id()));
         }
         let key = self.query(self.key_registrar, abi::getBN254KeyCall { set: self.abi_set(), operator }).await?;
         Ok(Some(OperatorId(keccak256(key.g1.abi_encode()))))
@@ -137,17 +159,33 @@ impl<'a> OperatorSetContracts<'a> {
         become_operator(self.delegation, metadata_uri)
     }
 
-    /// The transaction that registers the operator's BLS key for the set. EigenLayer accepts each key only once, for one operator and one
-    /// set.
+    /// The transaction that registers the operator's key for the set. EigenLayer accepts each key only once, for one operator and one set.
     pub async fn register_key(&self, operator: Address, key: &SecretKey) -> Result<TransactionRequest, Error> {
-        let SecretKey::Bn254(key) = key else {
-            return Err(Error::InvalidInput("operator tables support only BN254 keys".to_owned()));
+        let key = match key {
+            SecretKey::Bn254(key) => key,
+            SecretKey::Ecdsa(key) => {
+                return self.register_ecdsa_key(operator, &Wallet::from_bytes(&key.to_bytes())?).await;
+            }
+            SecretKey::Bls12381(_) => {
+                return Err(Error::InvalidInput("operator tables support only BN254 and ECDSA keys".to_owned()));
+            }
         };
         let key_data = Bytes::from([&key.g1().encode()[..], &key.g2().encode()].concat());
         let set = self.abi_set();
         let data = key_data.clone();
         let digest = abi::getBN254KeyRegistrationMessageHashCall { operator, set, keyData: data };
         let signature = Bytes::copy_from_slice(&key.sign(self.query(self.key_registrar, digest).await?).encode());
+        let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: key_data, signature };
+        Ok(TransactionRequest::call(self.key_registrar, call.abi_encode()))
+    }
+
+    /// Like [`Self::register_key`], for an ECDSA key that may be in a remote signer.
+    pub async fn register_ecdsa_key(&self, operator: Address, key: &dyn Signer) -> Result<TransactionRequest, Error> {
+        let TableRegistry { avs, id, .. } = self.operator_set;
+        let registration = abi::ECDSAKeyRegistration { operator, avs, operatorSetId: id, keyAddress: key.address() };
+        let message = ecdsa::typed_message(self.source, self.key_registrar, &registration, self.at).await?;
+        let signature = key.sign(&message).await?.as_bytes().into();
+        let key_data = Bytes::copy_from_slice(key.address().as_slice());
         let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: key_data, signature };
         Ok(TransactionRequest::call(self.key_registrar, call.abi_encode()))
     }

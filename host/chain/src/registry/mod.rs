@@ -3,14 +3,19 @@
 //! An AVS registers its operators with EigenLayer's middleware, or with this project's registry. The latter has one contract for each
 //! curve: `OperatorRegistry` (BN254) and `OperatorRegistry12381` (BLS12-381).
 //!
-//! An AVS can also use an EigenLayer operator set without the middleware: see [`table`] and [`members`].
+//! An AVS can also use an EigenLayer operator set without the middleware: see [`table`] and [`members`]. Its keys may be
+//! ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
 
 mod bls12381;
 mod bn254;
+mod ecdsa;
+pub mod ecdsa_table;
 pub mod enrol;
 pub mod members;
 mod middleware;
 mod operator_set;
+pub mod stake;
+pub mod stake_enrol;
 mod state;
 pub mod table;
 pub mod waits;
@@ -53,11 +58,13 @@ pub enum ProofForm {
     /// `NonSignerStakesAndSignature` of EigenLayer's middleware. It includes the indices into the middleware's stake and key histories for
     /// the task's block.
     Middleware(CheckSignaturesIndices),
-    /// `BN254Certificate` of EigenLayer's certificate verifier contract, for operator tables.
+    /// `signatureData` of an `ECDSAStakeRegistry`, for this reference block.
+    StakeRegistry { block: u32 },
+    /// `BN254Certificate` or `ECDSACertificate` of EigenLayer's certificate verifier contracts, for operator tables.
     Table {
         /// Reference timestamp of the task's operator table.
         time: u32,
-        /// The message from which the signed digest is derived, see [`certificate_digest`](eigenshift_types::certificate_digest).
+        /// The message from which the signed digest is derived, see [`SigningDomain`](eigenshift_types::SigningDomain).
         message: B256,
     },
 }
@@ -77,7 +84,11 @@ impl ProofForm {
             Registry::Middleware { address } => {
                 middleware::indices(chain, address, parts, reference).await.map(Self::Middleware)
             }
-            Registry::OperatorSet(_) => Err(needs_table()),
+            Registry::EcdsaStakeRegistry(_) => match u32::try_from(reference.number) {
+                Ok(block) => Ok(Self::StakeRegistry { block }),
+                Err(_) => Err(Error::InvalidInput("a stake registry counts blocks with 32 bits".to_owned())),
+            },
+            Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) => Err(needs_table()),
         }
     }
 
@@ -88,7 +99,9 @@ impl ProofForm {
             Self::SignatureParams(Curve::Bn254) => bn254::proof(parts),
             Self::SignatureParams(Curve::Bls12381) => bls12381::proof(parts),
             Self::Middleware(indices) => middleware::proof(parts, indices),
-            Self::Table { time, message } => table::proof(parts, time, message),
+            Self::StakeRegistry { block } => ecdsa::stake_proof(parts, block),
+            Self::Table { time, message } if parts.ecdsa_signers.is_empty() => table::proof(parts, time, message),
+            Self::Table { time, message } => ecdsa::table_proof(parts, time, message),
         }
     }
 }
@@ -107,7 +120,7 @@ pub struct Answer {
 }
 
 /// Reads the undecoded operator state of the given quorums at a block. `curve` is the curve of the operators' keys. For an EigenLayer
-/// operator set, use [`table::operators`].
+/// operator set, use [`table::operators`]; for a stake registry, a [`stake::Reader`].
 pub async fn answer(
     chain: &dyn Chain,
     registry: Registry,
@@ -131,7 +144,9 @@ pub async fn answer(
             call_registry(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?
         }
         (Registry::Middleware { address }, _) => middleware::read_state(chain, address, numbers, at).await?,
-        (Registry::OperatorSet(_), _) => return Err(needs_table()),
+        (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
+            return Err(needs_table());
+        }
     };
     Ok(Answer { registry, curve, quorums: quorums.to_vec(), bytes })
 }
@@ -153,7 +168,9 @@ impl Answer {
                 bls12381::state(decode::<bls12381::abi::operatorStateCall>(*address, bytes)?)?.into_set(quorums, at)
             }
             (Registry::Middleware { .. }, _) => middleware::operators(bytes, quorums, at),
-            (Registry::OperatorSet(_), _) => Err(needs_table()),
+            (Registry::OperatorSet(_) | Registry::EcdsaOperatorSet(_) | Registry::EcdsaStakeRegistry(_), _) => {
+                Err(needs_table())
+            }
         }
     }
 }
@@ -166,6 +183,9 @@ pub async fn operators(
     quorums: &[u8],
     at: BlockRef,
 ) -> Result<OperatorSet, Error> {
+    if let Registry::EcdsaStakeRegistry(registry) = &registry {
+        return stake::Reader::default().operators(chain, registry, [], at).await;
+    }
     answer(chain, registry, curve, quorums, at).await?.operators(at)
 }
 
@@ -178,7 +198,12 @@ pub async fn is_registered(chain: &dyn Chain, registry: Registry, operator: Addr
             let status = read(chain, address, &abi::getOperatorStatusCall { operator }, at).await?;
             Ok(status == REGISTERED)
         }
-        Registry::OperatorSet(set) => table::is_member(chain, &set, operator, at).await,
+        Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
+            table::is_member(chain, &set, operator, at).await
+        }
+        Registry::EcdsaStakeRegistry(registry) => {
+            read(chain, registry.address, &stake_enrol::abi::operatorRegisteredCall { operator }, at).await
+        }
     }
 }
 

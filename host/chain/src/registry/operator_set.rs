@@ -12,7 +12,17 @@ sol! {
     struct G2Point { uint256[2] X; uint256[2] Y; }
     struct Operator { address operator; G1Point pubkeyG1; G2Point pubkeyG2; uint256[] weights; }
     struct Sum { uint256 weight; G1Point apk; }
-    struct Table { uint32 time; uint32 sourceBlock; bytes32 root; uint32 maxStaleness; bool valid; }
+    struct EcdsaOperatorInfo { address key; uint256[] weights; }
+    struct Table {
+        uint32 time;
+        uint32 sourceBlock;
+        bytes32 root;
+        uint32 maxStaleness;
+        bool valid;
+        bytes32 ecdsaDomain;
+        EcdsaOperatorInfo[] ecdsaOperators;
+    }
+    function accounts(address registry, OperatorSet set, address[] keys) external view returns (address[] found);
     function operators(address registry, OperatorSet set) external view returns (Operator[] found, Sum[] sums);
     function table(address verifier, OperatorSet set, uint32 time) external view returns (Table found);
 
@@ -31,6 +41,9 @@ sol! {
     function getBN254Key(OperatorSet set, address operator) external view returns (G1Point g1, G2Point g2);
     function getBN254KeyRegistrationMessageHash(address operator, OperatorSet set, bytes keyData)
         external view returns (bytes32);
+    function getOperatorSetCurveType(OperatorSet set) external view returns (uint8);
+    function getECDSAAddress(OperatorSet set, address operator) external view returns (address);
+    struct ECDSAKeyRegistration { address operator; address avs; uint32 operatorSetId; address keyAddress; }
     function registerKey(address operator, OperatorSet set, bytes keyData, bytes signature) external;
 
     // Allocation manager.

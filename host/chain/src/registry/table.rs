@@ -3,40 +3,44 @@
 //! Operators register on the source chain, which has EigenLayer's core contracts. EigenLayer periodically computes a table of each operator
 //! set there, and signs the Merkle root over all tables: the global root. Anyone may then submit a set's table to the
 //! `BN254CertificateVerifier` of another chain. The verifier stores only the Merkle root over the set's operators, so a node reads the
-//! operators on the source chain and verifies them against that root.
+//! operators on the source chain and verifies them against that root. For ECDSA keys, see [`ecdsa_table`].
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_aggregation::ContractParts;
 use eigenshift_aggregation::table::{Tree, certificate, leaf, operator_info, table_leaf};
 use eigenshift_bls::bn254::G1;
-use eigenshift_types::{BlockRef, OperatorId, OperatorRecord, OperatorSet, Stake, TableRegistry};
+use eigenshift_types::domain::ecdsa_domain_separator;
+use eigenshift_types::{BlockRef, OperatorId, OperatorRecord, OperatorSet, Registry, Stake, TableRegistry};
 
+use super::ecdsa_table::{self, Entry};
 use super::state::{RegistryState, invalid_state};
 use super::{operator_set as abi, read, run_reader};
 use crate::{Chain, Error, TransactionRequest};
 
-const READER: &str = include_str!("../../../../contracts/readers/out/TableReader.json");
+pub(super) const READER: &str = include_str!("../../../../contracts/readers/out/TableReader.json");
 
 /// Maximum number of weight types in a table, which is also a cluster's maximum number of quorums.
-const MAX_WEIGHTS: usize = 16;
+pub(super) const MAX_WEIGHTS: usize = 16;
 
 /// Maximum number of EigenLayer operator sets whose tables this module computes.
 const MAX_SETS: usize = 4096;
 
 /// An operator table, as the certificate verifier contract stores it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     /// Reference timestamp, in Unix seconds. It identifies the table, and operators sign it.
     pub time: u32,
     /// The block of the source chain whose operators are in the table.
     pub source_block: u64,
-    /// Root of the tree over the operators.
+    /// Root of the tree over the operators. For ECDSA keys, the hash of the rows.
     pub root: B256,
     /// For how many seconds after `time` the verifier accepts certificates. 0 means no limit.
     pub max_staleness: u32,
     /// Whether EigenLayer has disabled the table.
     pub is_disabled: bool,
+    /// The rows, if the table has ECDSA keys.
+    pub ecdsa: Option<Vec<Entry>>,
 }
 
 impl Table {
@@ -52,28 +56,54 @@ pub async fn newest(chain: &dyn Chain, set: &TableRegistry, at: B256) -> Result<
     of_time(chain, set, 0, at).await
 }
 
+/// Returns the table that tasks use at the block `at`, whose timestamp is `now`. Fails if there is none, or if its keys are not of the
+/// scheme that `registry` states.
+pub async fn usable(chain: &dyn Chain, registry: &Registry, at: B256, now: u64) -> Result<Table, Error> {
+    let set = registry.tables().ok_or(Error::NoTable)?;
+    let table = newest(chain, &set, at).await?.filter(|table| !table.is_disabled && !table.is_stale(now));
+    let table = table.ok_or(Error::NoTable)?;
+    if table.ecdsa.is_some() == registry.kind().is_ecdsa() {
+        Ok(table)
+    } else {
+        Err(Error::OtherScheme { is_ecdsa: table.ecdsa.is_some() })
+    }
+}
+
 /// Returns the table with the reference timestamp `time`, as [`newest`] does.
 pub async fn of_time(chain: &dyn Chain, set: &TableRegistry, time: u32, at: B256) -> Result<Option<Table>, Error> {
     let call = abi::tableCall { verifier: set.verifier, set: set.into(), time };
     let output = run_reader(chain, READER, &call, at).await?;
     let found = abi::tableCall::abi_decode_returns_validate(&output).map_err(decode_error)?;
+    let is_ecdsa = !found.ecdsaDomain.is_zero();
+    if is_ecdsa && found.ecdsaDomain != ecdsa_domain_separator(set.verifier) {
+        return Err(Error::OtherDomain { verifier: set.verifier });
+    }
+    RegistryState::check_size(found.ecdsaOperators.len())?;
+    let entry = |row: abi::EcdsaOperatorInfo| Entry {
+        key: row.key,
+        weights: row.weights.into_iter().map(Stake::from).collect(),
+    };
     let table = Table {
         time: found.time,
         source_block: found.sourceBlock.into(),
         root: found.root,
         max_staleness: found.maxStaleness,
         is_disabled: !found.valid,
+        ecdsa: is_ecdsa.then(|| found.ecdsaOperators.into_iter().map(entry).collect()),
     };
     Ok(Some(table).filter(|table| !table.root.is_zero()))
 }
 
-fn decode_error(_: alloy_sol_types::Error) -> Error {
+pub(super) fn decode_error(_: alloy_sol_types::Error) -> Error {
     Error::malformed("the contracts do not respond like EigenLayer's operator table contracts")
 }
 
 /// Reads the operators of a table on the source chain, and verifies them against the table's root. The set has one quorum per weight type,
 /// numbered from 0.
 pub async fn operators(source: &dyn Chain, set: &TableRegistry, table: &Table) -> Result<OperatorSet, Error> {
+    if let Some(entries) = &table.ecdsa {
+        return ecdsa_table::operators(source, set, entries, table.source_block).await;
+    }
     let read = |at: BlockRef| async move {
         let state = state(source, set, at.hash).await?;
         if root(&state.operators)? == table.root { into_set(state, at).map(Some) } else { Ok(None) }

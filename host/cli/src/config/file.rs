@@ -69,14 +69,19 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
     let resolve = |path: &mut PathBuf| *path = resolve_path(base, path);
     resolve(&mut config.node.data_dir);
     for avs in &mut config.avss {
-        for path in [&mut avs.component, &mut avs.bls_key] {
-            resolve(path);
-        }
+        resolve(&mut avs.component);
         avs.secrets.values_mut().for_each(resolve);
         let endpoints = avs.source_rpc.iter_mut().chain([&mut avs.rpc]).flat_map(|list| &mut list.0);
         endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
-        let passwords = [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password];
-        let others = [&mut avs.operator_key, &mut avs.operator_join, &mut avs.sender_key];
+        let passwords =
+            [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password, &mut avs.signing_password];
+        let others = [
+            &mut avs.operator_key,
+            &mut avs.operator_join,
+            &mut avs.sender_key,
+            &mut avs.bls_key,
+            &mut avs.signing_key,
+        ];
         let plugin_files = [&mut avs.manifest, &mut avs.channel_credentials];
         passwords.into_iter().chain(others).chain(plugin_files).flatten().for_each(resolve);
     }

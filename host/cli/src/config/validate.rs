@@ -196,7 +196,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
     for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         let function_errors = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
-        let files = [("component", &avs.component), ("bls-key", &avs.bls_key)];
+        let files = [("component", &avs.component)];
         let optional = [
             ("manifest", &avs.manifest),
             ("channel-credentials", &avs.channel_credentials),
@@ -205,7 +205,10 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
             ("operator-join", &avs.operator_join),
             ("sender-key", &avs.sender_key),
             ("sender-password", &avs.sender_password),
+            ("bls-key", &avs.bls_key),
             ("bls-password", &avs.bls_password),
+            ("signing-key", &avs.signing_key),
+            ("signing-password", &avs.signing_password),
         ];
         let path_errors = files
             .into_iter()
@@ -291,6 +294,52 @@ fn account_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     errors.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
 }
 
+fn signing_key_errors(avs: &AvsConfig) -> Vec<ConfigError> {
+    let has_file = avs.bls_key.is_some() || avs.signing_key.is_some();
+    let has_signer = avs.signing_signer.is_some();
+    let is_ecdsa = avs.registry_kind.is_ecdsa();
+    let is_stake_registry = avs.registry_kind == RegistryKind::EcdsaStakeRegistry;
+    let errors = [
+        (!has_file && !has_signer && is_ecdsa, "`signing-key` is missing: add it, or `signing-signer`"),
+        (!has_file && !has_signer && !is_ecdsa, "`bls-key` is missing: add it"),
+        (
+            avs.bls_key.is_some() && avs.signing_key.is_some(),
+            "signing-key: bls-key names the same setting; delete one of the two",
+        ),
+        (
+            avs.bls_password.is_some() && avs.signing_password.is_some(),
+            "signing-password: bls-password names the same setting; delete one of the two",
+        ),
+        (has_signer && has_file, "signing-signer: the section also names a key file; delete one of the two"),
+        (
+            has_signer && (avs.bls_password.is_some() || avs.signing_password.is_some()),
+            "signing-signer: a remote key has no password here; delete the password's line",
+        ),
+        (
+            has_signer && !is_ecdsa,
+            "signing-signer: web3signer holds only ECDSA keys, and this registry-kind needs a BLS key; set bls-key",
+        ),
+        (
+            has_signer && avs.signing_address.is_none(),
+            "signing-signer: name the key that it signs with in `signing-address`",
+        ),
+        (
+            !has_signer && avs.signing_address.is_some(),
+            "signing-address: it needs signing-signer; for a key file, set signing-key instead",
+        ),
+        (is_ecdsa && avs.share_bls_key, "share-bls-key: an ECDSA key serves one AVS only; delete this line"),
+        (
+            is_stake_registry && avs.registry_block.is_none(),
+            "registry-kind: ecdsa-stake-registry needs the key registry-block",
+        ),
+        (
+            !is_stake_registry && avs.registry_block.is_some(),
+            "registry-block: it needs registry-kind = \"ecdsa-stake-registry\"",
+        ),
+    ];
+    errors.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
+}
+
 fn channel_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     let Some(source) = &avs.channel else {
         // `channel-addresses` may stand alone: `eigenshift avs join` also uses it for the pinned release.
@@ -319,6 +368,7 @@ fn channel_errors(avs: &AvsConfig) -> Vec<ConfigError> {
 
 fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     let mut found = account_errors(avs);
+    found.extend(signing_key_errors(avs));
     found.extend(channel_errors(avs));
     if avs.chain_id == 0 {
         found.push("chain-id: give the chain's number, for example 1 for Ethereum".to_owned());
@@ -343,21 +393,23 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     if avs.allocate.is_some_and(|percent| !(1..=100).contains(&percent)) {
         found.push("allocate: give 1 to 100 percent".to_owned());
     }
-    let is_operator_set = avs.registry_kind == RegistryKind::OperatorSet;
+    let is_operator_set = avs.registry_kind.has_tables();
     if is_operator_set && avs.verifier.is_none() {
         found.push("registry-kind: operator-set needs the key verifier".to_owned());
     }
     let operator_set_keys = [
         ("verifier", avs.verifier.is_some()),
         ("operator-set", avs.operator_set != 0),
-        ("eigenlayer-avs", avs.eigenlayer_avs.is_some()),
+        ("eigenlayer-avs", avs.eigenlayer_avs.is_some() && avs.registry_kind != RegistryKind::EcdsaStakeRegistry),
         ("source-rpc", avs.source_rpc.is_some()),
         ("allocate", avs.allocate.is_some()),
     ];
     for (key, _) in operator_set_keys.iter().filter(|(_, is_given)| *is_given && !is_operator_set) {
         found.push(format!("{key}: it needs registry-kind = \"operator-set\""));
     }
-    if avs.registry_kind != RegistryKind::OperatorRegistry && avs.curve != Curve::Bn254 {
+    if avs.registry_kind.is_ecdsa() && avs.curve != Curve::default() {
+        found.push("curve: it applies only to BLS keys; delete this line".to_owned());
+    } else if avs.registry_kind != RegistryKind::OperatorRegistry && avs.curve != Curve::Bn254 {
         found.push("curve: EigenLayer's contracts accept only bn254 keys".to_owned());
     }
     if avs.publishers().len() > 64 {

@@ -10,6 +10,7 @@ mod hosts;
 mod machine;
 mod plugin;
 mod report;
+mod scheme;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -73,6 +74,13 @@ async fn check_signer(avs: &AvsConfig) -> Option<Finding> {
     Some(health.map(|()| format!("{url} has the key of {}", sender.address())).into())
 }
 
+/// Asks the signer in `signing-signer` whether it has the signing key.
+async fn check_signing_signer(avs: &AvsConfig, key: &keys::SigningKey) -> Option<Finding> {
+    let url = avs.signing_signer.as_ref()?;
+    let keys::SigningKey::Remote(signer) = key else { return None };
+    Some(signer.health().await?.map(|()| format!("{url} has the signing key {}", signer.address())).into())
+}
+
 /// Runs the checks that need the AVS's keys and plugin, but neither its chain nor its cluster.
 async fn check_files(env: &Env, avs: &AvsConfig, files: &AvsFiles, node: &NodeConfig, report: &mut Report) {
     let mut add = |what: &str, findings: Vec<Finding>| {
@@ -84,6 +92,7 @@ async fn check_files(env: &Env, avs: &AvsConfig, files: &AvsFiles, node: &NodeCo
     add("events-only", Vec::from_iter(check::events_only_warning(avs, files).map(|why| Warning(why.to_owned()))));
     add("join authorization", Vec::from_iter(check::missing_join_authorization(avs, node).map(Failed)));
     add("signer", Vec::from_iter(check_signer(avs).await));
+    add("signer", Vec::from_iter(check_signing_signer(avs, &files.keys().1).await));
     add("plugin", plugin::check_load(env, avs, files, node).await);
     add("plugin", check::undeclared_warnings(avs, files).into_iter().map(Warning).collect());
     add("hosts", plugin::check_manifest_hosts(env, files, node).await);
@@ -149,6 +158,11 @@ async fn check_avs(
             chain::check_endpoints(&operator, report).await;
             let cluster_quorums = settings.map(|settings| settings.quorums.numbers.as_slice()).unwrap_or_default();
             chain::check_registration(&operator, cluster_quorums, report).await;
+            let configured = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
+            let findings = scheme::check(&operator, settings.or(configured.as_ref())).await;
+            for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
+                report.add(&label("certificates"), finding);
+            }
             let findings = chain::check_sender(&operator, files.sender()).await;
             for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
                 report.add(&label("sender"), finding);
@@ -225,7 +239,7 @@ mod tests {
         };
         let example = include_str!("../../../../examples/price-oracle/operator-1.toml");
         let mut avs = config::parse(example).unwrap().avss.remove(0);
-        (avs.operator_key, avs.bls_key) = (Some(file("plain", 0o644)), file("encrypted", 0o644));
+        (avs.operator_key, avs.bls_key) = (Some(file("plain", 0o644)), Some(file("encrypted", 0o644)));
         avs.bls_password = Some(file("password", 0o600));
         avs.secrets = [("api".to_owned(), file("api", 0o604))].into();
         let found: Vec<String> = exposed_secrets(&avs).collect();

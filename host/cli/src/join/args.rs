@@ -67,11 +67,11 @@ pub struct JoinArgs {
     /// For an operator set: the share of your stake that the AVS may slash. [default: allocations stay as they are]
     #[arg(long, value_name = "PERCENT", value_parser = number_parser(1_u8, Some(100)))]
     pub(super) allocate: Option<u8>,
-    /// An existing BLS key file. [default: a new key]
-    #[arg(long, value_name = "FILE")]
+    /// An existing file with the key that signs responses: BLS or ECDSA, as the AVS needs. [default: a new key]
+    #[arg(long, visible_alias = "signing-key", value_name = "FILE")]
     pub(super) bls_key: Option<PathBuf>,
-    /// File with the password of the BLS key. A new key is encrypted with it. [default: the key is not encrypted]
-    #[arg(long, value_name = "FILE")]
+    /// File with the password of that key. A new key is encrypted with it. [default: the key is not encrypted]
+    #[arg(long, visible_alias = "signing-password", value_name = "FILE")]
     pub(super) bls_password: Option<PathBuf>,
     /// An existing key file of the account that pays for the AVS's transactions. [default: a new key]
     #[arg(long, value_name = "FILE")]

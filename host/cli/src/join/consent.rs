@@ -26,6 +26,7 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
     row("AVS", format_args!("{} on chain {}", descriptor.id, descriptor.chain_id));
     row("service manager", descriptor.service_manager);
     row("registry", descriptor.registry);
+    rows("signing key", descriptor.registry_kind.is_ecdsa().then_some("ECDSA, for this AVS only"));
     rows("quorum", quorums.iter().filter(|_| descriptor.registry_kind == RegistryKind::Middleware));
     rows("verifier", descriptor.verifier);
     rows("operator set", descriptor.verifier.map(|_| descriptor.operator_set));

@@ -81,10 +81,9 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
             "warning: a member does not report `events-only`, so it is left out: add --events-only if the AVS uses it"
         );
     }
-    let set = match settings.registry {
-        Registry::OperatorSet(set) => Some(set),
-        _ => None,
-    };
+    let set = settings.registry.tables();
+    let registry_block =
+        if let Registry::EcdsaStakeRegistry(registry) = settings.registry { Some(registry.block) } else { None };
     let mut members: Vec<_> = status.members.iter().filter(|member| !member.is_outbound_only()).collect();
     members.sort_by_key(|member| member.down);
     // Operators register for these quorums.
@@ -99,9 +98,13 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         service_manager: status.service.service_manager,
         registry: settings.registry.address(),
         registry_kind: settings.registry.kind(),
+        registry_block,
         verifier: set.map(|set| set.verifier),
         operator_set: set.map_or(0, |set| set.id),
-        eigenlayer_avs: set.map(|set| set.avs).filter(|avs| *avs != status.service.service_manager),
+        eigenlayer_avs: set
+            .map(|set| set.avs)
+            .or(section.as_ref().and_then(|section| section.eigenlayer_avs))
+            .filter(|avs| *avs != status.service.service_manager),
         curve: settings.curve,
         events_only: events_only.unwrap_or(false),
         cluster_id: Some(status.cluster_id),

@@ -3,7 +3,6 @@
 use std::io::{BufRead, Read};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Env;
@@ -61,8 +60,7 @@ pub(super) async fn run(env: &Env, args: &JoinArgs, path: &Path, id: &AvsId, quo
 
 impl Joining<'_> {
     async fn register(&self, quorums: Vec<u8>) -> Result<(), CliError> {
-        let (wallet, bls) = block_in_place(|| keys::open_operator_keys(self.avs))?;
-        let keys = (wallet, Arc::new(bls));
+        let keys = block_in_place(|| keys::open_operator_keys(self.avs))?;
         // The section does not record the quorums, so a repeated command takes them from a descriptor that may have changed.
         if self.avs.registry_kind == RegistryKind::Middleware {
             println!("Registering for the quorums {quorums:?}.");

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use eigenshift_env::files::{FileError, file_io_error};
-use eigenshift_types::{AvsId, Bundle};
+use eigenshift_types::{AvsId, Bundle, RegistryKind};
 use toml_edit::Value;
 
 use super::args::JoinArgs;
@@ -20,8 +20,12 @@ use crate::{CliError, keys};
 pub(super) const AUTHORIZATION: &str = "join.json";
 pub(super) const COMPONENT: &str = "plugin.wasm";
 pub(super) const MANIFEST: &str = "avs.toml";
-pub(super) const BLS_KEY: &str = "bls.key";
 pub(super) const SENDER_KEY: &str = "sender.key";
+
+/// Returns the name of the file with a new signing key.
+pub(super) const fn signing_key(registry: RegistryKind) -> &'static str {
+    if registry.is_ecdsa() { "signing.key" } else { "bls.key" }
+}
 
 /// The user who runs the node, when root runs this command for it. That is the case under the Debian package.
 #[derive(Clone, Copy)]
@@ -87,7 +91,7 @@ impl Folder {
         self.write_public(COMPONENT, bundle.component())?;
         self.write_public(MANIFEST, bundle.manifest().as_bytes())?;
         let wanted = [
-            (&args.bls_key, BLS_KEY, Some(avs.curve), &args.bls_password),
+            (&args.bls_key, signing_key(avs.registry_kind), avs.scheme().curve(), &args.bls_password),
             (&args.sender_key, SENDER_KEY, None, &args.sender_password),
         ];
         for (_, name, curve, password) in wanted.into_iter().filter(|(named, ..)| named.is_none()) {
@@ -121,7 +125,7 @@ impl Folder {
 /// Fails if a key that a flag names cannot be opened.
 pub(super) fn check_named_keys(args: &JoinArgs, avs: &AvsConfig) -> Result<(), CliError> {
     if args.bls_key.is_some() {
-        keys::open_operator_bls_key(avs)?;
+        keys::open_signing_key(avs)?;
     }
     if args.sender_key.is_some() {
         keys::open_sender(avs)?;

@@ -67,19 +67,24 @@ impl Section {
             table.insert("channel-addresses", list(&args.channel_addresses));
         }
         table.insert("operator", value(args.operator.to_string()));
+        let (key_name, password_name) = if descriptor.registry_kind.is_ecdsa() {
+            ("signing-key", "signing-password")
+        } else {
+            ("bls-key", "bls-password")
+        };
         let own_files = [
             ("operator-join", files::AUTHORIZATION),
             ("component", files::COMPONENT),
             ("manifest", files::MANIFEST),
-            ("bls-key", files::BLS_KEY),
+            (key_name, files::signing_key(descriptor.registry_kind)),
             ("sender-key", files::SENDER_KEY),
         ];
         for (key, name) in own_files {
             table.insert(key, value(folder.configured(name)?));
         }
         let named_files = [
-            ("bls-key", args.bls_key.as_deref()),
-            ("bls-password", args.bls_password.as_deref()),
+            (key_name, args.bls_key.as_deref()),
+            (password_name, args.bls_password.as_deref()),
             ("sender-key", args.sender_key.as_deref()),
             ("sender-password", args.sender_password.as_deref()),
             ("channel-credentials", args.channel_credentials.as_deref().filter(|_| has_channel)),

@@ -60,7 +60,18 @@ pub enum KeyError {
     /// The configuration has neither the operator's address nor its key.
     #[error("the configuration names no operator; set `operator` to the account's address")]
     NoOperator,
-    /// TLS for the URL in `sender-signer` cannot be set up. Usually the machine has no root certificates.
+    /// The configuration has neither a signing key's file nor its remote signer.
+    #[error("the configuration names no signing key; set `signing-key`")]
+    NoSigningKey,
+    /// The signing key is BLS and the registry holds ECDSA keys, or the reverse.
+    #[error("{path}: this is {found} key, but the AVS's registry-kind needs {needed} key: create one with `eigenshift keys new {key_type}`", path = path.display())]
+    WrongScheme { path: PathBuf, found: &'static str, needed: &'static str, key_type: &'static str },
+    /// An ECDSA signing key is also the operator's or the sender's account. A plugin could then sign messages in that account's name.
+    #[error(
+        "{0} is both the signing key and the operator's or sender's account: create a separate signing key with `eigenshift keys new ecdsa`, and register it with `eigenshift operator register`"
+    )]
+    SigningKeyIsAccount(eigenshift_types::Address),
+    /// TLS for the URL in `sender-signer` or `signing-signer` cannot be set up. Usually the machine has no root certificates.
     #[error("{0}; check the root certificates of this machine")]
     Signer(String),
 }
@@ -85,6 +96,9 @@ impl KeyError {
             Self::Variable => "password-not-utf8",
             Self::Exists(_) => "file-exists",
             Self::NoOperator => "operator-missing",
+            Self::NoSigningKey => "signing-key-missing",
+            Self::WrongScheme { .. } => "wrong-scheme",
+            Self::SigningKeyIsAccount(_) => "signing-key-is-account",
             Self::Signer(_) => "signer-tls",
         }
     }

@@ -1,10 +1,11 @@
 //! `eigenshift keys`: generate, import and inspect key files. The other commands open their key files through this module.
 //!
-//! - `open` opens key files, `password` obtains their passwords, and `error` defines the errors and their codes.
+//! - `open` opens key files, `password` obtains their passwords, `signing` holds an opened signing key, and `error` defines the errors and their codes.
 
 mod error;
 mod open;
 mod password;
+mod signing;
 
 use std::path::{Path, PathBuf};
 
@@ -18,9 +19,10 @@ use zeroize::Zeroizing;
 
 pub use error::KeyError;
 pub(crate) use open::{
-    account, open_example_keys, open_operator_account, open_operator_bls_key, open_operator_keys, open_sender,
+    account, open_example_keys, open_operator_account, open_operator_keys, open_sender, open_signing_key,
 };
 pub use password::{Password, PasswordArgs};
+pub(crate) use signing::SigningKey;
 
 use self::open::{Content, keystore_error};
 use crate::say;
@@ -66,7 +68,7 @@ pub struct NewFile {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum KeyType {
-    /// The account of an operator or a publisher
+    /// The account of an operator, a sender or a publisher, or an operator's ECDSA signing key
     Ecdsa,
     /// An operator's BLS key over BN254, which EigenLayer's contracts check
     Bls,

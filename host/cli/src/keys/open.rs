@@ -4,14 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
-use eigenshift_bls::{Curve, SecretKey};
-use eigenshift_chain::{Elsewhere, Signer, Wallet, Web3Signer};
+use eigenshift_bls::{Curve, Scheme, SecretKey};
+use eigenshift_chain::{Elsewhere, RpcUrl, Signer, Wallet, Web3Signer};
 use eigenshift_env::Env;
 use eigenshift_env::files::{is_utf16, read_zeroizing, warn_if_world_readable, without_bom};
 use eigenshift_node::OperatorKeys;
+use eigenshift_types::Address;
 use zeroize::Zeroizing;
 
-use super::{KeyError, Password, PasswordArgs};
+use super::{KeyError, Password, PasswordArgs, SigningKey};
 use crate::config::AvsConfig;
 use crate::lookalikes::Lookalike;
 use crate::{CliError, logs};
@@ -115,9 +116,12 @@ pub(crate) fn bls(path: &Path, curve: Curve, password: Password<'_>) -> Result<S
     open(path, password, plain, Keystore::parse, |file, password| file.open(password, curve))
 }
 
-/// Returns the operator's account and BLS key. Blocks.
-pub(crate) fn open_operator_keys(avs: &AvsConfig) -> Result<(Arc<dyn Signer>, SecretKey), KeyError> {
-    Ok((open_operator_account(avs)?, open_operator_bls_key(avs)?))
+/// Returns the operator's account and signing key. Blocks.
+pub(crate) fn open_operator_keys(avs: &AvsConfig) -> Result<(Arc<dyn Signer>, SigningKey), KeyError> {
+    let account = open_operator_account(avs)?;
+    let key = open_signing_key(avs)?;
+    key.check_is_not(account.address())?;
+    Ok((account, key))
 }
 
 /// Opens `operator-key`. If the configuration sets `operator` instead, returns a watch-only account, which cannot sign. Blocks.
@@ -130,19 +134,49 @@ pub(crate) fn open_operator_account(avs: &AvsConfig) -> Result<Arc<dyn Signer>, 
     Ok(Arc::new(wallet))
 }
 
-pub(crate) fn open_operator_bls_key(avs: &AvsConfig) -> Result<SecretKey, KeyError> {
-    let password = Password::Configured { key: "bls-password", file: avs.bls_password.as_deref() };
-    bls(&avs.bls_key, avs.curve, password)
+/// Opens the key that signs the operator's responses. Blocks.
+pub(crate) fn open_signing_key(avs: &AvsConfig) -> Result<SigningKey, KeyError> {
+    if let (Some(address), Some(url)) = (avs.signing_address, &avs.signing_signer) {
+        return Ok(SigningKey::Remote(web3signer(avs, url, address)?));
+    }
+    let path = avs.signing_key.as_ref().or(avs.bls_key.as_ref()).ok_or(KeyError::NoSigningKey)?;
+    let key = if avs.bls_key.is_some() { "bls-password" } else { "signing-password" };
+    let password = Password::Configured { key, file: avs.signing_password.as_deref().or(avs.bls_password.as_deref()) };
+    let wrong_scheme = |found, needed, key_type| KeyError::WrongScheme { path: path.clone(), found, needed, key_type };
+    let secret = match avs.scheme() {
+        // Releases 0.1 and 0.2 report an account's file in `bls-key` with the key file's own code.
+        Scheme::Bls(_) if avs.signing_key.is_some() && is_account_file(path) => {
+            return Err(wrong_scheme("an ECDSA", "a BLS", "bls"));
+        }
+        Scheme::Bls(curve) => bls(path, curve, password)?,
+        Scheme::Ecdsa => match account(path, password) {
+            Err(KeyError::Keystore { error: KeystoreError::NotAccount, .. }) => {
+                return Err(wrong_scheme("a BLS", "an ECDSA", "ecdsa"));
+            }
+            wallet => {
+                SecretKey::from_bytes(Scheme::Ecdsa, &wallet?.to_bytes()).map_err(|_| KeyError::Number(path.clone()))?
+            }
+        },
+    };
+    Ok(SigningKey::Local(Arc::new(secret)))
+}
+
+fn is_account_file(path: &Path) -> bool {
+    matches!(read(path), Ok(Content::Encrypted(json)) if AccountKeystore::parse(&json).is_ok())
+}
+
+fn web3signer(avs: &AvsConfig, url: &RpcUrl, address: Address) -> Result<Arc<dyn Signer>, KeyError> {
+    let signer = avs
+        .proxies(avs.proxy.as_ref())
+        .and_then(|proxies| Web3Signer::with_proxies(url.clone(), address, &proxies, &Env::real()))
+        .map_err(|error| KeyError::Signer(error.to_string()))?;
+    Ok(Arc::new(signer))
 }
 
 /// Returns the account that sends the AVS's transactions, if the configuration names one. Blocks.
 pub(crate) fn open_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError> {
     if let (Some(address), Some(url)) = (avs.sender, &avs.sender_signer) {
-        let signer = avs
-            .proxies(avs.proxy.as_ref())
-            .and_then(|proxies| Web3Signer::with_proxies(url.clone(), address, &proxies, &Env::real()))
-            .map_err(|error| KeyError::Signer(error.to_string()))?;
-        return Ok(Some(Arc::new(signer)));
+        return web3signer(avs, url, address).map(Some);
     }
     let Some(path) = &avs.sender_key else { return Ok(None) };
     let wallet = account(path, Password::Configured { key: "sender-password", file: avs.sender_password.as_deref() })?;

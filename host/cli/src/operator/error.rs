@@ -28,6 +28,17 @@ pub(crate) enum OperatorError {
     NoOperatorOf(Address),
     #[error("the operator is registered with another BLS key ({0}); configure that key in bls-key")]
     OtherBlsKey(OperatorId),
+    #[error("the operator is registered with another ECDSA key; configure that key in signing-key")]
+    OtherEcdsaKey,
+    #[error(
+        "the operator is registered with the signing key {0}; configure that key, or run `eigenshift operator register --replace-key`"
+    )]
+    OtherStakeKey(Address),
+    #[error(
+        "a stake registry needs a signature of the operator's account besides the transaction: register with the AVS's own script and the \
+         signing key {key}, or run this command once with `operator-key`"
+    )]
+    ConsentNeedsKey { key: Address },
     /// A step's transaction was mined, but the step still appears to be missing. Holds the description of the step.
     #[error(
         "the transaction to {0} was mined, but the endpoint still shows this step as missing; it is not sent again: check the \

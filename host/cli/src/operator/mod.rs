@@ -1,12 +1,14 @@
 //! `eigenshift operator`: register the configured operator with EigenLayer and with its AVS.
 //!
 //! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it to a file for a Safe multisig, `status` shows the
-//! completed steps. `readiness` finds what a registered operator still lacks. `error` says why a step is not possible.
+//! completed steps. `readiness` finds what a registered operator still lacks. `stake_registry` has what is special to
+//! an `ECDSAStakeRegistry`. `error` says why a step is not possible.
 
 mod error;
 mod readiness;
 mod safe;
 mod send;
+mod stake_registry;
 mod status;
 mod steps;
 
@@ -14,7 +16,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use eigenshift_bls::SecretKey;
 use eigenshift_chain::{EthereumChain, Signer};
 use eigenshift_config::parse_address;
 use eigenshift_env::Env;
@@ -24,6 +25,7 @@ pub(crate) use self::error::{NotYet, OperatorError};
 pub(crate) use self::readiness::Shortfall;
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, NodeConfig};
+use crate::keys::SigningKey;
 use crate::{CliError, authorize, keys, say};
 
 #[derive(Subcommand, Debug)]
@@ -38,6 +40,9 @@ pub enum OperatorCommand {
         /// URL of a public description of the operator, for EigenLayer's list of operators.
         #[arg(long, value_name = "URL", default_value = "")]
         metadata_url: String,
+        /// With an ECDSA stake registry: replace the registered signing key by the configured one. Open tasks still need the old key.
+        #[arg(long)]
+        replace_key: bool,
         #[command(flatten)]
         delivery: Delivery,
     },
@@ -132,7 +137,9 @@ pub(crate) struct Operator {
     pub source: EthereumChain,
     pub avs: AvsConfig,
     pub wallet: Arc<dyn Signer>,
-    pub bls: Arc<SecretKey>,
+    pub key: SigningKey,
+    /// Whether a registration may replace another key in a stake registry.
+    pub replace_key: bool,
     /// URL that the operator publishes in the AVS's registry.
     pub url: String,
     pub quorums: Vec<u8>,
@@ -158,15 +165,15 @@ impl Operator {
             }
             eprintln!("warning: --quorums has an effect only with EigenLayer's middleware");
         }
-        let (wallet, bls) = tokio::task::block_in_place(|| keys::open_operator_keys(&avs))?;
-        Self::connect(&Env::real(), avs, (wallet, Arc::new(bls)), &config.node, sorted(args.quorums)).await
+        let keys = tokio::task::block_in_place(|| keys::open_operator_keys(&avs))?;
+        Self::connect(&Env::real(), avs, keys, &config.node, sorted(args.quorums)).await
     }
 
     /// Connects to the endpoints in an AVS's configuration.
     pub async fn connect(
         env: &Env,
         avs: AvsConfig,
-        (wallet, bls): (Arc<dyn Signer>, Arc<SecretKey>),
+        (wallet, key): (Arc<dyn Signer>, SigningKey),
         node: &NodeConfig,
         quorums: Vec<u8>,
     ) -> Result<Self, CliError> {
@@ -176,7 +183,7 @@ impl Operator {
             None => chain.clone(),
         };
         let url = node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http));
-        Ok(Self { env: env.clone(), chain, source, avs, wallet, bls, url, quorums })
+        Ok(Self { env: env.clone(), chain, source, avs, wallet, key, replace_key: false, url, quorums })
     }
 
     /// Returns the account that sends the AVS's transactions.
@@ -198,8 +205,8 @@ impl Operator {
 pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
     match command {
         OperatorCommand::Status(args) => status::run(&Operator::open(args.with_default_quorum()).await?).await,
-        OperatorCommand::Register { operator, metadata_url, delivery } => {
-            let operator = Operator::open(operator.with_default_quorum()).await?;
+        OperatorCommand::Register { operator, metadata_url, replace_key, delivery } => {
+            let operator = Operator { replace_key, ..Operator::open(operator.with_default_quorum()).await? };
             if delivery.dry_run {
                 let Some((what, request)) = operator.next_step(&metadata_url).await? else {
                     say("nothing is missing");

@@ -41,6 +41,11 @@ pub(crate) enum Shortfall {
          delegated, set `allocate`, and run `eigenshift operator register`"
     )]
     NoWeight,
+    #[error(
+        "the operator has no weight in the stake registry, whose minimum is {0}, so its signatures do not count: deposit tokens with \
+         EigenLayer or have them delegated, and run `eigenshift operator register`"
+    )]
+    BelowMinimumWeight(Stake),
     #[error("the operator has no stake in the operator set until its allocation takes effect: wait for block {0}")]
     PendingAllocation(u32),
     #[error(
@@ -131,7 +136,8 @@ impl Operator {
                 let status = self.coordinator().await?.registration_status(account, &self.quorums).await?;
                 Ok(status.quorums.iter().find_map(quorum_shortfall))
             }
-            Registry::OperatorSet(set) => {
+            Registry::EcdsaStakeRegistry(_) => Ok(super::stake_registry::shortfall(&self.stake_status().await?)),
+            Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
                 let status = self.set_contracts(set).await?.registration_status(&self.chain, account).await?;
                 Ok(operator_set_shortfall(&status, self.chain.head().await?.timestamp))
             }

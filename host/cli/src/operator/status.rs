@@ -2,13 +2,13 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::development::Key;
-use eigenshift_types::{Amount, Registry, RegistryKind, TableRegistry};
+use eigenshift_types::{Amount, RegistryKind, TableRegistry};
 
 use super::Operator;
 use super::steps::is_foreign_socket;
 use crate::{CliError, keys, say};
 
-fn yes_no(value: bool) -> &'static str {
+pub(super) fn yes_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
@@ -18,7 +18,8 @@ impl Operator {
         let contracts = self.set_contracts(set).await?;
         let registration_status = contracts.registration_status(&self.chain, self.wallet.address()).await?;
         say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
-        say(&format!("BLS key registered  {}", yes_no(registration_status.key.is_some())));
+        let key = if self.avs.registry_kind.is_ecdsa() { "signing key" } else { "BLS key" };
+        say(&format!("{key} registered  {}", yes_no(registration_status.key.is_some())));
         for part in &registration_status.allocations {
             // A magnitude of 1e18 is 100%.
             let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
@@ -57,10 +58,13 @@ impl Operator {
 pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     let account = operator.wallet.address();
     say(&format!("operator  {account}"));
+    if let Some(key) = operator.key.address() {
+        say(&format!("signing key  {key}"));
+    }
     // Operators often register before they create the sender's key.
     let separate_sender = tokio::task::block_in_place(|| keys::open_sender(&operator.avs))
         .map(|sender| sender.map(|sender| sender.address()));
-    let mut used_keys = vec![Key::Operator(account), Key::Bls(&operator.bls)];
+    let mut used_keys = vec![Key::Operator(account), operator.key.role()];
     if let Ok(separate_sender) = &separate_sender {
         used_keys.extend(separate_sender.map(Key::Sender));
         let sender = separate_sender.unwrap_or(account);
@@ -90,7 +94,10 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
             say("note: another program published this socket; replace it with `eigenshift operator update-socket`");
         }
     }
-    if let Registry::OperatorSet(set) = operator.avs.registry() {
+    if operator.avs.registry_kind == RegistryKind::EcdsaStakeRegistry {
+        operator.show_stake_registry().await?;
+    }
+    if let Some(set) = operator.avs.registry().tables() {
         operator.show_operator_set(set).await?;
     }
     let mut missing = Vec::new();

@@ -10,6 +10,7 @@ use eigenshift_types::{Address, Bytes, OperatorId, Registry, TableRegistry};
 
 use super::{NotYet, Operator, OperatorError, Shortfall};
 use crate::CliError;
+use crate::keys::SigningKey;
 
 sol! {
     function nameSubmitter(address submitter, bool allowed);
@@ -55,7 +56,10 @@ impl Operator {
         let account = self.wallet.address();
         match self.avs.registry() {
             Registry::OperatorRegistry(_) => return self.own_registry_step().await,
-            Registry::OperatorSet(set) => return self.operator_set_step(set, metadata_url).await,
+            Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
+                return self.operator_set_step(set, metadata_url).await;
+            }
+            Registry::EcdsaStakeRegistry(_) => return self.stake_registry_step(metadata_url).await,
             Registry::Middleware { .. } => {}
         }
         let url = self.public_url()?;
@@ -71,7 +75,7 @@ impl Operator {
             // Registering also overwrites the socket of the quorums that the operator is already in.
             let is_in_use = registration_status.is_registered && is_foreign_socket(&registration_status.socket);
             let socket = if is_in_use { &registration_status.socket } else { url };
-            let request = coordinator.register(account, &self.bls, socket, &missing).await?;
+            let request = coordinator.register(account, self.key.secret()?, socket, &missing).await?;
             return Ok(Some((REGISTER, request)));
         }
         let is_up_to_date = registration_status.socket == url || is_foreign_socket(&registration_status.socket);
@@ -94,7 +98,7 @@ impl Operator {
 
     /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain already has that table.
     pub(super) async fn table_update_request(&self) -> Result<Option<TransactionRequest>, CliError> {
-        let Registry::OperatorSet(set) = self.avs.registry() else {
+        let Some(set) = self.avs.registry().tables() else {
             return Err(OperatorError::NoTables.into());
         };
         Ok(table::update(&self.source, &self.chain, &set).await?)
@@ -110,15 +114,16 @@ impl Operator {
             return Ok(None);
         }
         let digest = registry::pubkey_registration_digest(&self.source, contract, account, head).await?;
-        let key = self.bls.contract_key();
-        let public = self.bls.public_key();
-        let data = registry::register_calldata(&self.bls.sign(digest), &key, &public)?;
+        let secret = self.key.secret()?;
+        let data = registry::register_calldata(&secret.sign(digest), &secret.contract_key(), &secret.public_key())?;
         Ok(Some((REGISTER, TransactionRequest::call(contract, data))))
     }
 
     pub(super) async fn set_contracts(&self, set: TableRegistry) -> Result<OperatorSetContracts<'_>, CliError> {
         let head = self.source.head().await?.block;
-        Ok(OperatorSetContracts::find(&self.source, set, head.hash).await?)
+        let contracts = OperatorSetContracts::find(&self.source, set, head.hash).await?;
+        contracts.check_scheme(self.avs.registry_kind.is_ecdsa()).await?;
+        Ok(contracts)
     }
 
     /// Does the same as `next_step` for an operator set. Once all steps are done, the next operator table includes the operator.
@@ -135,7 +140,13 @@ impl Operator {
             return Ok(Some(("become an operator of EigenLayer", contracts.become_operator(metadata_url))));
         }
         if registration_status.key.is_none() {
-            return Ok(Some(("register the BLS key", contracts.register_key(account, &self.bls).await?)));
+            let request = match &self.key {
+                SigningKey::Local(secret) => contracts.register_key(account, secret).await?,
+                SigningKey::Remote(signer) => contracts.register_ecdsa_key(account, signer.as_ref()).await?,
+            };
+            let what =
+                if self.avs.registry_kind.is_ecdsa() { "register the signing key" } else { "register the BLS key" };
+            return Ok(Some((what, request)));
         }
         if registration_status.allocations.is_empty() {
             return Err(OperatorError::NoStrategies.into());
@@ -179,7 +190,11 @@ impl Operator {
             Registry::OperatorRegistry(address) => {
                 return Ok(Some(TransactionRequest::call(address, registry::deregister_calldata())));
             }
-            Registry::OperatorSet(set) => {
+            Registry::EcdsaStakeRegistry(_) => {
+                let is_registered = self.stake_status().await?.is_registered;
+                return Ok(Some(self.stake_contracts().await?.deregister()).filter(|_| is_registered));
+            }
+            Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
                 let contracts = self.set_contracts(set).await?;
                 let account = self.wallet.address();
                 let head = self.source.head().await?.block.hash;
@@ -207,10 +222,11 @@ impl Operator {
         Ok((mapped_operator != self.wallet.address()).then(|| TransactionRequest::call(contract, calldata)))
     }
 
-    /// Fails if the registry has another BLS key for the operator: the AVS would reject all of this node's responses.
+    /// Fails if the registry has another key for the operator: the AVS would reject all of this node's responses.
     fn check_key(&self, registered: Option<OperatorId>) -> Result<(), CliError> {
-        match registered.filter(|key| *key != self.bls.contract_key().operator_id()) {
+        match registered.filter(|key| *key != self.key.contract_key().operator_id()) {
             None => Ok(()),
+            Some(_) if self.avs.registry_kind.is_ecdsa() => Err(OperatorError::OtherEcdsaKey.into()),
             Some(key) => Err(OperatorError::OtherBlsKey(key).into()),
         }
     }

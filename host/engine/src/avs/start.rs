@@ -142,7 +142,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let open_file = move || EvidenceStore::open(&evidence_env, &evidence_path);
     let evidence = Arc::new(io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??);
     let key = bls.clone();
-    let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
+    let account = wallet.address();
+    let operator_id =
+        options.bls_pool.run(move || key.contract_key().id_in_set(account)).await.map_err(|_| StartError::Closed)?;
     let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
     let nonces = host.nonces(service.chain_id, sender.address());
     let started_with = options.callbacks.bundle_digest();
@@ -155,7 +157,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         operator_id,
         ledger: LedgerClient::new(replica.clone(), group.clone(), env.clone(), node_key, identity),
         group,
-        operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source),
+        operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source, replica.clone()),
         chain: options.chain,
         guard: guard.clone(),
         // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_types::logic::{CallError, Observation, Signable, Task};
-use eigenshift_types::{B256, ResponseKey, TaskSpec, signed_digest};
+use eigenshift_types::{B256, ResponseKey, SigningDomain, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -27,7 +27,7 @@ const MAX_QUEUED_SAMPLES: usize = 64;
 struct Sample {
     task: Task,
     seen: Vec<Observation>,
-    table_time: Option<u32>,
+    domain: SigningDomain,
     bundle: B256,
     responses: BTreeSet<(ResponseKey, B256)>,
 }
@@ -96,9 +96,9 @@ impl Shadows {
             return;
         }
         let responses = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
-        let table_time = spec.table_time;
+        let domain = ctx.signing_domain(spec);
         let bundle = spec.bundle_digest;
-        let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), table_time, bundle, responses };
+        let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), domain, bundle, responses };
         if self.samples.try_send(sample).is_err() {
             ctx.counters.count("shadow", "left-out");
         }
@@ -140,7 +140,7 @@ fn difference(sample: &Sample, responses: Result<Vec<Signable>, CallError>) -> R
     let index = sample.task.index;
     let responses: BTreeSet<(ResponseKey, B256)> = match responses {
         Ok(responses) => {
-            let signed = |response: Signable| (response.key, signed_digest(sample.table_time, response.digest));
+            let signed = |response: Signable| (response.key, sample.domain.signed_digest(response.digest));
             responses.into_iter().map(signed).collect()
         }
         Err(error @ (CallError::Busy | CallError::Deadline | CallError::Internal(_) | CallError::RetryAfter(_))) => {
@@ -203,7 +203,7 @@ mod tests {
             reference_time: 0,
         };
         let responses = responses.iter().map(|response| (response.key.clone(), response.digest)).collect();
-        Sample { task, seen: Vec::new(), table_time: None, bundle: B256::ZERO, responses }
+        Sample { task, seen: Vec::new(), domain: SigningDomain::Plain, bundle: B256::ZERO, responses }
     }
 
     #[test]

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eigenshift_aggregation::Operators;
+use eigenshift_chain::registry::stake;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{Chain, Error, Header, registry};
-use eigenshift_ledger::Settings;
+use eigenshift_ledger::{Settings, State};
 use eigenshift_types::{Address, B256, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
+
+use crate::Replica;
 
 /// Capacity of each cache. The oldest entry is evicted first.
 const MAX_CACHED: usize = 32;
@@ -50,6 +53,12 @@ pub(crate) fn missing_stake(
     })
 }
 
+/// The accounts of the members and of the latest logged set. They usually spare a stake registry's reader the search for events.
+fn known_accounts(state: &State) -> Vec<Address> {
+    let logged = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().flat_map(|set| &set.operators);
+    state.members.values().map(|member| member.operator()).chain(logged.map(|record| record.address)).collect()
+}
+
 /// The operators that may respond to a task.
 pub(crate) struct TaskOperators {
     pub set: Arc<OperatorSet>,
@@ -66,13 +75,23 @@ pub(crate) struct OperatorSets {
     by_location: Cache<(Address, B256), OperatorSet>,
     /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
     latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
+    stake_registry: stake::Reader,
+    replica: Replica,
     /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Operators>,
 }
 
 impl OperatorSets {
-    pub fn new(chain: Arc<dyn Chain>, source: Arc<dyn Chain>) -> Self {
-        Self { chain, source, by_location: Mutex::default(), latest_reply: Mutex::default(), decoded: Mutex::default() }
+    pub fn new(chain: Arc<dyn Chain>, source: Arc<dyn Chain>, replica: Replica) -> Self {
+        Self {
+            chain,
+            source,
+            replica,
+            stake_registry: stake::Reader::default(),
+            by_location: Mutex::default(),
+            latest_reply: Mutex::default(),
+            decoded: Mutex::default(),
+        }
     }
 
     /// Whether an account is currently registered as an operator.
@@ -89,11 +108,10 @@ impl OperatorSets {
     /// Reads the operators that may respond to a task with this reference block.
     pub async fn at(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
         let quorums = &settings.quorums.numbers;
-        if let Registry::OperatorSet(registry) = &settings.registry {
-            let table = table::newest(self.chain.as_ref(), registry, block.block.hash).await?;
-            let usable = table.filter(|table| !table.is_disabled && !table.is_stale(block.timestamp));
-            let table = usable.ok_or(Error::NoTable)?;
-            let set = self.read_table(registry, &table).await?;
+        if let Some(registry) = settings.registry.tables() {
+            let table =
+                table::usable(self.chain.as_ref(), &settings.registry, block.block.hash, block.timestamp).await?;
+            let set = self.read_table(&registry, &table).await?;
             let has_quorum = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
             if !quorums.iter().all(has_quorum) {
                 return Err(Error::InvalidInput(format!(
@@ -106,6 +124,12 @@ impl OperatorSets {
         let key = (settings.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
         if let Some(set) = find(&self.by_location, &key).filter(has_quorums) {
+            return Ok(TaskOperators { set, table_time: None });
+        }
+        if let Registry::EcdsaStakeRegistry(registry) = &settings.registry {
+            let hints = self.replica.read(known_accounts);
+            let set = Arc::new(self.stake_registry.operators(self.chain.as_ref(), registry, hints, block.block).await?);
+            insert(&self.by_location, key, &set);
             return Ok(TaskOperators { set, table_time: None });
         }
         let reply =

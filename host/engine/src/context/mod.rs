@@ -14,7 +14,7 @@ use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_types::{Address, NodeId, OperatorId, Service, TaskIndex, TaskSpec, logic};
+use eigenshift_types::{Address, NodeId, OperatorId, Service, SigningDomain, TaskIndex, TaskSpec, logic};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -199,6 +199,12 @@ impl AvsContext {
     /// Reads one of the cluster's settings. Returns the type's default while this node has no settings yet.
     pub fn setting<T: Default>(&self, value: impl FnOnce(&Settings) -> T) -> T {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
+    }
+
+    /// What the host adds to the digests of a task before operators sign them.
+    pub fn signing_domain(&self, spec: &TaskSpec) -> SigningDomain {
+        let domain = self.setting(|settings| Some(SigningDomain::of(&settings.registry, spec.table_time)));
+        domain.unwrap_or(SigningDomain::of_bls(spec.table_time))
     }
 
     /// The operators whose nodes receive the Raft log from this leader. Includes members that are marked down only because they cannot be

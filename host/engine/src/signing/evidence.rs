@@ -101,7 +101,7 @@ mod tests {
             task,
             key: ResponseKey::new(b"k".to_vec()).unwrap(),
             operator: OperatorId(B256::repeat_byte(operator)),
-            curve: Curve::Bn254,
+            scheme: Curve::Bn254.into(),
             public_key: Bytes::new(),
             first: answer(1),
             second: answer(2),

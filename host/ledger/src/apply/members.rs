@@ -310,6 +310,10 @@ fn check_replacement(
     if current.ledger_version >= 3 && settings.ledger_version < current.ledger_version {
         return Err(Refusal::InvalidSettings { why: "the ledger version cannot go back" });
     }
+    // The registry's address is part of what ECDSA keys sign, so open tasks would become invalid.
+    if settings.registry != current.registry && [settings, current].iter().any(|any| any.registry.kind().is_ecdsa()) {
+        return Err(Refusal::InvalidSettings { why: "a cluster cannot change from or to an ECDSA registry" });
+    }
     if settings.curve != current.curve {
         return Err(Refusal::InvalidSettings { why: "the curve cannot change within an epoch" });
     }

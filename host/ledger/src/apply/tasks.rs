@@ -36,7 +36,7 @@ pub(super) fn operator_set(
     }
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
-    cache.check(&set, settings.curve).map_err(|error| Refusal::InvalidOperatorSet { why: error.to_string() })?;
+    cache.check(&set, settings.scheme()).map_err(|error| Refusal::InvalidOperatorSet { why: error.to_string() })?;
     // Every stake change on chain yields a new set, and every retained task pins its set. Evict the oldest ended tasks to free a slot.
     while state.sets.len() >= MAX_SETS && forget_oldest_task(state) {}
     if state.sets.len() >= MAX_SETS {

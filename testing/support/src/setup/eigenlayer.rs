@@ -12,8 +12,11 @@ use super::packages;
 use super::workspace::{self, Workspace};
 
 /// The packages, with the folder that has the contracts and the name that tests use.
-const PACKAGES: [(&str, &str, &str); 2] =
-    [("eigenlayer-contract-deployer", "src/bindings", "middleware"), ("newton-utils", "src/slashing", "core")];
+const PACKAGES: [(&str, &str, &str); 3] = [
+    ("eigenlayer-contract-deployer", "src/bindings", "middleware"),
+    ("newton-utils", "src/slashing", "core"),
+    ("newton-utils", "src/rewardsv2/middleware", "m2"),
+];
 
 /// The artifact of the only contract that needs linking.
 const COORDINATOR: &str = "SlashingRegistryCoordinator";

@@ -13,7 +13,6 @@ use eigenshift_ledger::state::first_index;
 use eigenshift_types::logic::{AggregateKey, Blame, PeerResponse, ProcessError};
 use eigenshift_types::{
     B256, Certificate, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256,
-    signed_digest,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -415,7 +414,9 @@ impl Collector {
             });
         };
         let derived = match catch_panic(logic.on_leader_process_task_response(&task, &response)).await {
-            Ok(derived) => Ok(AggregateKey { digest: signed_digest(spec.table_time, derived.digest), ..derived }),
+            Ok(derived) => {
+                Ok(AggregateKey { digest: self.ctx.signing_domain(spec).signed_digest(derived.digest), ..derived })
+            }
             Err(ProcessError::Rejected { code, message }) => Err(Rejection::Plugin { code, message }),
             Err(ProcessError::Call(error)) => {
                 let payload = error.blame() == Blame::Plugin;

@@ -1,7 +1,7 @@
 //! Checks a certificate's payload against this node's own plugin.
 
 use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
-use eigenshift_types::{Certificate, TaskSpec, signed_digest};
+use eigenshift_types::{Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::signer::DryRunSigner;
@@ -31,15 +31,20 @@ pub(crate) async fn certificate_fault(
     {
         return Ok(None);
     }
-    Ok(fault(spec, certificate, &derived))
+    Ok(fault(spec, ctx.signing_domain(spec), certificate, &derived))
 }
 
 /// What is wrong with a certificate, given what this node's plugin derives from its payload.
-fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateKey, ProcessError>) -> Option<String> {
+fn fault(
+    spec: &TaskSpec,
+    domain: SigningDomain,
+    certificate: &Certificate,
+    derived: &Result<AggregateKey, ProcessError>,
+) -> Option<String> {
     let key = &certificate.key;
     match derived {
         Ok(derived) => {
-            let digest = signed_digest(spec.table_time, derived.digest);
+            let digest = domain.signed_digest(derived.digest);
             ((derived.task_index, &derived.key, digest) != (spec.index, key, certificate.digest))
                 .then(|| format!("the payload of key {key} yields key {} and digest {digest}", derived.key))
         }
@@ -63,7 +68,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, false));
         let spec = sim.spec(0);
         let certificate = sim.certificate(0, "k", &[0, 1, 2], 1);
-        let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
+        let is_wrong = |derived| fault(&spec, SigningDomain::Plain, &certificate, &derived).is_some();
         let derived =
             |task_index, name, number| Ok(AggregateKey { task_index, key: key(name), digest: digest(number) });
         assert_eq!(

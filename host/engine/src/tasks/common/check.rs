@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_bls::Curve;
+use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
@@ -95,21 +95,25 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
 }
 
 /// Checks the task's reference block and operator set against this node's own RPC endpoint, and that this operator is in the set. `account`
-/// is the operator's account, and `curve` is the curve of its BLS key.
+/// is the operator's account, and `scheme` is that of its signing key.
 pub(crate) async fn check_against_chain(
     ctx: &AvsContext,
     task: &Task,
-    curve: Curve,
+    scheme: Scheme,
     account: Address,
 ) -> Result<(), NoResponse> {
-    let cluster_curve = ctx.setting(|settings| settings.curve);
-    if cluster_curve != curve {
+    let cluster_scheme = ctx.setting(Settings::scheme);
+    if cluster_scheme != scheme {
         return Err(NoResponse::Final(format!(
-            "the cluster uses {cluster_curve}, but this node's BLS key uses {curve}: configure the operator's key for the cluster's curve"
+            "the cluster uses {cluster_scheme}, but this node's signing key uses {scheme}: configure the operator's key for the cluster's scheme"
         )));
     }
     match check_operator_set(ctx, &task.spec).await?.by_address(account) {
         Some(record) if record.id == ctx.operator_id => Ok(()),
+        Some(record) if scheme == Scheme::Ecdsa => Err(NoResponse::Final(format!(
+            "at the task's block, the registry has a different signing key for this operator, {}",
+            record.g1
+        ))),
         Some(record) => {
             Err(NoResponse::Final(format!("the registry has a different BLS key for this operator, id {}", record.id)))
         }

@@ -138,13 +138,13 @@ impl Responder {
                 self.origins.recheck_signed(task, logic.as_ref()).await?;
             }
             // This node signed these responses before a restart. Do not call the plugin again: it might return a different result.
-            return self.keys.complete(ctx, stored).await.map_err(NoResponse::later);
+            return self.keys.complete(ctx, &task.spec, stored).await.map_err(NoResponse::later);
         }
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
         for block in &event_blocks {
             check_reorged_out(&*ctx.chain, *block).await?;
         }
-        check_against_chain(ctx, task, self.keys.bls.curve(), self.account).await?;
+        check_against_chain(ctx, task, self.keys.bls.scheme(), self.account).await?;
         self.origins.check(task, logic.as_ref(), creator).await?;
         if let Some(observer) = logic.observer() {
             self.observing.check(task, observer, arrived).await?;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use eigenshift_bls::Scheme;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::{self, CallError, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{BlockRef, Bytes, signed_digest};
+use eigenshift_types::{BlockRef, Bytes, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
@@ -14,10 +15,10 @@ use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::guard::{Guard, GuardError, GuardedTask, SignedResponse};
 
-/// Timeout of a request to a remote BLS signer.
+/// Timeout of a request to a remote signer.
 const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The operator's BLS key, and the signing guard that prevents double signing. Cheap to clone.
+/// The operator's signing key, and the signing guard that prevents double signing. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SigningKeys {
     pub bls: BlsKey,
@@ -34,7 +35,7 @@ pub(crate) struct TaskSigner {
     guarded: GuardedTask,
     /// See [`Guard::record`](crate::signing::guard::Guard::record).
     dropped: Vec<BlockRef>,
-    table_time: Option<u32>,
+    spec: TaskSpec,
     task: logic::Task,
     logic: Arc<dyn Callbacks>,
 }
@@ -57,8 +58,7 @@ impl TaskSigner {
         dropped: Vec<BlockRef>,
     ) -> Self {
         let guarded = GuardedTask::of(task);
-        let table_time = task.spec.table_time;
-        Self { guarded, dropped, table_time, task: ctx.task(&task.spec), ctx, keys, logic }
+        Self { guarded, dropped, spec: task.spec.clone(), task: ctx.task(&task.spec), ctx, keys, logic }
     }
 
     pub async fn sign_all(&self, responses: Vec<Signable>) -> Result<Vec<SignedResponse>, SignError> {
@@ -71,10 +71,16 @@ impl TaskSigner {
             self.check(response).await?;
         }
         let bls = self.keys.bls.clone();
-        let table_time = self.table_time;
+        let domain = ctx.signing_domain(&self.spec);
+        // Whatever the ledger says, an ECDSA key never signs a digest that the plugin chose freely.
+        if (bls.scheme() == Scheme::Ecdsa) != domain.is_ecdsa() {
+            return Err(SignError::Call(CallError::Unavailable(
+                "the signing key is not of the cluster's scheme".to_owned(),
+            )));
+        }
         let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
-                let digest = signed_digest(table_time, response.digest);
+                let digest = domain.signed_digest(response.digest);
                 let Signable { key, payload, extension, .. } = response;
                 // A remote signer must not see the digest before the signing guard has persisted it.
                 let signature = if let BlsKey::Here(bls) = &bls { bls.sign(digest).encode() } else { Bytes::new() };
@@ -88,7 +94,7 @@ impl TaskSigner {
         let dropped = self.dropped.clone();
         let record = signed.clone();
         ctx.io_pool.run(move || guard.record(task, &record, &dropped)).await.map_err(|_| GuardError::Closed)??;
-        self.keys.complete(ctx, signed).await.map_err(SignError::Call)
+        self.keys.complete(ctx, &self.spec, signed).await.map_err(SignError::Call)
     }
 
     async fn check(&self, response: &Signable) -> Result<(), SignError> {
@@ -111,19 +117,25 @@ impl TaskSigner {
 }
 
 impl SigningKeys {
-    /// Adds missing signatures to stored responses. The signing guard need not store signatures, because BLS signatures are deterministic.
+    /// Adds missing signatures to stored responses. The signing guard need not store signatures, because it has fixed the digests.
     pub(crate) async fn complete(
         &self,
         ctx: &AvsContext,
+        spec: &TaskSpec,
         mut stored: Vec<SignedResponse>,
     ) -> Result<Vec<SignedResponse>, CallError> {
-        let signer_error = |why: &str| CallError::Unavailable(format!("the BLS signer failed: {why}"));
+        let is_ecdsa = self.bls.scheme() == Scheme::Ecdsa;
+        let name = if is_ecdsa { "ECDSA" } else { "BLS" };
+        let signer_error = |why: &str| CallError::Unavailable(format!("the {name} signer failed: {why}"));
         for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
             let digest = response.digest;
+            let message = if is_ecdsa { Some(signed_message(ctx, spec, response).await?) } else { None };
             let signature = match self.bls.clone() {
                 BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
                 BlsKey::Elsewhere(signer) => {
-                    let reply = ctx.env.timeout(SIGNER_TIMEOUT, signer.sign(digest)).await;
+                    let request =
+                        message.as_ref().map_or_else(|| signer.sign(digest), |message| signer.sign_message(message));
+                    let reply = ctx.env.timeout(SIGNER_TIMEOUT, request).await;
                     let signature =
                         reply.ok_or_else(|| signer_error("no reply within 3 s"))?.map_err(|why| signer_error(&why))?;
                     let verify_signature = move || {
@@ -138,4 +150,24 @@ impl SigningKeys {
         }
         Ok(stored)
     }
+}
+
+/// Returns the message whose hash is the stored digest. The signing guard stores only the digest, so the plugin derives its part again.
+async fn signed_message(ctx: &AvsContext, spec: &TaskSpec, stored: &SignedResponse) -> Result<Vec<u8>, CallError> {
+    let unavailable = |why: &str| CallError::Unavailable(why.to_owned());
+    let logic = ctx.logic_of(spec).ok_or_else(|| unavailable("the task's bundle is not loaded yet"))?;
+    let own = PeerResponse {
+        operator_id: ctx.operator_id,
+        payload: stored.payload.clone(),
+        extension: stored.extension.clone(),
+    };
+    let domain = ctx.signing_domain(spec);
+    let message = match catch_panic(logic.on_leader_process_task_response(&ctx.task(spec), &own)).await {
+        Err(ProcessError::Call(error)) => return Err(error),
+        Ok(derived) if domain.is_ecdsa() && domain.signed_digest(derived.digest) == stored.digest => {
+            domain.preimage(derived.digest)
+        }
+        Ok(_) | Err(ProcessError::Rejected { .. }) => None,
+    };
+    message.ok_or_else(|| unavailable("the plugin no longer derives the digest that the signing guard holds"))
 }

@@ -22,9 +22,7 @@ use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
-use eigenshift_types::{
-    B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
-};
+use eigenshift_types::{B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec};
 use parking_lot::Mutex;
 use tracing::Instrument;
 
@@ -305,7 +303,7 @@ async fn contradicts_observations(
     }
     let own_responses = answer(logic, &ctx.task(spec), &ctx.observations(spec), &DryRunSigner).await;
     own_responses.is_ok_and(|responses| {
-        responses.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest)
+        responses.iter().all(|own| ctx.signing_domain(spec).signed_digest(own.digest) != certificate.digest)
     })
 }
 

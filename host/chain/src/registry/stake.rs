@@ -1,0 +1,170 @@
+//! Reads the operators of an `ECDSAStakeRegistry`.
+//!
+//! The contract has no list of operators, but it knows their total weight. So a list is complete as soon as its weights add up to the total.
+//! A [`Reader`] starts with the accounts that it already knows, and searches the contract's events, newest first, only while weight is
+//! missing. Operators without weight are not in a set, so every node reads the same set, whatever it knew before.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use alloy_primitives::{Address, B256, U256};
+use alloy_sol_types::{SolCall, SolEvent, sol};
+use eigenshift_types::{BlockRef, OperatorSet, StakeRegistry};
+use tokio::sync::Mutex;
+
+use super::state::RegistryState;
+use super::{MAX_OPERATORS, ecdsa, no_registry, run_reader};
+use crate::{Chain, Error, LogFilter};
+
+const READER: &str = include_str!("../../../../contracts/readers/out/StakeReader.json");
+
+/// Accounts in one call. Each costs about 15,000 gas, and endpoints allow at least 25 million.
+const ACCOUNTS_PER_CALL: usize = 256;
+
+/// The search starts with a short range, because a missing operator has usually just registered. Each step doubles the range.
+const MIN_SEARCH_BLOCKS: u64 = 64;
+const MAX_SEARCH_BLOCKS: u64 = 16_384;
+
+sol! {
+    struct Operator { address key; uint256 weight; }
+    function stakes(address registry, address[] accounts) external view returns (Operator[] found, uint256 total);
+
+    event OperatorWeightUpdated(address indexed operator, uint256 oldWeight, uint256 newWeight);
+}
+
+/// The latest checkpoints of some accounts.
+#[derive(Default)]
+pub(super) struct Checkpoints {
+    pub(super) accounts: BTreeMap<Address, Operator>,
+    pub(super) total: U256,
+}
+
+impl Checkpoints {
+    /// Adds the accounts that are not known yet. Always reads the total.
+    pub(super) async fn read(
+        &mut self,
+        chain: &dyn Chain,
+        registry: Address,
+        accounts: &BTreeSet<Address>,
+        at: B256,
+    ) -> Result<(), Error> {
+        let new: Vec<Address> =
+            accounts.iter().filter(|account| !self.accounts.contains_key(*account)).copied().collect();
+        for accounts in new.chunks(ACCOUNTS_PER_CALL).chain(new.is_empty().then_some(&[][..])) {
+            let output = run_reader(chain, READER, &stakesCall { registry, accounts: accounts.to_vec() }, at).await?;
+            let reply = stakesCall::abi_decode_returns_validate(&output)
+                .ok()
+                .filter(|reply| reply.found.len() == accounts.len());
+            let reply = reply.ok_or_else(|| no_registry::<stakesCall>(registry))?;
+            self.total = reply.total;
+            self.accounts.extend(accounts.iter().copied().zip(reply.found));
+        }
+        Ok(())
+    }
+
+    fn sum(&self) -> U256 {
+        self.accounts.values().fold(U256::ZERO, |sum, operator| sum.saturating_add(operator.weight))
+    }
+
+    fn is_complete(&self) -> bool {
+        self.sum() >= self.total
+    }
+
+    fn staked(&self) -> impl Iterator<Item = (&Address, &Operator)> {
+        self.accounts.iter().filter(|(_, operator)| !operator.weight.is_zero())
+    }
+}
+
+/// Reads operator sets from one stake registry. Remembers what it has found, so that most reads take one request.
+#[derive(Default)]
+pub struct Reader {
+    /// Accounts that had weight in an earlier read.
+    known: parking_lot::Mutex<BTreeSet<Address>>,
+    /// The oldest block that an interrupted search has covered. The lock lets one search run at a time.
+    searched: Mutex<Option<u64>>,
+}
+
+impl Reader {
+    /// Reads the operators after the block `at`. `hints` are accounts that probably have weight; wrong ones cost only time.
+    pub async fn operators(
+        &self,
+        chain: &dyn Chain,
+        registry: &StakeRegistry,
+        hints: impl IntoIterator<Item = Address>,
+        at: BlockRef,
+    ) -> Result<OperatorSet, Error> {
+        let mut candidates = self.known.lock().clone();
+        candidates.extend(hints);
+        let mut found = Checkpoints::default();
+        found.read(chain, registry.address, &candidates, at.hash).await?;
+        if !found.is_complete() {
+            self.search(chain, registry, &mut found, at).await?;
+        }
+        if found.sum() != found.total {
+            return Err(Error::MissingWeight { found: found.sum(), total: found.total, block: registry.block });
+        }
+        self.remember(&found);
+        let record = |(account, operator): (&Address, &Operator)| {
+            ecdsa::record(*account, operator.key, vec![operator.weight.into()])
+        };
+        ecdsa::operator_set(found.staked().map(record).collect(), &[0], at)
+    }
+
+    fn remember(&self, found: &Checkpoints) {
+        let mut known = self.known.lock();
+        // Former operators stay, because a task may refer to an older block.
+        if known.len() > 2 * MAX_OPERATORS {
+            known.clear();
+        }
+        known.extend(found.staked().map(|(account, _)| *account));
+    }
+
+    /// Searches the events until `found` is complete. A caller may time out on a long history, so the search resumes where the last one was
+    /// interrupted, and checks the newer blocks last.
+    async fn search(
+        &self,
+        chain: &dyn Chain,
+        registry: &StakeRegistry,
+        found: &mut Checkpoints,
+        at: BlockRef,
+    ) -> Result<(), Error> {
+        let mut searched = self.searched.lock().await;
+        // Another search may have finished while this one waited for the lock.
+        let known = self.known.lock().clone();
+        found.read(chain, registry.address, &known, at.hash).await?;
+        let resumed = searched.and_then(|block| block.checked_sub(1)).filter(|end| *end < at.number);
+        let ranges = match resumed {
+            Some(end) => vec![(registry.block, end), (end + 1, at.number)],
+            None => vec![(registry.block, at.number)],
+        };
+        for (first, last) in ranges {
+            let mut blocks = MIN_SEARCH_BLOCKS;
+            let mut next = Some(last);
+            while let Some(to) = next.filter(|to| *to >= first && !found.is_complete()) {
+                let from = to.saturating_sub(blocks - 1).max(first);
+                let filter = LogFilter {
+                    address: registry.address,
+                    topics0: vec![OperatorWeightUpdated::SIGNATURE_HASH],
+                    from,
+                    to,
+                };
+                let events = match chain.logs(&filter).await {
+                    Err(Error::TooLarge { .. }) if blocks > 1 => {
+                        blocks = blocks.div_ceil(4);
+                        continue;
+                    }
+                    events => events?,
+                };
+                let accounts =
+                    events.iter().filter_map(|event| event.topics.get(1)).map(|topic| Address::from_word(*topic));
+                found.read(chain, registry.address, &accounts.collect(), at.hash).await?;
+                RegistryState::check_size(found.staked().count())?;
+                self.remember(found);
+                *searched = Some(from);
+                blocks = (blocks * 2).min(MAX_SEARCH_BLOCKS);
+                next = from.checked_sub(1);
+            }
+        }
+        *searched = None;
+        Ok(())
+    }
+}
