@@ -51,6 +51,13 @@ pub struct Guest {
 
 const GUESTS: &[Guest] = &[
     Guest {
+        name: "hello-world",
+        imports: &["chain", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission"],
+        leftover: None,
+    },
+    Guest {
         name: "http-bridge",
         imports: &["config", "http", "log"],
         unused: &["chain"],
