@@ -4,6 +4,7 @@
 //! - [`code`]: the contracts' creation code, which `cargo xtask` takes from packages.
 //! - [`core`]: staking: delegation, strategies, allocations.
 //! - [`middleware`]: an AVS on the middleware: registry coordinator, service manager, task manager.
+//! - [`stake`]: an AVS of Hello World's shape, with an ECDSA stake registry.
 //! - [`tables`]: an AVS with operator sets, and the transport of their tables.
 //!
 //! # Not here
@@ -14,8 +15,10 @@
 pub mod code;
 pub mod core;
 pub mod middleware;
+pub mod stake;
 pub mod tables;
 
 pub use code::Contracts;
 pub use core::Core;
 pub use middleware::{Middleware, Quorum};
+pub use stake::StakeAvs;

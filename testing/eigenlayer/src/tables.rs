@@ -13,13 +13,15 @@ use eigenshift_chain::registry::table::{self, SetTable};
 use eigenshift_types::{Stake, TableRegistry, certificate_digest};
 
 use crate::Core;
-use crate::code::{Deployer, NOBODY};
+use crate::code::Deployer;
 use crate::core::VERSION;
 
 const AVS: &str = include_str!("../contracts/out/TableAvs.json");
 
 /// The curve BN254 in `KeyRegistrar`.
 const BN254: u8 = 2;
+/// ECDSA keys in `KeyRegistrar`.
+const ECDSA: u8 = 1;
 
 /// All weight of the Generator must sign a global root, in basis points.
 const WHOLE: u16 = 10_000;
@@ -127,7 +129,8 @@ impl Source {
         let set = || abi::OperatorSet { avs, id };
         let params = vec![abi::CreateSetParams { id, strategies }];
         deployer.send(self.core.allocations, &abi::createOperatorSetsCall { avs, params }).await;
-        deployer.send(self.keys, &abi::configureOperatorSetCall { set: set(), curve: BN254 }).await;
+        let curve = if verifier.verifier == verifier.ecdsa { ECDSA } else { BN254 };
+        deployer.send(self.keys, &abi::configureOperatorSetCall { set: set(), curve }).await;
         let config = abi::OperatorSetConfig { owner: avs, maxStalenessPeriod: max_staleness };
         let reserve = abi::createGenerationReservationCall { set: set(), calculator: self.avs, config };
         deployer.send(self.registry, &reserve).await;
@@ -152,8 +155,10 @@ impl Source {
 pub struct Verifier {
     /// `OperatorTableUpdater`.
     pub updater: Address,
-    /// `BN254CertificateVerifier`.
+    /// `BN254CertificateVerifier`, or the other one after [`Verifier::for_ecdsa`].
     pub verifier: Address,
+    /// `ECDSACertificateVerifier`.
+    ecdsa: Address,
 }
 
 /// The key of the Generator, the only account that signs global roots.
@@ -168,8 +173,8 @@ impl Verifier {
         let updater = deployer.proxy().await;
         let pauser = deployer.create("middleware/PauserRegistry", &[], (vec![owner], owner)).await;
         let verifier = deployer.create("core/BN254CertificateVerifier", &[], (updater, version.clone())).await;
-        // Nothing here has ECDSA keys.
-        let new = deployer.create("core/OperatorTableUpdater", &[], (verifier, NOBODY, pauser, version)).await;
+        let ecdsa = deployer.create("core/ECDSACertificateVerifier", &[], (updater, version.clone())).await;
+        let new = deployer.create("core/OperatorTableUpdater", &[], (verifier, ecdsa, pauser, version)).await;
         let key = generator().g1();
         let initialize = updater::initializeCall {
             owner,
@@ -185,7 +190,13 @@ impl Verifier {
             },
         };
         deployer.fill(updater, new, Some(initialize.abi_encode())).await;
-        Self { updater, verifier }
+        Self { updater, verifier, ecdsa }
+    }
+
+    /// Selects the verifier for ECDSA keys. Sets that are created for the result have such keys.
+    #[must_use]
+    pub const fn for_ecdsa(self) -> Self {
+        Self { verifier: self.ecdsa, ..self }
     }
 
     /// Disables the global root of a time, as EigenLayer does for a wrong root.

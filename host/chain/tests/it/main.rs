@@ -9,6 +9,7 @@
 
 mod anvil;
 mod connections;
+mod ecdsa;
 mod eigenlayer;
 mod embedded;
 mod endpoint;

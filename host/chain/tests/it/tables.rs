@@ -239,7 +239,7 @@ async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
     let table = avs.table(&set).await;
     assert_eq!(table.time, time);
     let at = far.head().await.hash;
-    assert_eq!(table::newest(far.chain(), &far_set, at).await.unwrap(), Some(table));
+    assert_eq!(table::newest(far.chain(), &far_set, at).await.unwrap(), Some(table.clone()));
     let operators = avs.operators(&set, &table).await;
     let certificate = avs.certificate(&set, &[1]).await;
     assert_eq!(avs.check(&set, &certificate, 6_000).await, Ok(true));
@@ -253,7 +253,7 @@ async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
 
     // The operators of the old table are not those of the newest block.
     let head = avs.world.head().await.hash;
-    assert_eq!(table::of_time(avs.world.chain(), &set, time, head).await.unwrap(), Some(table));
+    assert_eq!(table::of_time(avs.world.chain(), &set, time, head).await.unwrap(), Some(table.clone()));
     assert_eq!(table::of_time(avs.world.chain(), &set, time - 1, head).await.unwrap(), None);
     let again = avs.operators(&set, &table).await;
     assert_eq!((again.digest, again.block.number), (operators.digest, table.source_block));
