@@ -10,7 +10,7 @@
 //! | `setup` | `setup` | builds or finds plugins, anvil and EigenLayer's contracts |
 //! | `process` | `setup` | child processes, free ports, and a limit on concurrent clusters |
 //! | `ledger` | `ledger` | a ledger of four operators, without Raft |
-//! | `chain` | `chain` | a scripted JSON-RPC endpoint, and anvil |
+//! | `chain` | `chain` | a scripted JSON-RPC endpoint, a mock web3signer, and anvil |
 //! | `sandbox` | `sandbox` | hand-written components, plugin hosts, and the table of attacks |
 //! | `cluster` | `cluster` | clusters of nodes in this process |
 //!

@@ -1,5 +1,4 @@
-//! The client for web3signer, against a mock that follows web3signer's source: `Eth1SignForIdentifierHandler`,
-//! `PublicKeysListHandler`, `CredentialSigner`, `SecpArtifactSignature` and `HostAllowListHandler`.
+//! The client for web3signer, against a mock and the examples in web3signer's documentation.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,10 +8,10 @@ use alloy_primitives::{Address, Signature, U256, address, hex, keccak256};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Elsewhere, Error, Signer, TransactionRequest, Wallet, Web3Signer};
 use eigenshift_env::Env;
+use eigenshift_testing::chain::web3signer::{LIST, reply, serve};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpSocket};
+use serde_json::json;
+use tokio::net::TcpSocket;
 
 use crate::world::{Blocks, World};
 
@@ -33,49 +32,13 @@ const DOCUMENTED_KEY: &str = "0x8f9f6d21603e5b5c0d7cd41ae41774709d6d934a8cb16ee8
                               6161733b7e4e35d7b1297154beaf32d9eecf2ffde14ebcbaf06913644710ab64";
 
 const PASSWORD: &str = "password-of-the-proxy";
-const LIST: &str = "GET /api/v1/eth1/publicKeys";
 
 /// Replies to a request, given as method and path, with status and body.
 fn web3signer(request: &str, body: &str) -> (u16, String) {
     if request == LIST {
         return (200, json!([DOCUMENTED_KEY, KEY]).to_string());
     }
-    if request != format!("POST /api/v1/eth1/sign/{KEY}") {
-        return (404, "Not Found".to_owned());
-    }
-    let body: Value = serde_json::from_str(body).unwrap();
-    let Some(data) = body["data"].as_str().and_then(|data| hex::decode(data).ok()) else {
-        return (400, "Bad Request".to_owned());
-    };
-    (200, Wallet::from_hex(SECRET).unwrap().sign_hash(keccak256(data)).unwrap().to_string())
-}
-
-/// Listens on a free loopback port until the runtime ends.
-async fn serve(handler: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            let mut stream = BufReader::new(stream);
-            let mut head = String::new();
-            while !head.ends_with("\r\n\r\n") {
-                assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
-            }
-            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-            let mut body = vec![0_u8; length.unwrap_or("0").parse().unwrap()];
-            stream.read_exact(&mut body).await.unwrap();
-            let (status, text) = handler(head.split_once(" HTTP/").unwrap().0, &String::from_utf8(body).unwrap());
-            let kind = if text.starts_with(['[', '{']) { "application/json" } else { "text/plain" };
-            let whole = format!(
-                "HTTP/1.1 {status} Status\r\ncontent-type: {kind}; charset=utf-8\r\ncontent-length: {}\r\n\
-                 connection: close\r\n\r\n{text}",
-                text.len()
-            );
-            // The client closes the connection when the reply is too long.
-            let _ = stream.write_all(whole.as_bytes()).await;
-        }
-    });
-    address
+    reply(&Wallet::from_hex(SECRET).unwrap(), request, body)
 }
 
 /// Starts a server that lists its keys, and gives the same reply to all other requests.

@@ -2,6 +2,7 @@
 
 pub mod anvil;
 pub mod endpoint;
+pub mod web3signer;
 
 use eigenshift_testing_eigenlayer::Contracts;
 
