@@ -1,5 +1,6 @@
 //! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and process tasks throughout.
 
+mod ecdsa;
 mod go;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,42 +1,30 @@
 //! Four node processes on EigenLayer's own contracts. The keys of their operators exist only in this process, which is their wallet.
 
-use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use alloy_primitives::{Address, B256, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
-use eigenshift_chain::ethereum::anvil::{self, AnvilNode};
-use eigenshift_chain::{EthereumChain, Wallet};
-use eigenshift_engine::http::HttpClient;
-use eigenshift_engine::status::{AvsStatus, TaskStatus};
-use eigenshift_env::Env;
+use eigenshift_chain::Wallet;
+use eigenshift_chain::ethereum::anvil;
+use eigenshift_engine::status::TaskStatus;
 use eigenshift_node::local::setup;
 use eigenshift_testing::components;
-use eigenshift_testing::process::{Finished, Running, alone, compiled, finish, free_port, private_folder};
+use eigenshift_testing::process::{Running, alone, free_port};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
 use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
-use eigenshift_types::{NodeId, Outcome};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use eigenshift_types::Outcome;
+use serde_json::Value;
 
+use crate::machines::{Machine, Testbed, files, wallet};
 use crate::nodes::STEP_TIMEOUT;
-use crate::operators::{FORWARDER, printed, start_chain, write};
+use crate::operators::{FORWARDER, printed, write};
 use crate::program::eigenshift;
-
-/// Interval for polling another process.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const BLOCK_INTERVAL: Duration = Duration::from_millis(500);
 
 sol! {
     function setAggregator(address aggregator);
-}
-
-/// Returns the account of an operator. Its key has no pattern that a file could have by chance.
-pub fn wallet(operator: u8) -> Wallet {
-    Wallet::from_bytes(&keccak256(format!("operator {operator}")).0).unwrap()
 }
 
 /// Hashes a struct without nested structs as EIP-712 says. Like a wallet, it knows only the file.
@@ -74,42 +62,7 @@ fn has_key(bytes: &[u8]) -> bool {
         .any(|at| is_first[usize::from(bytes[at])] && forms.iter().any(|form| bytes[at..].starts_with(form)))
 }
 
-/// A node's machine: a folder with configuration, data and logs.
-struct Machine {
-    operator: u8,
-    folder: PathBuf,
-    port: u16,
-    node: Option<Running>,
-}
-
 impl Machine {
-    fn url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.port)
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.folder.join(name)).unwrap()
-    }
-
-    fn command(&self, words: &[&str]) -> Finished {
-        finish(&mut eigenshift(&self.folder, words), STEP_TIMEOUT)
-    }
-
-    fn start(&mut self, more: &[&str]) {
-        let mut run = eigenshift(&self.folder, ["run"]);
-        run.args(more);
-        // A node does not let others read its environment in /proc. So note what it gets.
-        write(&self.folder, "environment", &format!("{run:?}"));
-        assert!(!std::env::vars_os().any(|(_, value)| has_key(value.as_encoded_bytes())));
-        self.node = Some(Running::start(&mut run, &self.folder.join("log")));
-    }
-
-    fn stop(&mut self) {
-        let mut node = self.node.take().unwrap();
-        node.terminate();
-        assert!(node.wait(STEP_TIMEOUT).is_some_and(|status| status.success()), "{}", self.read("log"));
-    }
-
     fn authorize_join(&self, more: &[&str]) {
         let said = self.command(&[&["operator", "authorize", "join.json"], more].concat()).success();
         let typed: Value = serde_json::from_str(&self.read("join.json")).unwrap();
@@ -122,41 +75,30 @@ impl Machine {
     }
 }
 
-/// Returns the files in a folder and below it. It does not follow the link to the compiled plugins, which all tests share.
-pub fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap().map(Result::unwrap) {
-        let kind = entry.file_type().unwrap();
-        if kind.is_dir() {
-            found.extend(files(&entry.path()));
-        } else if kind.is_file() {
-            found.push(entry.path());
-        }
-    }
-    found
-}
-
 pub fn files_with_a_key(folder: &Path) -> Vec<PathBuf> {
     files(folder).into_iter().filter(|path| has_key(&std::fs::read(path).unwrap())).collect()
 }
 
-/// The chain with the AVS, and the folder that holds all machines.
+/// A testbed with an AVS on EigenLayer's middleware.
 pub struct Workspace {
-    pub env: Env,
-    pub anvil: AnvilNode,
-    pub chain: EthereumChain,
-    pub owner: Wallet,
+    testbed: Testbed,
     pub avs: Middleware,
     pub forwarder: Address,
-    pub http: HttpClient,
-    pub folder: tempfile::TempDir,
+}
+
+impl Deref for Workspace {
+    type Target = Testbed;
+
+    fn deref(&self) -> &Testbed {
+        &self.testbed
+    }
 }
 
 impl Workspace {
     pub async fn new() -> Self {
-        let env = Env::real();
-        let (node, chain, owner, _) = start_chain(&env).await;
-        let by_owner = setup(&chain, &env, &owner);
+        let testbed = Testbed::new("squares").await;
+        let Testbed { env, chain, owner, .. } = &testbed;
+        let by_owner = setup(chain, env, owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
         let deployer = Deployer::new(&by_owner, &contracts).await;
         let core = Core::deploy(&deployer).await;
@@ -168,34 +110,17 @@ impl Workspace {
         for operator in 1..=4 {
             let account = wallet(operator);
             let sender = Wallet::from_bytes(&[0x50 + operator; 32]).unwrap();
-            anvil::fund(&chain, &[account.address(), sender.address()], U256::from(10_u128.pow(20))).await.unwrap();
-            core.deposit(&setup(&chain, &env, &account), 100).await;
+            anvil::fund(chain, &[account.address(), sender.address()], U256::from(10_u128.pow(20))).await.unwrap();
+            core.deposit(&setup(chain, env, &account), 100).await;
         }
-        let http = HttpClient::new(&env);
-        let folder = tempfile::tempdir().unwrap();
-        Self { env, anvil: node, chain, owner, avs, forwarder, http, folder }
-    }
-
-    /// Makes blocks on a timer, too, until the result is dropped.
-    pub fn mine(&self) -> JoinSet<()> {
-        let env = self.env.clone();
-        let chain = self.chain.clone();
-        let mut mining = JoinSet::new();
-        mining.spawn(async move {
-            while chain.raw_request("evm_mine", json!([])).await.is_ok() {
-                env.clock.sleep(BLOCK_INTERVAL).await;
-            }
-        });
-        mining
+        Self { testbed, avs, forwarder }
     }
 
     /// Sets up a machine whose public listener has `port`. Its node joins through the member with the port `member`.
     fn machine(&self, operator: u8, port: u16, member: u16) -> Machine {
-        let folder = self.folder.path().join(format!("{operator}-{port}"));
-        private_folder(&folder.join("data"));
-        std::os::unix::fs::symlink(compiled(), folder.join("data/plugins")).unwrap();
-        write(&folder, "sender.key", &hex::encode([0x50 + operator; 32]));
-        write(&folder, "bls.key", &hex::encode([0x10 + operator; 32]));
+        let machine = self.empty_machine(operator, port);
+        write(&machine.folder, "sender.key", &hex::encode([0x50 + operator; 32]));
+        write(&machine.folder, "bls.key", &hex::encode([0x10 + operator; 32]));
         let config = format!(
             r#"
             [node]
@@ -236,23 +161,8 @@ impl Workspace {
             account = wallet(operator).address(),
             forwarder = self.forwarder,
         );
-        write(&folder, "eigenshift.toml", &config);
-        Machine { operator, folder, port, node: None }
-    }
-
-    /// Waits until `probe` returns a value. A failure shows the nodes' logs.
-    pub async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
-        let began = Instant::now();
-        while began.elapsed() < STEP_TIMEOUT {
-            if let Some(found) = probe().await {
-                return found;
-            }
-            self.env.clock.sleep(POLL_INTERVAL).await;
-        }
-        for log in files(self.folder.path()).iter().filter(|path| path.ends_with("log")) {
-            eprintln!("== {}\n{}", log.display(), std::fs::read_to_string(log).unwrap_or_default());
-        }
-        panic!("{what}: not within {STEP_TIMEOUT:?}");
+        write(&machine.folder, "eigenshift.toml", &config);
+        machine
     }
 
     /// Runs a command of `eigenshift operator`. It must print `count` transactions. The wallet sends each when it appears.
@@ -274,25 +184,6 @@ impl Workspace {
         assert!(command.wait(STEP_TIMEOUT).is_some_and(|status| status.success()), "{}", machine.read(output));
     }
 
-    async fn get<T: DeserializeOwned>(&self, machine: &Machine, what: &str) -> Option<T> {
-        self.http.get(&machine.url(), &format!("/v1/avs/squares/{what}"), Duration::from_secs(5)).await.ok()
-    }
-
-    /// Waits until each node sees exactly these machines as voters. Returns the nodes' ids.
-    async fn voters(&self, machines: &[Machine]) -> Vec<NodeId> {
-        let urls: BTreeSet<String> = machines.iter().map(Machine::url).collect();
-        let mut ids = Vec::new();
-        for machine in machines {
-            let probe = async || {
-                let status: AvsStatus = self.get(machine, "status").await?;
-                let seen: BTreeSet<String> = status.members.iter().map(|member| member.http_url.clone()).collect();
-                (seen == urls && status.members.iter().all(|member| member.voter)).then_some(status.node)
-            };
-            ids.push(self.until(&format!("operator {} sees the voters {urls:?}", machine.operator), probe).await);
-        }
-        ids
-    }
-
     /// Creates a task, and waits until the contract has accepted a result that all these nodes signed.
     async fn answer(&self, machines: &[Machine], index: u32) {
         let creation = create_squaring_task(u64::from(index) + 5, 60, &[0]);
@@ -311,6 +202,8 @@ impl Workspace {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_operators_complete_their_lifecycle_without_account_keys_on_nodes() {
     let _alone = alone();
+    // The nodes inherit this environment.
+    assert!(!std::env::vars_os().any(|(_, value)| has_key(value.as_encoded_bytes())));
     let workspace = Workspace::new().await;
     let ports = [(); 4].map(|()| free_port());
     let mut machines: Vec<Machine> = Vec::new();

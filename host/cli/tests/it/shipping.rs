@@ -24,7 +24,8 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::joining::shown;
-use crate::keyless::{Workspace, files, files_with_a_key, hash_struct, wallet};
+use crate::keyless::{Workspace, files_with_a_key, hash_struct};
+use crate::machines::{files, wallet};
 use crate::nodes::STEP_TIMEOUT;
 use crate::operators::{printed, write};
 use crate::program::eigenshift;

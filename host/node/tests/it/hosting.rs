@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use eigenshift_bls::{Scheme, SecretKey};
 use eigenshift_engine::guard::{Guard, Owner};
 use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_ledger::{Phase as TaskPhase, State};
@@ -10,7 +11,9 @@ use eigenshift_node::{AvsEntry, AvsOptions, Entrance, Logic, NodeError, Operator
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, shared_plugins, until, wait, within, within_long};
-use eigenshift_types::{Address, AvsId, Bundle, Bytes, NodeId, Outcome, Service, TaskIndex, U256};
+use eigenshift_types::{
+    Address, AvsId, Bundle, Bytes, NodeId, Outcome, Registry, Service, StakeRegistry, TaskIndex, U256,
+};
 
 use crate::http::{ask, text};
 use crate::tasks::squaring;
@@ -332,7 +335,7 @@ async fn avs_operations_are_exclusive_and_a_pause_cancels_a_start() {
     assert!(matches!(within("its end", starting).await.unwrap(), Err(NodeError::Cancelled)));
 }
 
-fn fresh(cluster: &Cluster) -> Arc<eigenshift_bls::SecretKey> {
+fn fresh(cluster: &Cluster) -> Arc<SecretKey> {
     OperatorKeys::random(&cluster.env, eigenshift_node::Curve::Bn254).unwrap().bls
 }
 
@@ -351,6 +354,68 @@ async fn a_bls_key_serves_two_avss_only_when_both_say_so() {
     let options = AvsOptions { share_bls_key: true, ..cluster.avs_options(0, cluster.native(0)).await };
     within("the first", node.resume(options)).await.unwrap();
     within("the second", node.resume(found(&cluster, 0).await)).await.unwrap();
+    cluster.end().await;
+}
+
+/// The options of an AVS with an ECDSA registry and this signing key. No cluster has the AVS, so a start that is not refused never ends.
+async fn with_ecdsa_registry(cluster: &Cluster, avs: &str, key: &Arc<SecretKey>) -> AvsOptions {
+    let registry = Registry::EcdsaStakeRegistry(StakeRegistry { address: Address::repeat_byte(8), block: 0 });
+    let mut options = another(cluster, 0, Entrance::Join { urls: vec![cluster.http_url(0)], registry }).await;
+    options.service.avs = id(avs);
+    AvsOptions { bls: Arc::clone(key), ..options }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signing_key_must_have_the_registrys_scheme_and_must_not_be_an_account() {
+    let cluster = Cluster::start(Plan::of(1)).await;
+    let OperatorKeys { wallet: other, bls: ecdsa } = OperatorKeys::generate(&cluster.env, Scheme::Ecdsa).unwrap();
+    let [operator_key, other_key] = [&cluster.operators[0].keys.wallet, &other]
+        .map(|account| Arc::new(SecretKey::from_bytes(Scheme::Ecdsa, &account.to_bytes()).unwrap()));
+    let other = Arc::new(other);
+
+    let ecdsa_key = AvsOptions { bls: ecdsa, ..found(&cluster, 0).await };
+    let bls_key = with_ecdsa_registry(&cluster, "bls-key", &fresh(&cluster)).await;
+    let mut operator = with_ecdsa_registry(&cluster, "operator", &other_key).await;
+    operator.wallet = other.clone();
+    let mut sender = with_ecdsa_registry(&cluster, "sender", &other_key).await;
+    sender.transactions.sender = Some(other.clone());
+    let mut operator_of_another_avs = with_ecdsa_registry(&cluster, "operator-of-another-avs", &operator_key).await;
+    operator_of_another_avs.wallet = other;
+    for (options, code) in [
+        (ecdsa_key, "key-scheme"),
+        (bls_key, "key-scheme"),
+        (operator, "signing-key-is-account"),
+        (sender, "signing-key-is-account"),
+        (operator_of_another_avs, "signing-key-is-account"),
+    ] {
+        let avs = options.service.avs.to_string();
+        let refused = within("a refusal", cluster.node(0).add(options)).await;
+        assert_eq!(refused.err().as_ref().map(NodeError::code), Some(code), "{avs}");
+        assert_eq!(failure(&cluster, 0, &avs), code, "{avs}");
+    }
+    done(cluster.handle(0), "of the running AVS").await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ecdsa_key_serves_one_avs_even_if_both_allow_sharing() {
+    let cluster = Cluster::start(Plan::of(1)).await;
+    let key = OperatorKeys::generate(&cluster.env, Scheme::Ecdsa).unwrap().bls;
+    let second = with_ecdsa_registry(&cluster, SECOND, &key).await;
+    let third = with_ecdsa_registry(&cluster, "third", &key).await;
+    assert!(second.share_bls_key && third.share_bls_key);
+    // Either AVS may claim the key first. That one keeps trying to join.
+    let first_result = async {
+        tokio::select! {
+            result = cluster.node(0).add(second) => result,
+            result = cluster.node(0).add(third) => result,
+        }
+    };
+    let refused = within("a refusal", first_result).await.err().unwrap();
+    assert_eq!(refused.code(), "shared-signing-key");
+    let NodeError::SharedSigningKey { other } = refused else { panic!("{refused}") };
+    assert_eq!(phase(&cluster, 0, &other.to_string()), Some(Phase::Starting));
+    done(cluster.handle(0), "of the running AVS").await;
     cluster.end().await;
 }
 
