@@ -56,6 +56,16 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("InvalidOperatorIndex()", "the operator table has no operator with this index"),
     ("ArrayLengthMismatch()", "there must be one threshold for each type of weight in the operator table"),
     ("ThresholdNotMet()", "too little stake has signed"),
+    // ECDSA certificates and stake registries.
+    (
+        "InsufficientSignedStake()",
+        "the signers' weight is below the stake registry's threshold; raise the cluster's `thresholds`",
+    ),
+    ("InvalidReferenceBlock()", "the reference block is not in the past"),
+    ("InvalidSignatureLength()", "an ECDSA certificate has 65 bytes for each signer"),
+    ("SignersNotOrdered()", "the signatures do not ascend by signing key, or they are for another digest"),
+    ("NotSorted()", "the signatures do not ascend by the operators' accounts"),
+    ("OperatorNotRegisteredToEigenLayer()", "the account is not an operator of EigenLayer"),
     // Operator tables.
     ("InvalidGlobalTableRoot()", "the global root differs from the one confirmed for this reference timestamp"),
     ("InvalidOperatorSetProof()", "the operator table is not under the global root"),
@@ -73,6 +83,7 @@ const OWN_ERRORS: &str = "
     InvalidThreshold(uint8) InvalidTimestamp(uint256) InvalidWindow() LengthMismatch(uint256,uint256) ModExpFailed()
     NamedByAnother(address,address) NoData(uint80) NoPrice(bytes32) NoQuorums() NoSigners() NonSignersNotAscending()
     NotAllowed(address) NotAnOperator(address) NotOnCurve() NotOwner(address) NotRegistered(address) NotTaskCreator(address)
+    OtherBlock(uint32) OtherQuorums() SignatureRefused()
     OtherDigest(bytes32) PairingFailed() PointOperationFailed() PubkeyTaken(bytes32,address) QuorumsNotAscending()
     ResponseWindowClosed(uint32,uint256) StalePrice(uint64,uint64) TaskMismatch(uint32)
     ThresholdNotMet(bytes32,uint8,uint96,uint96) ThresholdNotMet(uint96,uint96) TooFewSources(uint256,uint32)

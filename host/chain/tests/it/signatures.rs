@@ -280,7 +280,7 @@ const TAMPERINGS: [(&str, Tampering); 27] = [
         question.digest.0[rng.random_range(0..32)] ^= 1 << rng.random_range(0..8);
         // EigenLayer's hash to the curve uses the next x on the curve. Half of all digests share it with the next
         // digest, so a change of the lowest bit can leave the signature valid.
-        let same = any::verify(&case.check.aggregate_key, question.digest, &case.check.signature);
+        let same = case.check.signatures.iter().all(|(key, signature)| any::verify(key, question.digest, signature));
         Some((question, if same { Ok(case.stakes()) } else { Err("InvalidSignature") }))
     }),
     ("a signature of another digest", |case, rng| {
