@@ -185,7 +185,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("config = 7", "line N (avs[0].config): write a section with keys of its own"),
     (
         "registry-kind = \"own\"",
-        "line N (avs[0].registry-kind): \"own\" is not one of \"operator-registry\", \"middleware\", \"operator-set\"",
+        "line N (avs[0].registry-kind): \"own\" is not one of \"operator-registry\", \"middleware\", \"operator-set\", \
+         \"ecdsa-operator-set\", \"ecdsa-stake-registry\"",
     ),
     (
         "max-fee-per-gas = 100",
