@@ -55,7 +55,9 @@ const output = JSON.parse(
   solc.compile(JSON.stringify(input), { import: (file) => ({ error: `there is no ${file}` }) }),
 );
 
-const messages = output.errors || [];
+// solc warns about every `tstore`, because its slots outlive a call. Batches.sol derives them from the running batch.
+const TRANSIENT_STORAGE_WARNING = "2394";
+const messages = (output.errors || []).filter((message) => message.errorCode !== TRANSIENT_STORAGE_WARNING);
 for (const message of messages) console.error(message.formattedMessage || message.message);
 if (messages.length > 0) fail(`${messages.length} message(s) from solc ${solc.version()}; warnings count as errors`);
 

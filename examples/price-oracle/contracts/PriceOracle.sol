@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
+import {Batches} from "../../../contracts/Batches.sol";
 import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
 import {Owned} from "../../../contracts/Owned.sol";
 import {Quorums} from "../../../contracts/Quorums.sol";
@@ -13,7 +14,7 @@ import {Submitters} from "../../../contracts/Submitters.sol";
 /// once.
 /// @dev The registry checks the signatures: this project's `OperatorRegistry`, or EigenLayer's middleware behind a
 /// `MiddlewareChecker`. Its errors reach the caller unchanged.
-contract PriceOracle is Owned, Submitters {
+contract PriceOracle is Batches, Owned, Submitters {
     /// @notice A source of a feed. `aggregator` is a contract with `AggregatorV3Interface`, which the operators read.
     struct Source {
         bytes32 name;
@@ -54,10 +55,12 @@ contract PriceOracle is Owned, Submitters {
         mapping(bytes32 name => bool) hasSource;
     }
 
+    /// @dev One storage slot, which is most of an answer's cost in a batch.
     struct Record {
-        int256 price;
-        uint64 answeredAt;
-        uint32 sources;
+        /// Zero if the price is in `_largePrices`. With 8 decimals, prices up to 2.8 million fit.
+        uint48 price;
+        uint40 answeredAt;
+        uint8 sources;
         address submitter;
     }
 
@@ -132,6 +135,7 @@ contract PriceOracle is Owned, Submitters {
 
     mapping(bytes32 feed => Feed) private _feeds;
     mapping(uint32 index => Record) private _records;
+    mapping(uint32 index => int256) private _largePrices;
 
     /// @param registry_ the operators' registry
     /// @param quorumNumbers_ the quorums that sign, in strictly ascending order
@@ -228,7 +232,7 @@ contract PriceOracle is Owned, Submitters {
 
         int256 price = _lowerMedian(prices);
         uint32 sources = uint32(prices.length);
-        _records[task.index] = Record(price, uint64(block.timestamp), sources, msg.sender);
+        _storeAnswer(task.index, price, sources);
         // Tasks may be answered in any order. The price of an older task must not replace that of a newer one.
         if (task.index >= feed.latestTaskPlusOne) feed.latestTaskPlusOne = uint64(task.index) + 1;
         emit TaskAnswered(task.index, task.feed, price, sources);
@@ -259,7 +263,7 @@ contract PriceOracle is Owned, Submitters {
         returns (int256 price, uint64 answeredAt, uint32 sources, address submitter)
     {
         Record storage record = _records[index];
-        return (record.price, record.answeredAt, record.sources, record.submitter);
+        return (_price(index), record.answeredAt, record.sources, record.submitter);
     }
 
     /// @notice Returns the price from the newest answered task of a feed. Reverts when there is none, or when the price
@@ -280,7 +284,7 @@ contract PriceOracle is Owned, Submitters {
         if (block.timestamp > uint256(record.answeredAt) + entry.maxAge) {
             revert StalePrice(record.answeredAt, entry.maxAge);
         }
-        return (record.price, record.answeredAt, taskIndex);
+        return (_price(taskIndex), record.answeredAt, taskIndex);
     }
 
     /// @notice Returns the digest that operators sign for a response. It covers the chain, this contract and the whole
@@ -294,6 +298,22 @@ contract PriceOracle is Owned, Submitters {
         return registry.isRegistered(account);
     }
 
+    function _certificateChecker() internal view override returns (ICertificateChecker) {
+        return registry;
+    }
+
+    /// @dev `price` is above zero, and `sources` is at most `MAX_SOURCES`.
+    function _storeAnswer(uint32 index, int256 price, uint32 sources) private {
+        bool isLarge = uint256(price) > type(uint48).max;
+        if (isLarge) _largePrices[index] = price;
+        _records[index] = Record(isLarge ? 0 : uint48(uint256(price)), uint40(block.timestamp), uint8(sources), msg.sender);
+    }
+
+    function _price(uint32 index) private view returns (int256) {
+        uint48 price = _records[index].price;
+        return price == 0 ? _largePrices[index] : int256(uint256(price));
+    }
+
     function _feed(bytes32 feed) private view returns (Feed storage entry) {
         entry = _feeds[feed];
         if (entry.minSources == 0) revert UnknownFeed(feed);
@@ -301,7 +321,7 @@ contract PriceOracle is Owned, Submitters {
 
     /// @dev Reverts unless the answer's signature is valid and its signers reach the task's threshold in every quorum.
     function _checkStake(Task calldata task, Answer calldata answer) private {
-        (uint96[] memory signedStakes, uint96[] memory totalStakes) = registry.checkCertificate(
+        (uint96[] memory signedStakes, uint96[] memory totalStakes) = _checkCertificate(
             responseDigest(answer.response), task.quorumNumbers, task.createdBlock, answer.proof
         );
         for (uint256 i = 0; i < signedStakes.length; i++) {

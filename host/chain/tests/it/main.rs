@@ -8,6 +8,7 @@
 )]
 
 mod anvil;
+mod batches;
 mod connections;
 mod ecdsa;
 mod eigenlayer;

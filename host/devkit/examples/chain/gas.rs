@@ -1,6 +1,7 @@
 //! Compares the registries by the gas of one whole answer transaction of the price oracle, with one price source.
 //!
-//! A figure is named `answer_gas_REGISTRY_SIGNERS_of_OPERATORS`. Keys are random, so the calldata's cost varies slightly between runs.
+//! A figure is named `answer_gas_REGISTRY_SIGNERS_of_OPERATORS`. `gas_per_answer_batch_16_…` is the same for one of 16 answers
+//! in a batch. Keys are random, so the calldata's cost varies slightly between runs.
 
 use alloy_primitives::I256;
 use alloy_primitives::aliases::U80;
@@ -12,7 +13,7 @@ use eigenshift_env::Env;
 use eigenshift_node::Scheme;
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::anvil::anvil;
-use eigenshift_types::{Address, B256, Bytes, U256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, U256};
 use serde_json::json;
 
 use crate::committee::Committee;
@@ -22,6 +23,8 @@ use crate::{connect_with_fast_polling, new_operators};
 
 /// Numbers of operators. EigenLayer advises ECDSA below 30.
 const SIZES: [usize; 3] = [4, 16, 30];
+
+const BATCH_SIZE: usize = 16;
 
 mod abi {
     #![allow(missing_docs, reason = "the contract documents itself")]
@@ -34,6 +37,9 @@ mod abi {
         function createTask(bytes32 feed) returns (uint32);
         function responseDigest(Response response) returns (bytes32);
         function respondToTask(Task task, Answer[] submitted);
+        function batchDigest(uint32 referenceBlock, bytes32[] digests) returns (bytes32);
+        function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
+        function isAnswered(uint32 index) returns (bool);
     }
 }
 
@@ -62,6 +68,24 @@ async fn measure(env: &Env, kind: Kind, size: usize) {
     }
     print(committee.min_signers(), "").await;
     print(size, "").await;
+    let signers = committee.min_signers();
+    let gas = answer_batch(&chain, &owner, oracle, &committee, signers).await / U256::from(BATCH_SIZE);
+    println!("gas_per_answer_batch_{BATCH_SIZE}_{}_{signers}_of_{size} {gas} gas", kind.name());
+}
+
+/// A new task, with its response.
+struct Question {
+    task: abi::Task,
+    response: abi::Response,
+    digest: B256,
+    created: BlockRef,
+}
+
+impl Question {
+    fn calldata(&self, proof: Bytes) -> Vec<u8> {
+        let submitted = vec![abi::Answer { response: self.response.clone(), proof }];
+        abi::respondToTaskCall { task: self.task.clone(), submitted }.abi_encode()
+    }
 }
 
 /// Creates a task, answers it with this many signers, and returns the gas of the answer.
@@ -72,6 +96,48 @@ async fn answer(
     committee: &Committee,
     signers: usize,
 ) -> U256 {
+    let question = ask(chain, owner, oracle).await;
+    let proof = committee.proof(chain, question.digest, signers, question.created).await;
+    send(chain, owner, oracle, question.calldata(proof)).await
+}
+
+/// Creates [`BATCH_SIZE`] tasks, answers them in one transaction, and returns its gas.
+async fn answer_batch(
+    chain: &EthereumChain,
+    owner: &Setup<'_>,
+    oracle: Address,
+    committee: &Committee,
+    signers: usize,
+) -> U256 {
+    let mut questions = Vec::new();
+    for _ in 0..BATCH_SIZE {
+        questions.push(ask(chain, owner, oracle).await);
+    }
+    let newest = questions.last().unwrap();
+    let block = newest.task.createdBlock;
+    let digests: Vec<B256> = questions.iter().map(|question| question.digest).collect();
+    let message = read(chain, oracle, &abi::batchDigestCall { referenceBlock: block, digests: digests.clone() }).await;
+    let batch = abi::submitBatchCall {
+        referenceBlock: block,
+        quorumNumbers: newest.task.quorumNumbers.clone(),
+        digests,
+        proof: committee.proof(chain, message, signers, newest.created).await,
+        calls: questions.iter().map(|question| question.calldata(Bytes::new()).into()).collect(),
+    };
+    let gas = send(chain, owner, oracle, batch.abi_encode()).await;
+    for question in &questions {
+        assert!(read(chain, oracle, &abi::isAnsweredCall { index: question.task.index }).await);
+    }
+    gas
+}
+
+/// Sends a transaction, and returns its gas.
+async fn send(chain: &EthereumChain, owner: &Setup<'_>, oracle: Address, calldata: Vec<u8>) -> U256 {
+    let tx = owner.send(oracle, calldata).await.unwrap().tx;
+    gas(&chain.raw_request("eth_getTransactionReceipt", json!([tx])).await.unwrap())
+}
+
+async fn ask(chain: &EthereumChain, owner: &Setup<'_>, oracle: Address) -> Question {
     let feed = B256::right_padding_from(b"EUR/USD");
     let index = read(chain, oracle, &abi::taskCountCall {}).await;
     let created = owner.send(oracle, abi::createTaskCall { feed }.abi_encode()).await.unwrap().block;
@@ -92,10 +158,7 @@ async fn answer(
         updatedAt: 1_767_225_600,
     };
     let digest = read(chain, oracle, &abi::responseDigestCall { response: response.clone() }).await;
-    let proof = committee.proof(chain, digest, signers, created).await;
-    let respond = abi::respondToTaskCall { task, submitted: vec![abi::Answer { response, proof }] };
-    let tx = owner.send(oracle, respond.abi_encode()).await.unwrap().tx;
-    gas(&chain.raw_request("eth_getTransactionReceipt", json!([tx])).await.unwrap())
+    Question { task, response, digest, created }
 }
 
 /// Calls a contract in the newest block.
