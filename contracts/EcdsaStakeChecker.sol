@@ -21,6 +21,8 @@ contract EcdsaStakeChecker is ICertificateChecker {
     error OtherBlock(uint32 certified);
     /// @notice The registry did not return the magic value of ERC-1271.
     error SignatureRefused();
+    /// @notice Nobody has weight, so any share of it would be reached without a signer that counts.
+    error EmptyQuorum(uint8 quorum);
     /// @notice A weight is too large for the interface.
     error WeightTooLarge(uint256 weight);
 
@@ -51,6 +53,7 @@ contract EcdsaStakeChecker is ICertificateChecker {
             revert SignatureRefused();
         }
         uint256 total = registry.getLastCheckpointTotalWeightAtBlock(certified);
+        if (total == 0) revert EmptyQuorum(0);
         if (total > type(uint96).max) revert WeightTooLarge(total);
         signedStakes = new uint96[](1);
         totalStakes = new uint96[](1);

@@ -96,7 +96,15 @@ pub(crate) fn read_all_avs_files(config: &Config) -> Vec<Result<AvsFiles, Vec<Fi
         keys.push((avs, key));
         Ok(files)
     };
-    config.avss.iter().map(read).collect()
+    let mut all: Vec<Result<AvsFiles, Vec<FilesError>>> = config.avss.iter().map(read).collect();
+    let accounts: Vec<_> = all.iter().flatten().flat_map(|files| [files.keys().0.address(), files.sender()]).collect();
+    for (avs, result) in config.avss.iter().zip(&mut all) {
+        let Ok((_, key)) = result.as_ref().map(AvsFiles::keys) else { continue };
+        if let Err(error) = accounts.iter().try_for_each(|account| key.check_is_not(*account)) {
+            *result = Err(vec![unusable(avs.signing_key_name(), error)]);
+        }
+    }
+    all
 }
 
 /// Returns an error message if the AVS needs a signed join authorization and has none.

@@ -4,7 +4,7 @@ use eigenshift_bls::{ContractKey, Scheme};
 use eigenshift_engine::BlsKey;
 use eigenshift_types::{Address, AvsId};
 
-use crate::{AvsOptions, Entrance, NodeError};
+use crate::{AvsOptions, NodeError};
 
 /// The keys that an AVS uses.
 pub(crate) struct KeyClaim {
@@ -18,11 +18,7 @@ pub(crate) struct KeyClaim {
 impl KeyClaim {
     /// Fails if the key is not of the registry's scheme, or is one of the AVS's accounts.
     pub(crate) fn new(key: ContractKey, options: &AvsOptions<BlsKey>) -> Result<Self, NodeError> {
-        let registry = match &options.entrance {
-            Entrance::Found { settings, .. } => settings.registry,
-            Entrance::Join { registry, .. } => *registry,
-        };
-        if registry.kind().is_ecdsa() != (key.scheme() == Scheme::Ecdsa) {
+        if options.entrance.registry().kind().is_ecdsa() != (key.scheme() == Scheme::Ecdsa) {
             return Err(NodeError::KeyScheme { key: key.scheme() });
         }
         let operator = options.wallet.address();

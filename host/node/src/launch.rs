@@ -228,6 +228,7 @@ impl Start {
             identity: record.identity(),
             node_key: Arc::clone(&node.key),
             bls: options.bls,
+            registry: options.entrance.registry(),
             sender: options.transactions.sender.unwrap_or_else(|| options.wallet.clone()),
             wallet: options.wallet,
             chain: options.chain,

@@ -109,6 +109,13 @@ impl Entrance {
     pub fn bootstrap(settings: Settings, start_block: u64) -> Self {
         Self::Found { settings: Box::new(settings), start_block }
     }
+
+    pub(crate) fn registry(&self) -> Registry {
+        match self {
+            Self::Found { settings, .. } => settings.registry,
+            Self::Join { registry, .. } => *registry,
+        }
+    }
 }
 
 /// The AVS's logic.

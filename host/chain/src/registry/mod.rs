@@ -190,7 +190,7 @@ pub async fn operators(
 }
 
 /// Returns whether an account is a registered operator at a block. `chain` is the chain of the registry: for an operator
-/// set that is the source chain.
+/// set that is the source chain. In a stake registry, an operator without weight does not count.
 pub async fn is_registered(chain: &dyn Chain, registry: Registry, operator: Address, at: B256) -> Result<bool, Error> {
     match registry {
         Registry::OperatorRegistry(address) => read(chain, address, &abi::isRegisteredCall { operator }, at).await,
@@ -202,7 +202,9 @@ pub async fn is_registered(chain: &dyn Chain, registry: Registry, operator: Addr
             table::is_member(chain, &set, operator, at).await
         }
         Registry::EcdsaStakeRegistry(registry) => {
-            read(chain, registry.address, &stake_enrol::abi::operatorRegisteredCall { operator }, at).await
+            // Any EigenLayer operator can register without stake. Only a registered operator has weight.
+            let weight = stake_enrol::abi::getLastCheckpointOperatorWeightCall { operator };
+            Ok(!read(chain, registry.address, &weight, at).await?.is_zero())
         }
     }
 }

@@ -4,21 +4,24 @@
 //! A [`Reader`] starts with the accounts that it already knows, and searches the contract's events, newest first, only while weight is
 //! missing. Operators without weight are not in a set, so every node reads the same set, whatever it knew before.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, B256, U256};
 use alloy_sol_types::{SolCall, SolEvent, sol};
-use eigenshift_types::{BlockRef, OperatorSet, StakeRegistry};
+use eigenshift_types::{BlockRef, OperatorRecord, OperatorSet, StakeRegistry};
 use tokio::sync::Mutex;
 
-use super::state::RegistryState;
 use super::{MAX_OPERATORS, ecdsa, no_registry, run_reader};
 use crate::{Chain, Error, LogFilter};
 
 const READER: &str = include_str!("../../../../contracts/readers/out/StakeReader.json");
 
-/// Accounts in one call. Each costs about 15,000 gas, and endpoints allow at least 25 million.
+/// Accounts in one call, so that it stays within the gas that endpoints allow for `eth_call`.
 const ACCOUNTS_PER_CALL: usize = 256;
+
+/// The contract does not limit its operators. Beyond this number with weight, reads are refused.
+const MAX_STAKED_ACCOUNTS: usize = 8 * MAX_OPERATORS;
 
 /// The search starts with a short range, because a missing operator has usually just registered. Each step doubles the range.
 const MIN_SEARCH_BLOCKS: u64 = 64;
@@ -69,6 +72,18 @@ impl Checkpoints {
         self.sum() >= self.total
     }
 
+    /// Returns the operators with weight. If they do not fit into a set, the lightest ones count only towards the total, under the zero key.
+    /// Otherwise anybody could stop the cluster by registering many accounts with dust.
+    fn records(&self) -> Vec<OperatorRecord> {
+        let mut staked: Vec<_> = self.staked().collect();
+        staked.sort_by_key(|(account, operator)| (Reverse(operator.weight), **account));
+        let lightest = staked.split_off(if staked.len() > MAX_OPERATORS { MAX_OPERATORS - 1 } else { staked.len() });
+        let rest = lightest.into_iter().map(|(_, operator)| operator.weight).reduce(U256::saturating_add);
+        let rows = staked.into_iter().map(|(account, operator)| (*account, operator.key, operator.weight));
+        let rows = rows.chain(rest.map(|weight| (Address::ZERO, Address::ZERO, weight)));
+        rows.map(|(account, key, weight)| ecdsa::record(account, key, vec![weight.into()])).collect()
+    }
+
     fn staked(&self) -> impl Iterator<Item = (&Address, &Operator)> {
         self.accounts.iter().filter(|(_, operator)| !operator.weight.is_zero())
     }
@@ -103,16 +118,13 @@ impl Reader {
             return Err(Error::MissingWeight { found: found.sum(), total: found.total, block: registry.block });
         }
         self.remember(&found);
-        let record = |(account, operator): (&Address, &Operator)| {
-            ecdsa::record(*account, operator.key, vec![operator.weight.into()])
-        };
-        ecdsa::operator_set(found.staked().map(record).collect(), &[0], at)
+        ecdsa::operator_set(found.records(), &[0], at)
     }
 
     fn remember(&self, found: &Checkpoints) {
         let mut known = self.known.lock();
         // Former operators stay, because a task may refer to an older block.
-        if known.len() > 2 * MAX_OPERATORS {
+        if known.len() > 2 * MAX_STAKED_ACCOUNTS {
             known.clear();
         }
         known.extend(found.staked().map(|(account, _)| *account));
@@ -157,7 +169,9 @@ impl Reader {
                 let accounts =
                     events.iter().filter_map(|event| event.topics.get(1)).map(|topic| Address::from_word(*topic));
                 found.read(chain, registry.address, &accounts.collect(), at.hash).await?;
-                RegistryState::check_size(found.staked().count())?;
+                if found.staked().count() > MAX_STAKED_ACCOUNTS {
+                    return Err(Error::TooLarge { max: MAX_STAKED_ACCOUNTS, unit: "operators" });
+                }
                 self.remember(found);
                 *searched = Some(from);
                 blocks = (blocks * 2).min(MAX_SEARCH_BLOCKS);
@@ -166,5 +180,26 @@ impl Reader {
         }
         *searched = None;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dust_accounts_do_not_push_heavier_operators_out_of_a_full_set() {
+        let account = |number: usize| Address::from_word(U256::from(number).into());
+        let row =
+            |number, weight: u64| (account(number), Operator { key: account(number), weight: U256::from(weight) });
+        let heavy = MAX_OPERATORS + 100;
+        let found = Checkpoints {
+            accounts: (1..heavy).map(|number| row(number, 1)).chain([row(heavy, 9_000)]).collect(),
+            total: U256::ZERO,
+        };
+        let set = ecdsa::operator_set(found.records(), &[0], BlockRef { number: 1, hash: B256::ZERO }).unwrap();
+        assert_eq!(set.operators.len(), MAX_OPERATORS);
+        assert_eq!(set.quorums[0].total_stake.get(), found.sum());
+        assert!(set.by_address(account(heavy)).is_some());
     }
 }

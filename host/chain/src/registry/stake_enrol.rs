@@ -24,6 +24,7 @@ pub(super) mod abi {
         function deregisterOperator() external;
         function operatorRegistered(address operator) external view returns (bool);
         function getOperatorWeight(address operator) external view returns (uint256);
+        function getLastCheckpointOperatorWeight(address operator) external view returns (uint256);
         function minimumWeight() external view returns (uint256);
         function getLastCheckpointThresholdWeight() external view returns (uint256);
 

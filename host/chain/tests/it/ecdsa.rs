@@ -411,6 +411,7 @@ async fn an_operator_is_in_the_set_only_once_the_registry_has_recorded_its_weigh
     let contracts = avs.contracts.contracts(chain).await;
     let status = contracts.registration_status(account).await.unwrap();
     assert!(status.is_registered);
+    assert_eq!(registry::is_registered(chain, avs.registry(), account, avs.head().await.hash).await, Ok(false));
     assert_eq!((status.weight, status.current_weight), (Stake::default(), Stake::from(WEIGHTS[1])));
     assert_eq!(rows(&avs.read(&Reader::default(), &[account], avs.head().await).await), avs.members.rows(&[0]));
 

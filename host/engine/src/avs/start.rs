@@ -67,6 +67,8 @@ pub struct AvsOptions {
     pub node_key: Arc<NodeKey>,
     /// The operator's BLS key for this AVS.
     pub bls: BlsKey,
+    /// The registry that the operator configured. An ECDSA key signs only in its domain.
+    pub registry: eigenshift_types::Registry,
     /// The operator's account.
     pub wallet: Arc<dyn Signer>,
     /// The account that signs transactions. It may be the operator's.
@@ -238,7 +240,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let responder = Responder {
         ctx: ctx.clone(),
         account: wallet.address(),
-        keys: SigningKeys { bls: bls.clone(), guard },
+        keys: SigningKeys { registry: options.registry, bls: bls.clone(), guard },
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use eigenshift_bls::Scheme;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::{self, CallError, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{BlockRef, Bytes, TaskSpec};
+use eigenshift_types::{BlockRef, Bytes, Registry, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
@@ -23,6 +23,8 @@ const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct SigningKeys {
     pub bls: BlsKey,
     pub guard: Guard,
+    /// The registry in the operator's own configuration.
+    pub registry: Registry,
 }
 
 /// Signs responses to one task.
@@ -72,11 +74,9 @@ impl TaskSigner {
         }
         let bls = self.keys.bls.clone();
         let domain = ctx.signing_domain(&self.spec);
-        // Whatever the ledger says, an ECDSA key never signs a digest that the plugin chose freely.
-        if (bls.scheme() == Scheme::Ecdsa) != domain.is_ecdsa() {
-            return Err(SignError::Call(CallError::Unavailable(
-                "the signing key is not of the cluster's scheme".to_owned(),
-            )));
+        if !may_sign(bls.scheme(), &self.keys.registry, domain, self.spec.table_time) {
+            let why = "the cluster's registry is not the configured one: check registry-kind, verifier and cluster-id";
+            return Err(SignError::Call(CallError::Unavailable(why.to_owned())));
         }
         let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
@@ -170,4 +170,36 @@ async fn signed_message(ctx: &AvsContext, spec: &TaskSpec, stored: &SignedRespon
         Ok(_) | Err(ProcessError::Rejected { .. }) => None,
     };
     message.ok_or_else(|| unavailable("the plugin no longer derives the digest that the signing guard holds"))
+}
+
+/// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious bootstrap node chooses those settings, so an ECDSA
+/// key signs only in the domain of the registry that its own operator configured.
+fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_time: Option<u32>) -> bool {
+    match key {
+        Scheme::Ecdsa => domain.is_ecdsa() && domain == SigningDomain::of(configured, table_time),
+        Scheme::Bls(_) => !domain.is_ecdsa(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::{Address, TableRegistry};
+
+    use super::*;
+
+    #[test]
+    fn an_ecdsa_key_signs_only_for_the_configured_verifier() {
+        let verifier = Address::repeat_byte(1);
+        let configured =
+            Registry::EcdsaOperatorSet(TableRegistry { registry: verifier, verifier, avs: verifier, id: 0 });
+        for (domain, is_allowed) in [
+            (SigningDomain::EcdsaTable { verifier, time: 7 }, true),
+            (SigningDomain::EcdsaTable { verifier: Address::repeat_byte(2), time: 7 }, false),
+            (SigningDomain::PersonalMessage, false),
+            (SigningDomain::Bn254Table { time: 7 }, false),
+            (SigningDomain::Plain, false),
+        ] {
+            assert_eq!(may_sign(Scheme::Ecdsa, &configured, domain, Some(7)), is_allowed, "{domain:?}");
+        }
+    }
 }
