@@ -495,3 +495,26 @@ async fn the_hello_world_contract_accepts_a_proof_once() {
     assert_eq!(avs.members.call(manager, &is_answered).await, Ok(true));
     assert!(matches!(avs.members.call(manager, &respond).await, Err(Error::Reverted(_))));
 }
+
+#[tokio::test]
+async fn the_stake_checker_refuses_a_certificate_while_nobody_has_weight() {
+    let operator = wallet(10);
+    let world = World::embedded_with(Blocks::OnTimer, [operator.address()]).await;
+    let owner = world.setup();
+    let contracts = eigenshift_testing::chain::eigenlayer();
+    let deployer = Deployer::new(&owner, &contracts).await;
+    let core = Core::deploy(&deployer).await;
+    let avs = StakeAvs::deploy(&deployer, &core, 0).await;
+    let key = SecretKey::from_bytes(Scheme::Ecdsa, &[1; 32]).unwrap();
+    let setup = Setup { chain: world.chain(), env: &world.env, wallet: &operator, timeout: TEST_TIMEOUT };
+    avs.enrol(&core, &setup, address(&key), 0).await;
+    let block = u32::try_from(world.head().await.number).unwrap();
+    let checker = owner.deploy(STAKE_CHECKER, &avs.registry.address.abi_encode()).await.unwrap();
+    world.mine().await;
+
+    let signature = key.sign(SigningDomain::PersonalMessage.signed_digest(MESSAGE)).encode();
+    let proof = (vec![operator.address()], vec![signature], block).abi_encode_params().into();
+    let call = checkCertificateCall { digest: MESSAGE, quorums: vec![0].into(), referenceBlock: block, proof };
+    let error = world.chain().call(checker, call.abi_encode().into(), world.head().await.hash).await.unwrap_err();
+    assert!(error.to_string().contains("EmptyQuorum"), "{error}");
+}

@@ -71,4 +71,16 @@ fn an_unsuitable_signing_key_is_refused_with_a_code() {
             assert!(refused.code == Some(1) && refused.err.contains(code), "{key}: {command:?}: {refused:?}");
         }
     }
+
+    // The accounts of one AVS are no signing keys for another.
+    let config = std::fs::read_to_string(folder.join("eigenshift.toml")).unwrap();
+    let first = config.replace(&remote_operator, "signing-key = \"ecdsa.json\"\nsigning-password = \"password\"");
+    write(folder, "other.key", &hex::encode(wallet(4).to_bytes().as_slice()));
+    let second = config[config.find("[[avs]]").unwrap()..]
+        .replace("id = \"squares\"", "id = \"other\"")
+        .replace(&Address::repeat_byte(5).to_string(), &Address::repeat_byte(7).to_string())
+        .replace("operator.key", "other.key");
+    write(folder, "eigenshift.toml", &(first + &second));
+    let refused = finish(&mut eigenshift(folder, ["config", "check"]), STEP_TIMEOUT);
+    assert!(refused.code == Some(1) && refused.err.contains("signing-key-is-account"), "{refused:?}");
 }
