@@ -80,6 +80,14 @@ impl TaskQuorums {
         }
     }
 
+    /// Returns whether these operators, which must be distinct, meet all thresholds.
+    #[must_use]
+    pub fn are_met_by<'a>(&self, operators: impl IntoIterator<Item = &'a Operator>) -> bool {
+        let mut signed = vec![Stake::default(); self.count()];
+        operators.into_iter().for_each(|operator| self.add(&mut signed, operator));
+        self.first_shortfall(&signed).is_none()
+    }
+
     /// Returns the operator's stake in each of the task's quorums.
     fn stakes_of(&self, operator: &Operator) -> impl Iterator<Item = Stake> {
         self.indices().map(|index| operator.stakes.get(index).copied().unwrap_or_default())

@@ -10,7 +10,7 @@ use crate::Error;
 const GAS_MARGIN: u64 = 100_000;
 
 /// Since the Osaka fork, chains refuse transactions with a higher gas limit (EIP-7825).
-const GAS_CAP: u64 = 1 << 24;
+pub(crate) const GAS_CAP: u64 = 1 << 24;
 
 /// Returns the gas limit for an estimate. An estimate above [`GAS_CAP`] is returned unchanged, for chains without this cap.
 pub(crate) fn gas_limit(estimate: u64) -> u64 {

@@ -9,6 +9,7 @@
 //! - [`wallet`]: an account whose key is in this process, and its key file.
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
+//! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
@@ -31,6 +32,7 @@
 //! Retries, and deciding when to replace a transaction (`eigenshift-engine`); curve arithmetic (`eigenshift-bls`); the meaning of a
 //! contract's data (the AVS's plugin).
 
+pub mod batch;
 pub mod chain;
 pub mod deploy;
 pub mod development;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::Settings;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::settings::LEDGER_VERSION;
-use crate::state::{State, TaskId, TriggerId};
+use crate::state::{State, TaskId, TriggerId, is_zero};
 
 /// A change to the ledger, proposed by a member. [`crate::apply`] decides whether to accept it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +183,8 @@ pub enum Command {
         digest: B256,
         why: String,
     },
+    /// Like [`Command::Intent`], for a transaction that submits the results of several tasks. It is recorded for all of them, or for none.
+    Intents(Intents),
 }
 
 impl Command {
@@ -204,6 +206,7 @@ impl Command {
         match self {
             Self::ClusterSettings { settings, .. } => settings.since(),
             Self::Bootstrap(bootstrap) => bootstrap.settings.since(),
+            Self::CreateTask(create) if create.batch_size != 0 => 4,
             Self::AddOperator { .. }
             | Self::ChangeUrls { .. }
             | Self::RemoveOperator { .. }
@@ -259,6 +262,7 @@ impl Command {
             | Self::Abandon(_)
             | Self::SettingsWithDeadline { .. }
             | Self::BundleWaiting { .. }
+            | Self::Intents(_)
             | Self::Fitness {
                 obstacle:
                     Some(
@@ -471,6 +475,9 @@ pub struct CreateTask {
     pub spec: TaskSpec,
     /// Whether the result is submitted on chain, because the bundle exports `task-submission`.
     pub submits: bool,
+    /// From version 4: see [`Task::batch_size`](crate::Task::batch_size).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub batch_size: u32,
 }
 
 /// A transaction intent: the record of a transaction that submits a task's result, committed after the transaction is signed and before it
@@ -485,6 +492,32 @@ pub struct Intent {
     /// keccak256 of the calldata.
     pub calldata_hash: B256,
     pub tx: B256,
+}
+
+/// The intent of a transaction that submits a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Intents {
+    /// Each task with its assignment epoch, strictly ascending by index.
+    pub tasks: Vec<(TaskIndex, u64)>,
+    pub sender: Address,
+    pub nonce: u64,
+    pub calldata_hash: B256,
+    pub tx: B256,
+}
+
+impl Intents {
+    /// Returns the intent of each task.
+    pub fn each(&self) -> impl Iterator<Item = Intent> {
+        let Self { sender, nonce, calldata_hash, tx, .. } = *self;
+        self.tasks.iter().map(move |&(task, assignment_epoch)| Intent {
+            task,
+            assignment_epoch,
+            sender,
+            nonce,
+            calldata_hash,
+            tx,
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -120,6 +120,14 @@ pub struct Task {
     pub intents: Vec<Intent>,
     /// Whether a majority reports that the task's receipt is not on chain. The aggregator must then resubmit the result.
     pub disputed: bool,
+    /// How many answers the task's bundle puts into one transaction, or 0 without batches. An aggregator keeps its turn until it has that
+    /// many tasks.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub batch_size: u32,
+}
+
+pub(crate) const fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// Identifies a task on a node: its index, and the log index of its creation. A task whose event moved to another block
@@ -333,6 +341,9 @@ pub const MAX_INDEX_STEP: TaskIndex = 1024;
 
 /// Maximum number of transaction intents per task or plan.
 pub const MAX_INTENTS: usize = 64;
+
+/// Maximum number of tasks that share a transaction.
+pub const MAX_BATCH_SIZE: u32 = 64;
 
 /// Number of log entries between two checkpoints. At a checkpoint, members compare the digests of their states.
 pub const CHECKPOINT_INTERVAL: u64 = 256;

@@ -273,7 +273,7 @@ impl Sim {
     /// Returns the command that creates a task. With `submits`, the result is submitted on chain.
     pub fn create(&self, index: TaskIndex, submits: bool) -> Command {
         let trigger = TriggerId::Request { key: format!("task-{index}") };
-        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits }))
+        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits, batch_size: 0 }))
     }
 
     /// A certificate for a response that the operators at these positions of the set (ascending) signed.

@@ -302,6 +302,10 @@ impl AvsHandle {
                 let ack = self.collector.receive(envelope, Some(from)).await;
                 json(&ack.map_err(|rejection| refusal(rejection.code(), &rejection))?)
             }
+            requests::SIGN_BATCH if body.len() > MAX_RESPONSE_BYTES => {
+                Err(RequestCode::TooLarge.refusal("the batch is too large"))
+            }
+            requests::SIGN_BATCH => json(&self.batcher.signer.sign(from, &read::<Vec<_>>(body)?).await?),
             requests::OBSERVE => {
                 let asked = frame::from_canonical(body).map_err(|error| RequestCode::Malformed.refusal(error))?;
                 Ok(frame::canonical(&self.observing.give(from, &asked).await?).into())

@@ -54,6 +54,7 @@ use crate::tasks::aggregate::collect::{Collector, Rejection};
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::queue::Queue;
+use crate::tasks::submit::batch::Batcher;
 use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
@@ -69,6 +70,7 @@ pub struct AvsHandle {
     replica: Replica,
     collector: Collector,
     creator: TaskCreator,
+    batcher: Arc<Batcher>,
     bundles: Arc<Bundles>,
     health: Arc<Health>,
     funds: Arc<Funds>,

@@ -37,6 +37,8 @@ use crate::signing::evidence::{EvidenceError, EvidenceStore};
 use crate::signing::guard::{Guard, GuardError, Owner};
 use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
+use crate::tasks::common::batch_signer::BatchSigner;
+use crate::tasks::common::keys::SigningKeys;
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::OriginChecker;
@@ -45,9 +47,9 @@ use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::prune;
-use crate::tasks::respond::sign::SigningKeys;
 use crate::tasks::runner::Runner;
 use crate::tasks::submit::Submitter;
+use crate::tasks::submit::batch::Batcher;
 use crate::tasks::triggers;
 use crate::tasks::verify::audit::Audit;
 use crate::tasks::verify::backlog::Backlog;
@@ -207,7 +209,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
+    let keys = SigningKeys { registry: options.registry, bls: bls.clone(), guard };
+    let batch_signer = BatchSigner { ctx: ctx.clone(), keys: keys.clone(), account };
+    let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let handle = AvsHandle {
+        batcher: batcher.clone(),
         ctx: ctx.clone(),
         replica,
         collector: collector.clone(),
@@ -240,7 +246,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let responder = Responder {
         ctx: ctx.clone(),
         account: wallet.address(),
-        keys: SigningKeys { registry: options.registry, bls: bls.clone(), guard },
+        keys,
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),
@@ -261,7 +267,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ctx: ctx.clone(),
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
-        submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), new_certificates, answers }),
+        submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), batcher, new_certificates, answers }),
         times: handle.times.clone(),
         reorgs: reorg_signal.clone(),
     });

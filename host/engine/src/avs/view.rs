@@ -56,6 +56,7 @@ impl AvsHandle {
             .chain(self.queue.unreadable_block().map(archive_advice))
             .chain(waiting.into_iter().map(|(digest, why)| format!("bundle {digest} waits: {why}")))
             .chain(channel)
+            .chain(self.batcher.warning())
             .collect()
     }
 

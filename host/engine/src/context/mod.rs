@@ -196,6 +196,13 @@ impl AvsContext {
         self.versions.get(self.ledger.read(|state| state.bundle))
     }
 
+    /// The longest time that a certified answer may wait for its batch, among the loaded versions of the logic.
+    pub fn batch_wait(&self) -> Duration {
+        let waits =
+            self.versions.digests().into_iter().filter_map(|digest| Some(self.versions.get(digest)?.batch()?.wait));
+        waits.max().unwrap_or_default()
+    }
+
     /// Reads one of the cluster's settings. Returns the type's default while this node has no settings yet.
     pub fn setting<T: Default>(&self, value: impl FnOnce(&Settings) -> T) -> T {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())

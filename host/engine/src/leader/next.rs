@@ -24,6 +24,8 @@ pub(super) struct LeaderView {
     pub head: BlockRef,
     /// When this node first saw each unsettled task, even if that was before it led.
     pub first_seen: Since<TaskId>,
+    /// How long a certified answer may wait for its batch.
+    pub batch_wait: Duration,
     /// The current monotonic time.
     pub now: Duration,
 }
@@ -147,7 +149,9 @@ fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, time
     local.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(progress_key), view.now);
     let is_idle = |task: &&Task| {
         if is_open(task) {
-            task.aggregator != view.node && local.progress.age(&progress_key(task), view.now) >= timeouts.idle_after
+            let awaits_batch = task.batch_size > 1 && !task.certificates.is_empty();
+            let limit = timeouts.idle_after + if awaits_batch { view.batch_wait } else { Duration::ZERO };
+            task.aggregator != view.node && local.progress.age(&progress_key(task), view.now) >= limit
         } else {
             local.submitting.age(&progress_key(task), view.now)
                 >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)

@@ -46,8 +46,14 @@ impl Leader {
         let responsive = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
         let peers = sim.operators.iter().map(|operator| (operator.node, responsive.clone())).collect();
         let now = Duration::from_secs(100);
-        let view =
-            LeaderView { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
+        let view = LeaderView {
+            node: sim.operators[0].node,
+            peers,
+            head: block(10),
+            first_seen: Since::default(),
+            batch_wait: Duration::ZERO,
+            now,
+        };
         let mut local = LeaderState::default();
         local.lead(1, now);
         Self { sim, local, view }

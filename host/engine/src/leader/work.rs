@@ -52,6 +52,7 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
     LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
+        batch_wait: ctx.batch_wait(),
         head: ctx.chain.heads().borrow().block,
         first_seen: ctx.first_seen.lock().clone(),
         now: ctx.now(),

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_types::logic::{
-    AggregateKey, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse, ProcessError,
-    Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError, Trigger,
-    TriggerPlan, Usage,
+    AggregateKey, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
+    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
+    Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId};
 use futures::FutureExt;
@@ -98,6 +98,11 @@ pub trait Callbacks: Send + Sync + 'static {
     /// developers send the transaction separately and report it to the node.
     fn submits(&self) -> bool {
         self.submission().is_some()
+    }
+
+    /// How results share a transaction. None if each has its own.
+    fn batch(&self) -> Option<BatchSettings> {
+        None
     }
 
     /// The part that chooses the next leader or aggregator, if the AVS has one.

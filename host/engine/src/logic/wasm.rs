@@ -6,9 +6,9 @@ use async_trait::async_trait;
 use eigenshift_chain::{Chain, Error, LogFilter};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, HostOptions, Plugin, manifest};
 use eigenshift_types::logic::{
-    AggregateKey, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse, ProcessError,
-    Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError, Trigger,
-    TriggerPlan, Usage,
+    AggregateKey, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
+    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
+    Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, U256};
 use tokio::sync::Semaphore;
@@ -93,6 +93,10 @@ impl Callbacks for WasmCallbacks {
 
     fn submission(&self) -> Option<&dyn TaskSubmission> {
         self.plugin.has_task_submission().then_some(self)
+    }
+
+    fn batch(&self) -> Option<BatchSettings> {
+        self.plugin.manifest().batch
     }
 
     fn rotation(&self) -> Option<&dyn Rotation> {

@@ -23,6 +23,7 @@ pub mod spending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::batch::{Statement, excessive_gas};
 use eigenshift_chain::{Error, SignedTransaction, Signer, TransactionRequest};
 use eigenshift_ledger::Command;
 use eigenshift_types::logic::{Transaction, TransactionError};
@@ -44,10 +45,35 @@ use records::{Records, TxRecord, intent_nonces};
 /// A transaction counts as abandoned when no worker has checked it for this many maximum backoff intervals.
 const ABANDON_AFTER_BACKOFFS: u32 = 3;
 
-/// A contract call from the AVS's logic that this node may sign. Only [`Outbox::allow`] constructs this type, so an unchecked plugin call
-/// is never signed.
+/// A contract call from the AVS's logic that this node may sign. Only [`Outbox::allow`] turns a plugin's call into this type, so an
+/// unchecked call is never signed.
 #[derive(Clone)]
-pub(crate) struct AllowedCall(TransactionRequest);
+pub(crate) struct AllowedCall {
+    request: TransactionRequest,
+    is_batch: bool,
+}
+
+impl AllowedCall {
+    /// Wraps calls to the service manager, none of which has value, in one call to its `submitBatch`.
+    pub fn batch<'a>(
+        statement: Statement,
+        quorums: &[u8],
+        proof: Bytes,
+        calls: impl Iterator<Item = &'a Self>,
+    ) -> Self {
+        let to = statement.service_manager;
+        let data = statement.calldata(quorums, proof, calls.map(|call| call.calldata().clone()).collect());
+        Self { request: TransactionRequest::call(to, data), is_batch: true }
+    }
+
+    pub const fn calldata(&self) -> &Bytes {
+        &self.request.data
+    }
+
+    pub const fn is_batch(&self) -> bool {
+        self.is_batch
+    }
+}
 
 /// Why a transaction intent was not recorded.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +84,8 @@ pub(crate) enum IntentError {
     Payment(#[from] PaymentError),
     #[error(transparent)]
     Ledger(#[from] CommandError),
+    #[error("the batch needs {0} gas, which is more than a transaction may use")]
+    TooMuchGas(u64),
 }
 
 /// Status of a transaction that has an intent in the ledger but no receipt.
@@ -99,7 +127,7 @@ impl Outbox {
             }
         })?;
         let Transaction { to, data, value } = transaction;
-        Ok(AllowedCall(TransactionRequest { to: Some(to), data, value, gas: None }))
+        Ok(AllowedCall { request: TransactionRequest { to: Some(to), data, value, gas: None }, is_batch: false })
     }
 
     /// Signs a transaction, records its intent in the ledger, broadcasts it, and returns its hash. The transaction gets a fresh nonce, or
@@ -139,7 +167,7 @@ impl Outbox {
             }
         };
         Span::current().record("nonce", nonce);
-        let signed = self.sign(&call.0, nonce, replacements).await?;
+        let signed = self.sign(&call, nonce, replacements).await?;
         Span::current().record("tx", field::display(signed.hash));
         let record = TxRecord { call, signed, replacements, signed_at: self.ctx.now() };
         let record = ledger.read(|state| self.records.lock().add(state, record));
@@ -160,14 +188,13 @@ impl Outbox {
     }
 
     /// Signs a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
-    async fn sign(
-        &self,
-        request: &TransactionRequest,
-        nonce: u64,
-        bump: u32,
-    ) -> Result<SignedTransaction, IntentError> {
+    async fn sign(&self, call: &AllowedCall, nonce: u64, bump: u32) -> Result<SignedTransaction, IntentError> {
         let chain = self.ctx.chain.as_ref();
-        let (payment_error, error) = match chain.prepare(self.sender.as_ref(), request, nonce, bump).await {
+        let (payment_error, error) = match chain.prepare(self.sender.as_ref(), &call.request, nonce, bump).await {
+            // A single answer has no alternative, and the chain may have no cap.
+            Ok(signed) if let Some(gas) = excessive_gas(&signed).filter(|_| call.is_batch) => {
+                (None, IntentError::TooMuchGas(gas))
+            }
             Ok(signed) => match self.funds.spending.count(chain, &signed).await {
                 Ok(()) => return Ok(signed),
                 Err(why) => (Some(why.clone()), why.into()),
@@ -188,14 +215,14 @@ impl Outbox {
         self.ctx.now() + self.ctx.timeouts.retry_most * ABANDON_AFTER_BACKOFFS
     }
 
-    fn empty_transaction(&self) -> TransactionRequest {
-        TransactionRequest::call(self.funds.account, Bytes::new())
+    fn empty_transaction(&self) -> AllowedCall {
+        AllowedCall { request: TransactionRequest::call(self.funds.account, Bytes::new()), is_batch: false }
     }
 
     /// Whether the endpoint also rejects an empty transaction. If the endpoint accepts the empty transaction, the rejected transaction
     /// itself is at fault, and every member's endpoint would reject it.
     async fn endpoint_rejects_all(&self) -> bool {
-        matches!(self.dry_run(&self.empty_transaction()).await, Err(Error::Refused { .. }))
+        matches!(self.dry_run(&self.empty_transaction().request).await, Err(Error::Refused { .. }))
     }
 
     async fn dry_run(&self, request: &TransactionRequest) -> Result<(), Error> {

@@ -133,7 +133,7 @@ mod tests {
         let zero = U256::ZERO;
         let signed =
             SignedTransaction { hash, raw, nonce, from, calldata_hash: B256::ZERO, value: zero, max_fee: zero };
-        let call = AllowedCall(TransactionRequest::call(from, Bytes::new()));
+        let call = AllowedCall { request: TransactionRequest::call(from, Bytes::new()), is_batch: false };
         TxRecord { call, signed, replacements: 0, signed_at: Duration::from_secs(10) }
     }
 

@@ -60,6 +60,8 @@ pub(crate) const APPROVE_QUEUE: &str = "approve-queue";
 pub(crate) const REJECTS: &str = "rejects";
 /// Asks the leader to skip the backoff of waiting questions.
 pub(crate) const RETRY: &str = "retry";
+/// Asks a member to sign a batch of responses that its operator has already signed. Requires ledger version 4.
+pub(crate) const SIGN_BATCH: &str = "sign-batch";
 
 /// The error code with which a member rejects a request kind from a later release.
 pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();

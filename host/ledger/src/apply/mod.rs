@@ -8,6 +8,7 @@
 
 pub mod bundles;
 mod complaints;
+mod intents;
 mod members;
 mod questions;
 pub(crate) mod tasks;
@@ -177,7 +178,8 @@ fn apply(
         Command::Certificate { assignment_epoch, certificate } => {
             tasks::certify(state, cache, context, assignment_epoch, *certificate)
         }
-        Command::Intent(intent) => tasks::intent(state, context, intent),
+        Command::Intent(intent) => intents::record(state, context, intent),
+        Command::Intents(intents) => intents::record_all(state, context, &intents),
         Command::Close { task, outcome, at } => tasks::close(state, context, task, outcome, at, &[]),
         Command::EndTask(end) => tasks::end_task(state, context, *end),
         Command::RetryTask { task, created_at } => tasks::retry(state, context, (task, created_at)),

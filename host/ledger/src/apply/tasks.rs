@@ -9,13 +9,14 @@ use eigenshift_types::{
 use super::members::check_approvals;
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions};
 use crate::cache::Cache;
-use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, Intent, PlanTask};
+use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, PlanTask};
 use crate::queue::QuestionId;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
 use crate::state::{
-    Fault, MAX_INDEX_STEP, MAX_INTENTS, Phase, PlannedTask, State, Task, TaskId, TriggerId, push_bounded,
+    Fault, MAX_BATCH_SIZE, MAX_INDEX_STEP, MAX_INTENTS, Phase, PlannedTask, State, Task, TaskId, TriggerId,
+    push_bounded,
 };
 
 const MAX_PLANS: usize = 64;
@@ -175,7 +176,7 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
 pub(super) fn create(state: &mut State, context: Context, create: CreateTask) -> Result<Reply, Refusal> {
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
-    let CreateTask { trigger, spec, submits } = create;
+    let CreateTask { trigger, spec, submits, batch_size } = create;
     if state.rotation.is_moving() {
         return Err(Refusal::HandOverDue);
     }
@@ -202,6 +203,9 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     if spec.keys_expected == 0 || spec.keys_expected > settings.keys_per_task {
         return Err(Refusal::InvalidTask { why: "keys-expected is 0 or above keys-per-task" });
     }
+    if batch_size > MAX_BATCH_SIZE {
+        return Err(Refusal::InvalidTask { why: "its batch size is above 64" });
+    }
     check_quorums(settings, &spec.quorums)?;
     if spec.bundle_digest != state.bundle {
         return Err(Refusal::WrongBundle);
@@ -210,7 +214,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     // Keep the transaction intents: a transaction from a reorged block can be mined again.
     let intents = moved.map(|moved| moved.intents.clone()).unwrap_or_default();
     let assignment_epoch = moved.map_or(0, |moved| moved.assignment_epoch.saturating_add(1));
-    let aggregator = begin_attempt(state, context, &spec)?;
+    let aggregator = begin_attempt(state, context, &spec, batch_size)?;
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
     if is_event && state.version() < 4 {
@@ -231,6 +235,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
         certificates: Default::default(),
         intents,
         disputed: false,
+        batch_size,
     };
     state.tasks.insert(index, task);
     state.unsettled.insert(index);
@@ -239,7 +244,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
 }
 
 /// Checks the limit on open tasks and advances the aggregator rotation. Returns the aggregator.
-fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec) -> Result<NodeId, Refusal> {
+fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec, batch_size: u32) -> Result<NodeId, Refusal> {
     let (settings, _) = agreed(state)?;
     let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
     let open = state.live_tasks().filter(|task| task.spec.index != spec.index).count();
@@ -250,7 +255,8 @@ fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec) -> Result
     if settings.rotation.mode == Mode::Leadership {
         return Ok(context.leader);
     }
-    let next = next_aggregator(state, settings, set, spec.reference_block.hash).ok_or(Refusal::NoAggregator)?;
+    let next =
+        next_aggregator(state, settings, set, spec.reference_block.hash, batch_size).ok_or(Refusal::NoAggregator)?;
     let same_turn = state.rotation.last == Some(next.operator);
     state.rotation.tasks = if same_turn { state.rotation.tasks.saturating_add(1) } else { 1 };
     state.rotation.last = Some(next.operator);
@@ -267,8 +273,10 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
     }
     let is_waiting = |task: &&Task| task.id() == id && !task.is_unsettled() && state.queue.waiting_for(task).is_some();
     let task = state.tasks.get(&index).filter(is_waiting).filter(|_| state.deadline_ms().is_some());
-    let spec = task.ok_or(Refusal::InvalidQuestion { why: "its task gets no attempt now" })?.spec.clone();
-    let aggregator = begin_attempt(state, context, &spec)?;
+    let task = task.ok_or(Refusal::InvalidQuestion { why: "its task gets no attempt now" })?;
+    let batch_size = task.batch_size;
+    let spec = task.spec.clone();
+    let aggregator = begin_attempt(state, context, &spec, batch_size)?;
     let task = state.tasks.get_mut(&index).ok_or(Refusal::UnknownTask { index })?;
     // The aggregator must not pay for a new transaction while one from an earlier attempt may still be mined.
     let was_submitted = !task.intents.is_empty() && !task.certificates.is_empty();
@@ -332,7 +340,13 @@ fn forget_task(state: &mut State, index: TaskIndex) {
 }
 
 /// Returns the member that aggregates the next task when aggregators rotate.
-fn next_aggregator(state: &State, settings: &Settings, set: &OperatorSet, seed: B256) -> Option<RingMember> {
+fn next_aggregator(
+    state: &State,
+    settings: &Settings,
+    set: &OperatorSet,
+    seed: B256,
+    batch_size: u32,
+) -> Option<RingMember> {
     let ring = rotation::ring(state, set, Mode::Assignment);
     let last = state.rotation.last;
     let is_turn_continuing = match settings.rotation.policy {
@@ -342,9 +356,18 @@ fn next_aggregator(state: &State, settings: &Settings, set: &OperatorSet, seed: 
     };
     let current = ring.iter().find(|member| Some(member.operator) == last);
     match current {
-        Some(current) if is_turn_continuing => Some(*current),
+        Some(current) if is_turn_continuing || is_filling_batch(state, current.node, batch_size) => Some(*current),
         _ => rotation::next(&ring, last, settings.rotation.order, seed),
     }
+}
+
+/// Whether the current aggregator has begun a batch that is not full. Its turn then continues, at most until its number of tasks is a
+/// multiple of the batch size, so it cannot keep the turn by keeping a task open.
+fn is_filling_batch(state: &State, aggregator: NodeId, batch_size: u32) -> bool {
+    batch_size > 1
+        && !state.rotation.advance
+        && !state.rotation.tasks.is_multiple_of(batch_size)
+        && state.live_tasks().any(|task| task.aggregator == aggregator && task.phase == Phase::Open)
 }
 
 pub(super) fn assign(
@@ -378,7 +401,7 @@ fn require_live_task(state: &State, index: TaskIndex) -> Result<&Task, Refusal> 
     if task.is_live() { Ok(task) } else { Err(Refusal::TaskEnded { index }) }
 }
 
-fn unsettled_mut(state: &mut State, index: TaskIndex) -> Result<&mut Task, Refusal> {
+pub(super) fn unsettled_mut(state: &mut State, index: TaskIndex) -> Result<&mut Task, Refusal> {
     let task = state.tasks.get_mut(&index).ok_or(Refusal::UnknownTask { index })?;
     if task.is_unsettled() { Ok(task) } else { Err(Refusal::TaskEnded { index }) }
 }
@@ -387,7 +410,7 @@ fn aggregator_only(task: &Task, context: Context) -> Result<(), Refusal> {
     if task.aggregator == context.author { Ok(()) } else { Err(Refusal::NotAggregator) }
 }
 
-fn check_assignment(task: &Task, context: Context, assignment_epoch: u64) -> Result<(), Refusal> {
+pub(super) fn check_assignment(task: &Task, context: Context, assignment_epoch: u64) -> Result<(), Refusal> {
     aggregator_only(task, context)?;
     if assignment_epoch == task.assignment_epoch {
         Ok(())
@@ -430,39 +453,6 @@ pub(super) fn certify(
     task.certificates.insert(certificate.key.clone(), certificate);
     if !task.submits && task.certificates.len() >= task.spec.keys_expected as usize {
         end(state, index, Outcome::Done);
-    }
-    Ok(ACCEPTED)
-}
-
-pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Result<Reply, Refusal> {
-    let version = state.version();
-    let task = unsettled_mut(state, intent.task)?;
-    check_assignment(task, context, intent.assignment_epoch)?;
-    if !task.submits {
-        return Err(Refusal::InvalidIntent { why: "the task's answer does not go on chain" });
-    }
-    if task.certificates.is_empty() {
-        return Err(Refusal::InvalidIntent { why: "no answer to the task is certified yet" });
-    }
-    if task.intents.iter().any(|known| known.tx == intent.tx) {
-        return Err(Refusal::InvalidIntent { why: "it was announced before" });
-    }
-    let mut own = task.intents.iter().filter(|known| known.assignment_epoch == intent.assignment_epoch);
-    if own.any(|known| known.sender != intent.sender || known.nonce > intent.nonce) {
-        return Err(Refusal::InvalidIntent {
-            why: "its sender differs from that of an earlier one, or its nonce is lower",
-        });
-    }
-    if task.intents.len() >= MAX_INTENTS {
-        // From version 4, a previous aggregator cannot use up the intent limit of the current aggregator: the oldest intent of an earlier
-        // assignment is evicted.
-        let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
-        let why = "64 transactions were announced for this task, which is the limit";
-        task.intents.remove(former.filter(|_| version >= 4).ok_or(Refusal::InvalidIntent { why })?);
-    }
-    task.intents.push(intent);
-    if task.is_live() {
-        task.phase = Phase::Submitting;
     }
     Ok(ACCEPTED)
 }

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use eigenshift_types::logic::ObserveSettings;
+use eigenshift_types::logic::{BatchSettings, ObserveSettings};
 use eigenshift_types::{Address, B256, Bytes, TaskIndex};
 use schemars::JsonSchema;
 use serde::de::Error;
@@ -385,6 +385,31 @@ fn observe<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ObserveS
     Ok(Some(ObserveSettings { max_bytes, wait }))
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(inline)]
+struct BatchTable {
+    /// Maximum number of answers in one transaction. The cluster's `max-open-tasks` also limits it.
+    #[serde(with = "Number::<2, 64>")]
+    size: u32,
+    /// How long a certified answer waits for others: 0 to 5 minutes. It never waits beyond half of its task's lifetime.
+    #[serde(with = "Period::<0, 300_000>")]
+    #[schemars(extend("default" = "10s"))]
+    wait: Duration,
+}
+
+impl Default for BatchTable {
+    fn default() -> Self {
+        let BatchSettings { size, wait } = BatchSettings::default();
+        Self { size, wait }
+    }
+}
+
+fn batch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BatchSettings>, D::Error> {
+    let BatchTable { size, wait } = BatchTable::deserialize(deserializer)?;
+    Ok(Some(BatchSettings { size, wait }))
+}
+
 /// How the host runs calls.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -462,6 +487,11 @@ pub struct Manifest {
     #[serde(default, deserialize_with = "observe")]
     #[schemars(with = "ObserveTable", extend("default" = null))]
     pub observe: Option<ObserveSettings>,
+    /// Lets many answers share one transaction and one signature check. The service manager must inherit `Batches.sol`. The table may be
+    /// empty. Nodes of release 0.2 refuse it.
+    #[serde(default, deserialize_with = "batch")]
+    #[schemars(with = "BatchTable", extend("default" = null))]
+    pub batch: Option<BatchSettings>,
 }
 
 /// Why an `avs.toml` is refused. Lines are counted from 1.

@@ -16,8 +16,10 @@ use super::values::{InvalidValue, List, One};
 const SERVICE_MANAGER: &str = "service-manager";
 const ANY: &str = "any";
 
-/// These functions of `contracts/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account.
-const DELEGATING_FUNCTIONS: [&str; 2] = ["nameSubmitter(address,bool)", "transferOwnership(address)"];
+/// These functions of `contracts/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account. `submitBatch` of
+/// `Batches.sol` can call them, so only the host builds that call.
+const DELEGATING_FUNCTIONS: [&str; 3] =
+    ["nameSubmitter(address,bool)", "transferOwnership(address)", "submitBatch(uint32,bytes,bytes32[],bytes,bytes[])"];
 
 fn delegating_function(selector: [u8; 4]) -> Option<&'static str> {
     DELEGATING_FUNCTIONS.into_iter().find(|function| keccak256(function).starts_with(&selector))

@@ -5,7 +5,8 @@ use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::{
-    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, PlanTask, ProposeBundle, Publication,
+    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, Intents, PlanTask, ProposeBundle,
+    Publication,
 };
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
@@ -75,6 +76,12 @@ generators! {
     },
     Certificate: 10 => certificate,
     Intent: 8 => intent,
+    Intents: 4 => |view| {
+        let Command::Intent(Intent { sender, nonce, calldata_hash, tx, .. }) = intent(view)? else { return None };
+        let own = view.state.unsettled_tasks().filter(|task| task.aggregator == view.node);
+        let tasks = own.map(|task| (task.spec.index, task.assignment_epoch)).collect();
+        Some(Command::Intents(Intents { tasks, sender, nonce, calldata_hash, tx }))
+    },
     Close: 4 => |view| {
         let task = view.own_task()?;
         Some(Command::Close { task: task.spec.index, outcome: view.outcome(task), at: view.far_block() })
@@ -369,7 +376,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     if !state.sets.contains_key(&spec.set_digest) {
         return Some(Command::OperatorSet(Box::new(view.record.operators.clone()?)));
     }
-    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits })))
+    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits, batch_size: 0 })))
 }
 
 /// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It

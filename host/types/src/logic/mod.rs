@@ -71,6 +71,21 @@ impl Default for ObserveSettings {
     }
 }
 
+/// How an aggregator combines answers into one transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchSettings {
+    /// Maximum number of answers in a batch: 2 to 64. Default: 16.
+    pub size: u32,
+    /// How long a certified answer waits for others: 0 to 5 minutes. Default: 10 s.
+    pub wait: Duration,
+}
+
+impl Default for BatchSettings {
+    fn default() -> Self {
+        Self { size: 16, wait: Duration::from_secs(10) }
+    }
+}
+
 /// Human-readable metadata of a plugin. Each string is limited to 1 KiB, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Descriptor {

@@ -98,7 +98,7 @@ impl Failure for SubmitError {
     fn label(&self) -> &'static str {
         match self {
             Self::Step(error) => error.label(),
-            Self::Intent(IntentError::Chain(_)) => "chain",
+            Self::Intent(IntentError::Chain(_) | IntentError::TooMuchGas(_)) => "chain",
             Self::Intent(IntentError::Payment(_)) => "payment",
             Self::Intent(IntentError::Ledger(_)) => "cluster",
             Self::Policy(_) => "policy",

@@ -10,15 +10,18 @@
 //! - [`new_certificates`]: certificates that are not in the ledger yet.
 //! - [`proofs`]: encodes certificates for the contract.
 //! - [`certificate`]: checks a certificate against this node's own plugin.
+//! - [`keys`]: the operator's signing key. [`batch_signer`]: signs batches with it.
 //! - [`slots`]: computes a timer's slots (the consecutive periods, each of which gets one task).
 //! - [`errors`]: why a step failed.
 
 pub(crate) mod assess;
+pub(crate) mod batch_signer;
 pub(crate) mod certificate;
 pub(crate) mod check;
 pub(crate) mod complaints;
 pub(crate) mod duties;
 pub(crate) mod errors;
+pub(crate) mod keys;
 pub(crate) mod new_certificates;
 pub(crate) mod observe;
 pub(crate) mod origin;

@@ -100,6 +100,10 @@ fn check_submits_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoRespon
     if is_flag_wrong {
         return Err(NoResponse::invalid("the task and its plugin disagree on whether the result goes on chain"));
     }
+    // A larger size would let the leader prolong the turn of an aggregator of its choice.
+    if task.batch_size > logic.batch().map_or(0, |batch| batch.size) {
+        return Err(NoResponse::invalid("the task's batch size is above that of its bundle"));
+    }
     Ok(())
 }
 

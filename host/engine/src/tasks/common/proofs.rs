@@ -6,7 +6,7 @@ use eigenshift_aggregation::{ContractParts, contract_parts};
 use eigenshift_chain::registry::ProofForm;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::SubmissionCertificate;
-use eigenshift_types::{B256, Bytes, Certificate};
+use eigenshift_types::{B256, Bytes, Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::of_certified;
@@ -14,7 +14,6 @@ use crate::tasks::common::errors::StepError;
 
 /// The task's certificates in the form that the plugin's `submit` receives, each with its encoded proof.
 pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, StepError> {
-    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(StepError::NoSettings)?;
     let pool_ctx = Arc::clone(ctx);
     let spec = task.spec.clone();
     let certified = task.certificates.clone();
@@ -25,33 +24,49 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     };
     let parts = ctx.bls_pool.run(work).await?;
     let parts = parts.ok_or(StepError::CertificateMismatch)?;
-    let mut unencoded = Vec::with_capacity(parts.len());
+    let mut certificates = Vec::with_capacity(parts.len());
     for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
-        let form = match task.spec.table_time {
-            Some(time) => ProofForm::Table { time, message: payload_digest(ctx, task, certificate).await? },
-            None => {
-                let chain = ctx.chain.as_ref();
-                let block = task.spec.reference_block;
-                ProofForm::read(chain, settings.registry, settings.curve, &parts, block).await?
-            }
-        };
-        unencoded.push((form, parts));
+        // Only the proof for an operator table contains the message.
+        let message =
+            if task.spec.table_time.is_some() { logic_digest(ctx, task, certificate).await? } else { B256::ZERO };
+        certificates.push(with_proof(task, certificate, proof(ctx, &task.spec, parts, message).await?));
     }
-    let encode = move || unencoded.into_iter().map(|(form, parts)| form.encode(&parts)).collect();
-    let proofs: Result<Vec<Bytes>, _> = ctx.bls_pool.run(encode).await?;
-    let certificate = |(certificate, proof): (&Certificate, Bytes)| SubmissionCertificate {
+    Ok(certificates)
+}
+
+pub(crate) fn with_proof(task: &Task, certificate: &Certificate, proof: Bytes) -> SubmissionCertificate {
+    SubmissionCertificate {
         key: certificate.key.clone(),
         payload: certificate.payload.clone(),
         digest: certificate.digest,
         quorums: task.spec.quorums.numbers.clone(),
         proof,
-    };
-    Ok(task.certificates.values().zip(proofs?).map(certificate).collect())
+    }
 }
 
-/// The digest that the logic derives from a certified payload. The operators signed this digest together with the operator table's
-/// timestamp.
-async fn payload_digest(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, StepError> {
+/// Encodes the signatures of a task's operators. `message` is what they signed, before the signing domain was applied.
+pub(crate) async fn proof(
+    ctx: &AvsContext,
+    spec: &TaskSpec,
+    parts: ContractParts,
+    message: B256,
+) -> Result<Bytes, StepError> {
+    let form = match spec.table_time {
+        Some(time) => ProofForm::Table { time, message },
+        None => {
+            let registry = ctx.setting(|settings| Some((settings.registry, settings.curve)));
+            let (registry, curve) = registry.ok_or(StepError::NoSettings)?;
+            ProofForm::read(ctx.chain.as_ref(), registry, curve, &parts, spec.reference_block).await?
+        }
+    };
+    Ok(ctx.bls_pool.run(move || form.encode(&parts)).await??)
+}
+
+/// The digest that the logic derives from a certified payload. The operators signed it within the task's signing domain.
+pub(crate) async fn logic_digest(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, StepError> {
+    if ctx.signing_domain(&task.spec) == SigningDomain::Plain {
+        return Ok(certificate.digest);
+    }
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let derived = of_certified(logic.as_ref(), &ctx.task(&task.spec), &certificate.payload).await;
     Ok(derived?.digest)

@@ -16,6 +16,7 @@ use std::time::Duration;
 use eigenshift_chain::{Error, revert};
 use eigenshift_ledger::command::{Cause, Command, CreateTask, HealthIssue};
 use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
@@ -33,6 +34,7 @@ use crate::tasks::common::assess::{block_time, is_answered_before};
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::RecentTriggers;
 use crate::tasks::create::gather::{GatherError, gather};
+use crate::tasks::submit::batch;
 
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -565,7 +567,9 @@ impl TaskCreator {
         if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
             self.causes.note(id, trigger, &spec);
         }
-        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
+        let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(&settings).is_none());
+        let batch_size = batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE));
+        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits(), batch_size };
         let proposed = ctx.ledger.propose(&Command::CreateTask(Box::new(create))).await;
         if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);

@@ -1,31 +1,19 @@
 //! Signs this operator's responses to one task, and stores them in the signing guard (the node's slashing protection database).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_bls::Scheme;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::{self, CallError, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{BlockRef, Bytes, Registry, SigningDomain, TaskSpec};
+use eigenshift_types::{BlockRef, Bytes, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
-use crate::signing::guard::{Guard, GuardError, GuardedTask, SignedResponse};
-
-/// Timeout of a request to a remote signer.
-const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The operator's signing key, and the signing guard that prevents double signing. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct SigningKeys {
-    pub bls: BlsKey,
-    pub guard: Guard,
-    /// The registry in the operator's own configuration.
-    pub registry: Registry,
-}
+use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
+use crate::tasks::common::keys::SigningKeys;
 
 /// Signs responses to one task.
 ///
@@ -73,11 +61,7 @@ impl TaskSigner {
             self.check(response).await?;
         }
         let bls = self.keys.bls.clone();
-        let domain = ctx.signing_domain(&self.spec);
-        if !may_sign(bls.scheme(), &self.keys.registry, domain, self.spec.table_time) {
-            let why = "the cluster's registry is not the configured one: check registry-kind, verifier and cluster-id";
-            return Err(SignError::Call(CallError::Unavailable(why.to_owned())));
-        }
+        let domain = self.keys.domain(ctx, &self.spec).map_err(SignError::Call)?;
         let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
                 let digest = domain.signed_digest(response.digest);
@@ -125,28 +109,9 @@ impl SigningKeys {
         mut stored: Vec<SignedResponse>,
     ) -> Result<Vec<SignedResponse>, CallError> {
         let is_ecdsa = self.bls.scheme() == Scheme::Ecdsa;
-        let name = if is_ecdsa { "ECDSA" } else { "BLS" };
-        let signer_error = |why: &str| CallError::Unavailable(format!("the {name} signer failed: {why}"));
         for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
-            let digest = response.digest;
             let message = if is_ecdsa { Some(signed_message(ctx, spec, response).await?) } else { None };
-            let signature = match self.bls.clone() {
-                BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
-                BlsKey::Elsewhere(signer) => {
-                    let request =
-                        message.as_ref().map_or_else(|| signer.sign(digest), |message| signer.sign_message(message));
-                    let reply = ctx.env.timeout(SIGNER_TIMEOUT, request).await;
-                    let signature =
-                        reply.ok_or_else(|| signer_error("no reply within 3 s"))?.map_err(|why| signer_error(&why))?;
-                    let verify_signature = move || {
-                        eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature)
-                    };
-                    ctx.bls_pool.run(verify_signature).await
-                }
-            };
-            let signature = signature.map_err(|_| CallError::Busy)?;
-            response.signature =
-                signature.ok_or_else(|| signer_error("its signature does not match the key or digest"))?.encode();
+            response.signature = self.sign(ctx, response.digest, message.as_deref()).await?;
         }
         Ok(stored)
     }
@@ -170,36 +135,4 @@ async fn signed_message(ctx: &AvsContext, spec: &TaskSpec, stored: &SignedRespon
         Ok(_) | Err(ProcessError::Rejected { .. }) => None,
     };
     message.ok_or_else(|| unavailable("the plugin no longer derives the digest that the signing guard holds"))
-}
-
-/// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious bootstrap node chooses those settings, so an ECDSA
-/// key signs only in the domain of the registry that its own operator configured.
-fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_time: Option<u32>) -> bool {
-    match key {
-        Scheme::Ecdsa => domain.is_ecdsa() && domain == SigningDomain::of(configured, table_time),
-        Scheme::Bls(_) => !domain.is_ecdsa(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use eigenshift_types::{Address, TableRegistry};
-
-    use super::*;
-
-    #[test]
-    fn an_ecdsa_key_signs_only_for_the_configured_verifier() {
-        let verifier = Address::repeat_byte(1);
-        let configured =
-            Registry::EcdsaOperatorSet(TableRegistry { registry: verifier, verifier, avs: verifier, id: 0 });
-        for (domain, is_allowed) in [
-            (SigningDomain::EcdsaTable { verifier, time: 7 }, true),
-            (SigningDomain::EcdsaTable { verifier: Address::repeat_byte(2), time: 7 }, false),
-            (SigningDomain::PersonalMessage, false),
-            (SigningDomain::Bn254Table { time: 7 }, false),
-            (SigningDomain::Plain, false),
-        ] {
-            assert_eq!(may_sign(Scheme::Ecdsa, &configured, domain, Some(7)), is_allowed, "{domain:?}");
-        }
-    }
 }

@@ -4,14 +4,16 @@
 //! # Layout
 //! - this file: the worker, which does all I/O with chain, plugin, outbox and ledger.
 //! - [`submission`]: the pure rules that decide its next step.
+//! - [`batch`]: submits many results in one transaction.
 
+pub(crate) mod batch;
 pub(crate) mod submission;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Error, SignedTransaction, revert};
-use eigenshift_ledger::command::{Command, Intent};
+use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
 use eigenshift_types::logic::SubmissionDecision;
@@ -28,9 +30,10 @@ use crate::tasks::common::duties::Progress;
 use crate::tasks::common::errors::{StepError, SubmitError};
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::proofs::certificates;
+use crate::tasks::submit::batch::{Batcher, Fallback};
 use crate::tasks::submit::submission::{
-    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, next,
-    step_after_revert,
+    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, may_join_batch,
+    next, step_after_offer, step_after_revert,
 };
 use crate::telemetry::answers::Answers;
 use crate::telemetry::failures::Failures;
@@ -38,6 +41,7 @@ use crate::telemetry::failures::Failures;
 pub(crate) struct Submitter {
     pub ctx: Arc<AvsContext>,
     pub outbox: Arc<Outbox>,
+    pub batcher: Arc<Batcher>,
     pub new_certificates: Arc<NewCertificates>,
     pub answers: Arc<Answers>,
 }
@@ -45,16 +49,30 @@ pub(crate) struct Submitter {
 impl Submitter {
     /// Executes the steps from [`next`] until the task is settled or reassigned.
     pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, progress: watch::Receiver<Progress>) {
-        let Self { ctx, outbox, new_certificates, answers } = &*self;
+        let Self { ctx, outbox, batcher, new_certificates, answers } = &*self;
         let since = progress.borrow().since;
         let state = SubmissionState::default();
-        Submission { ctx, outbox, new_certificates, answers, index, since, state, call: None }.work(progress).await;
+        Submission {
+            ctx,
+            outbox,
+            batcher,
+            new_certificates,
+            answers,
+            index,
+            since,
+            state,
+            call: None,
+            has_failed_in_batch: false,
+        }
+        .work(progress)
+        .await;
     }
 }
 
 struct Submission<'a> {
     ctx: &'a Arc<AvsContext>,
     outbox: &'a Arc<Outbox>,
+    batcher: &'a Arc<Batcher>,
     new_certificates: &'a NewCertificates,
     answers: &'a Answers,
     index: TaskIndex,
@@ -63,6 +81,7 @@ struct Submission<'a> {
     state: SubmissionState,
     /// The contract call that the plugin last returned.
     call: Option<AllowedCall>,
+    has_failed_in_batch: bool,
 }
 
 impl Submission<'_> {
@@ -82,8 +101,11 @@ impl Submission<'_> {
                 }
                 continue;
             };
-            let new = self.new_certificates.of(&task).into_iter();
-            task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
+            // The ledger would refuse a whole batch because of one uncommitted certificate.
+            if !may_join_batch(&task, &self.state) {
+                let new = self.new_certificates.of(&task).into_iter();
+                task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
+            }
             // `next` tracks only the last intent (the ledger's record of a signed transaction, written before the transaction is sent). If
             // the task was reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded
             // intents since. Otherwise this node would pay for a second transaction.
@@ -95,6 +117,7 @@ impl Submission<'_> {
             failures.record(&self.ctx.counters, self.ctx.now(), &next);
             let wakes_on_block = matches!(next, Ok(WakeUp::Block));
             let delay = match next {
+                Ok(WakeUp::Now) => Duration::ZERO,
                 Ok(WakeUp::Tick) => self.ctx.timeouts.tick,
                 // The endpoint may report the block late, or may report it before the block's receipts are available.
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
@@ -125,10 +148,13 @@ impl Submission<'_> {
                     self.run_query(task, query, &mut results).await?;
                     next(task, &self.local_view(task), &results, &mut self.state)
                 }
-                Step::RecordIntent { replaced: None, .. } if task.is_live() && is_past_deadline(self.ctx, task) => {
+                Step::RecordIntent { replaced: None, .. } | Step::Offer
+                    if task.is_live() && is_past_deadline(self.ctx, task) =>
+                {
                     Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
                 }
                 Step::RecordIntent { replaced, same_call } => self.record_and_send(task, replaced, same_call).await?,
+                Step::Offer => step_after_offer(task, self.batcher.offer(task).await, &mut self.state),
                 Step::Rebroadcast => {
                     if let Some(latest) = task.intents.last() {
                         self.outbox.rebroadcast(latest.tx).await?;
@@ -151,6 +177,25 @@ impl Submission<'_> {
         intent.assignment_epoch == task.assignment_epoch || self.outbox.pending_tx(intent.tx).is_some()
     }
 
+    /// The tasks of this aggregator, with their assignment epochs, whose own latest intent has the same nonce as that of `task`. They ascend
+    /// by index, and include `task`.
+    fn tasks_with_same_nonce(&self, task: &Task) -> Vec<(TaskIndex, u64)> {
+        let own_nonce = |task: &Task| {
+            let pending = task.intents.iter().rfind(|intent| self.outbox.pending_tx(intent.tx).is_some());
+            let latest = pending.or(task.intents.last()).filter(|intent| self.is_own(task, intent))?;
+            Some((latest.sender, latest.nonce))
+        };
+        let own = (self.index, task.assignment_epoch);
+        let Some(nonce) = own_nonce(task).filter(|_| task.batch_size > 1) else { return vec![own] };
+        let mut tasks: Vec<(TaskIndex, u64)> = self.ctx.ledger.read(|state| {
+            let others = state.unsettled_tasks().filter(|other| other.spec.index != self.index);
+            let sharing = others.filter(|other| other.aggregator == task.aggregator && own_nonce(other) == Some(nonce));
+            sharing.map(|other| (other.spec.index, other.assignment_epoch)).chain([own]).collect()
+        });
+        tasks.sort_unstable();
+        tasks
+    }
+
     fn local_view(&self, task: &Task) -> LocalView {
         let ctx = self.ctx;
         LocalView {
@@ -162,6 +207,7 @@ impl Submission<'_> {
             grace: ctx.setting(|settings| settings.reassign_grace),
             pending: task.intents.last().and_then(|latest| self.outbox.pending_tx(latest.tx)),
             evicts_former_intents: ctx.setting(|settings| settings.ledger_version >= 4),
+            shares_nonce_with_lower_task: self.tasks_with_same_nonce(task).iter().any(|(index, _)| *index < self.index),
         }
     }
 
@@ -233,18 +279,9 @@ impl Submission<'_> {
         let previous_call = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
         let call = previous_call.or(self.call.take()).ok_or(SubmitError::NoCall)?;
         let index = self.index;
-        let assignment_epoch = task.assignment_epoch;
-        let intent = move |signed: &SignedTransaction| {
-            Command::Intent(Intent {
-                task: index,
-                assignment_epoch,
-                sender: signed.from,
-                nonce: signed.nonce,
-                calldata_hash: signed.calldata_hash,
-                tx: signed.hash,
-            })
-        };
-        match self.outbox.record_and_send(call, replaced, intent).await {
+        let tasks =
+            if call.is_batch() { self.tasks_with_same_nonce(task) } else { vec![(index, task.assignment_epoch)] };
+        match self.outbox.record_and_send(call, replaced, intent_for(tasks)).await {
             Ok(_) => {
                 self.state.reverted_since = None;
                 self.answers.submitted(index, None);
@@ -265,7 +302,7 @@ impl Submission<'_> {
     }
 
     /// Looks for a confirmed transaction that has submitted the task's result.
-    async fn receipts(&self, task: &Task) -> Result<Receipts, SubmitError> {
+    async fn receipts(&mut self, task: &Task) -> Result<Receipts, SubmitError> {
         let mut failed = 0;
         for intent in &task.intents {
             let Some(receipt) = self.ctx.chain.receipt(intent.tx).await? else { continue };
@@ -280,11 +317,26 @@ impl Submission<'_> {
                     let submitted = Receipts::Submitted { tx: intent.tx, block: receipt.block };
                     return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { submitted });
                 }
+                let is_batch = self.outbox.call_of(intent.tx).is_some_and(|call| call.is_batch());
+                if is_batch && !std::mem::replace(&mut self.has_failed_in_batch, true) {
+                    self.batcher.note_fallback(Fallback::CallFailed);
+                }
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
             failed += usize::from(is_own);
         }
         Ok(Receipts::Failed(failed))
+    }
+}
+
+/// Builds the command that records a transaction for these tasks, each of which is given with its assignment epoch.
+fn intent_for(mut tasks: Vec<(TaskIndex, u64)>) -> impl FnOnce(&SignedTransaction) -> Command {
+    tasks.sort_unstable();
+    move |&SignedTransaction { from: sender, nonce, calldata_hash, hash: tx, .. }| match *tasks {
+        [(task, assignment_epoch)] => {
+            Command::Intent(Intent { task, assignment_epoch, sender, nonce, calldata_hash, tx })
+        }
+        _ => Command::Intents(Intents { tasks, sender, nonce, calldata_hash, tx }),
     }
 }
 

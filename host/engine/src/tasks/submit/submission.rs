@@ -10,6 +10,7 @@ use eigenshift_ledger::{Phase, Task, TriggerId};
 use eigenshift_types::{B256, BlockRef, Outcome};
 
 use crate::outbox::{PendingTx, ReplacedTx, TxStatus};
+use crate::tasks::submit::batch::Batched;
 
 /// The aggregator fails a task after this many reverted transactions.
 const MAX_REVERTS: usize = 3;
@@ -30,6 +31,9 @@ pub(crate) struct LocalView {
     pub pending: Option<PendingTx>,
     /// Whether the ledger evicts the intents of former aggregators to record a new intent, as it does from ledger version 4 on.
     pub evicts_former_intents: bool,
+    /// Whether a task with a lower index has an intent with the same nonce, as in a batch. Only the worker of the lowest task rebroadcasts or
+    /// replaces a shared transaction.
+    pub shares_nonce_with_lower_task: bool,
 }
 
 /// The results of the aggregator's queries since it last acted.
@@ -91,6 +95,8 @@ pub(crate) enum Step {
         replaced: Option<ReplacedTx>,
         same_call: bool,
     },
+    /// Offer the answer for a batch, and pass the outcome to [`step_after_offer`].
+    Offer,
     /// Rebroadcast the pending transaction.
     Rebroadcast,
     Close(Outcome),
@@ -100,6 +106,8 @@ pub(crate) enum Step {
 /// When to check again, unless the task changes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WakeUp {
+    /// At once, with the task's current state.
+    Now,
     /// After an exponential backoff.
     Retry,
     /// After one tick, because the check is cheap.
@@ -131,6 +139,30 @@ pub(crate) struct SubmissionState {
     pub reverted_since: Option<u64>,
     /// The chain head at which this node last checked the receipts of the task's recorded transactions.
     checked_at: Option<BlockRef>,
+    /// Whether the answer has missed its batch.
+    goes_alone: bool,
+}
+
+/// Whether a task's answer may still join a batch. It has one chance: any later transaction carries the task's own certificates.
+pub(crate) fn may_join_batch(task: &Task, state: &SubmissionState) -> bool {
+    task.batch_size > 1 && task.intents.is_empty() && !state.goes_alone
+}
+
+/// Returns the next step after [`Step::Offer`].
+pub(crate) fn step_after_offer(task: &Task, outcome: Batched, state: &mut SubmissionState) -> Step {
+    match outcome {
+        // The new intent wakes the worker.
+        Batched::Sent => Step::Wait(WakeUp::Block),
+        Batched::NotYet => {
+            state.not_yet_inputs = Some(NotYetInputs { certificates: task.certificates.len(), is_final: false });
+            Step::Wait(WakeUp::Tick)
+        }
+        Batched::Alone => {
+            state.goes_alone = true;
+            // The task may have changed during the wait.
+            Step::Wait(WakeUp::Now)
+        }
+    }
 }
 
 fn fail_task(reason: impl Into<String>) -> Step {
@@ -168,6 +200,7 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
         return Step::Wait(WakeUp::Tick);
     }
     match &results.plugin {
+        None if may_join_batch(task, state) && !inputs.is_final => Step::Offer,
         None => Step::Read(Query::Plugin { is_final: inputs.is_final }),
         Some(Decision::Submit) => record_intent(task, local, None, false),
         Some(Decision::NotYet) => {
@@ -242,6 +275,7 @@ fn track_transactions(
     if let Some(latest) = task.intents.last() {
         match results.tx_status {
             None => return Step::Read(Query::TxStatus),
+            Some(TxStatus::Own) if local.shares_nonce_with_lower_task => return Step::Wait(WakeUp::Block),
             Some(TxStatus::Own) => return rebroadcast_or_replace(task, latest.nonce, local, results),
             Some(TxStatus::Foreign) => {
                 let since = *state.foreign_since.get_or_insert(local.head.number);

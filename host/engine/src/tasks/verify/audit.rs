@@ -125,7 +125,8 @@ impl Audit {
             Expiry::Ms(ms) if task.spec.keys_expected > 1 => ms,
             _ => settings.window_ms,
         });
-        let deadline = Deadline::after(ctx.timeouts.overdue.saturating_add(Duration::from_millis(extra)), ctx.now());
+        let wait = (ctx.timeouts.overdue + ctx.batch_wait()).saturating_add(Duration::from_millis(extra));
+        let deadline = Deadline::after(wait, ctx.now());
         let mut tasks = self.tasks.lock();
         if tasks.len() < MAX_WATCHED || tasks.contains_key(&task.id()) {
             let watched = tasks.entry(task.id()).or_insert(WatchedTask { deadline, invalid_in_epoch });
@@ -256,7 +257,9 @@ impl Audit {
             let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| ctx.age(task.id()));
             ages.min().filter(|_| free_capacity(state) <= state.live_tasks().count())
         });
-        let Some(excess_age) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue)) else { return false };
+        let Some(excess_age) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue + ctx.batch_wait())) else {
+            return false;
+        };
         excess_age.is_zero() || self.confirmation_time().await.is_some_and(|time| excess_age < time)
     }
 

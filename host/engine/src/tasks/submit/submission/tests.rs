@@ -31,6 +31,7 @@ impl Aggregator {
             grace: 5,
             pending: None,
             evicts_former_intents: false,
+            shares_nonce_with_lower_task: false,
         };
         Self {
             task: sim.state().tasks.get(&0).unwrap().clone(),

@@ -1,0 +1,163 @@
+//! Every member's part in a batch: sign a list of digests, each of which this operator has already signed for its task.
+//!
+//! The signature commits the operator to nothing new, so it is not stored in the signing guard.
+
+use std::sync::Arc;
+
+use eigenshift_bls::Scheme;
+use eigenshift_chain::batch::Statement;
+use eigenshift_ledger::state::{MAX_BATCH_SIZE, TaskId};
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::{Address, B256, Bytes, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
+use serde::{Deserialize, Serialize};
+
+use crate::context::AvsContext;
+use crate::rpc::requests::{RequestCode, RequestError};
+use crate::signing::guard::{GuardError, GuardedTask};
+use crate::tasks::common::check::check_against_chain;
+use crate::tasks::common::keys::SigningKeys;
+
+/// Maximum number of digests in a batch. A task has one for each of its certificates.
+pub(crate) const MAX_DIGESTS: usize = 256;
+
+/// One task of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BatchEntry {
+    pub task: TaskId,
+    /// The digests of its certified responses, as the AVS's logic derives them.
+    pub digests: Vec<B256>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum BatchReply {
+    Signed(Bytes),
+    /// The operator has not signed these tasks' responses, or not yet.
+    Lacks(Vec<TaskIndex>),
+}
+
+/// What the tasks of a batch must have in common, so that the stakes behind the batch's signature are those of each task.
+pub(crate) fn committee(spec: &TaskSpec) -> (B256, Option<u32>, &Quorums) {
+    (spec.set_digest, spec.table_time, &spec.quorums)
+}
+
+/// Returns what operators sign. `newest` is the task with the highest reference block. `None` if a contract cannot name that block.
+pub(crate) fn statement(ctx: &AvsContext, newest: &TaskSpec, entries: &[BatchEntry]) -> Option<Statement> {
+    Some(Statement {
+        chain_id: ctx.service.chain_id,
+        service_manager: ctx.service.service_manager,
+        reference_block: newest.reference_block.number.try_into().ok()?,
+        digests: entries.iter().flat_map(|entry| entry.digests.iter().copied()).collect(),
+    })
+}
+
+/// Returns the task with the highest reference block. `None` if the tasks cannot share a batch.
+fn newest(tasks: &[Task]) -> Option<&Task> {
+    let newest = tasks.iter().max_by_key(|task| task.spec.reference_block.number)?;
+    tasks.iter().all(|task| committee(&task.spec) == committee(&newest.spec)).then_some(newest)
+}
+
+fn is_within_limits(entries: &[BatchEntry]) -> bool {
+    (1..=MAX_BATCH_SIZE as usize).contains(&entries.len())
+        && entries.iter().all(|entry| !entry.digests.is_empty())
+        && entries.iter().map(|entry| entry.digests.len()).sum::<usize>() <= MAX_DIGESTS
+}
+
+pub(crate) struct BatchSigner {
+    pub ctx: Arc<AvsContext>,
+    pub keys: SigningKeys,
+    /// The operator's account.
+    pub account: Address,
+}
+
+impl BatchSigner {
+    /// Signs a batch for `from`, which must be the aggregator of its tasks.
+    pub(crate) async fn sign(&self, from: NodeId, entries: &[BatchEntry]) -> Result<BatchReply, RequestError> {
+        let ctx = &self.ctx;
+        if !is_within_limits(entries) {
+            return Err(RequestCode::Malformed.error("a batch has 1 to 64 tasks, and 1 to 256 digests"));
+        }
+        let find = |state: &State, entry: &BatchEntry| {
+            state.unsettled_task(entry.task).filter(|task| task.aggregator == from && task.batch_size > 1).cloned()
+        };
+        let tasks: Vec<Option<Task>> =
+            ctx.ledger.read(|state| entries.iter().map(|entry| find(state, entry)).collect());
+        let lacking = self.lacking(&tasks, entries).await.map_err(RequestError::not_now)?;
+        if !lacking.is_empty() {
+            return Ok(BatchReply::Lacks(lacking));
+        }
+        let tasks: Vec<Task> = tasks.into_iter().flatten().collect();
+        let newest = newest(&tasks).ok_or_else(|| RequestCode::Malformed.error("the tasks' operators differ"))?;
+        // A leader can create a signed task again, with another block. The batch's signature names the block, unlike a response's.
+        if check_against_chain(ctx, newest, self.keys.bls.scheme(), self.account).await.is_err() {
+            return Ok(BatchReply::Lacks(vec![newest.spec.index]));
+        }
+        let statement = statement(ctx, &newest.spec, entries);
+        let message = statement.ok_or_else(|| RequestCode::Malformed.error("the block number is too high"))?.digest();
+        let domain = self.keys.domain(ctx, &newest.spec).map_err(RequestError::not_now)?;
+        let digest = domain.signed_digest(message);
+        let preimage = domain.preimage(message).filter(|_| self.keys.bls.scheme() == Scheme::Ecdsa);
+        let signature = self.keys.sign(ctx, digest, preimage.as_deref()).await.map_err(RequestError::not_now)?;
+        let avs = ctx.service.avs.as_str();
+        let tasks: Vec<TaskIndex> = entries.iter().map(|entry| entry.task.0).collect();
+        tracing::info!(target: "eigenshift::audit", event = "batch-signature", avs, ?tasks, %digest);
+        Ok(BatchReply::Signed(signature))
+    }
+
+    /// Returns the entries whose task is unknown, or that have a digest which the signing guard does not hold for their task.
+    async fn lacking(&self, tasks: &[Option<Task>], entries: &[BatchEntry]) -> Result<Vec<TaskIndex>, GuardError> {
+        let key = |task: &Task| (GuardedTask::of(task), self.ctx.signing_domain(&task.spec));
+        let keys: Vec<Option<(GuardedTask, SigningDomain)>> = tasks.iter().map(|task| task.as_ref().map(key)).collect();
+        let entries = entries.to_vec();
+        let guard = self.keys.guard.clone();
+        let read = move || {
+            let mut lacking = Vec::new();
+            for (entry, key) in entries.iter().zip(keys) {
+                let Some((task, domain)) = key else {
+                    lacking.push(entry.task.0);
+                    continue;
+                };
+                let signed = guard.signed(task)?;
+                let is_signed = |digest: &B256| signed.iter().any(|own| own.digest == domain.signed_digest(*digest));
+                if !entry.digests.iter().all(is_signed) {
+                    lacking.push(entry.task.0);
+                }
+            }
+            Ok(lacking)
+        };
+        self.ctx.io_pool.run(read).await.unwrap_or(Err(GuardError::Closed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::{Sim, block};
+
+    use super::*;
+
+    #[test]
+    fn tasks_share_a_batch_only_with_equal_operators_table_and_quorums() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let first = sim.state().tasks[&0].clone();
+        let newest_block = |change: fn(&mut TaskSpec)| {
+            let mut second = first.clone();
+            second.spec.reference_block = block(12);
+            change(&mut second.spec);
+            newest(&[first.clone(), second, first.clone()]).map(|task| task.spec.reference_block.number)
+        };
+        assert_eq!(newest_block(|_| {}), Some(12));
+        assert_eq!(newest_block(|spec| spec.set_digest = B256::ZERO), None);
+        assert_eq!(newest_block(|spec| spec.table_time = Some(1)), None);
+        assert_eq!(newest_block(|spec| spec.quorums.numbers = vec![1]), None);
+    }
+
+    #[test]
+    fn a_request_is_limited_in_tasks_and_digests() {
+        let fits = |(tasks, digests)| {
+            is_within_limits(&vec![BatchEntry { task: (0, 0), digests: vec![B256::ZERO; digests] }; tasks])
+        };
+        assert_eq!([(1, 1), (64, 4), (1, 256)].map(fits), [true; 3]);
+        assert_eq!([(0, 1), (1, 0), (65, 1), (64, 5)].map(fits), [false; 4]);
+    }
+}

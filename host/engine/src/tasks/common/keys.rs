@@ -1,0 +1,92 @@
+//! The operator's signing key, and the rule for the domains in which it signs.
+
+use std::time::Duration;
+
+use eigenshift_bls::Scheme;
+use eigenshift_types::logic::CallError;
+use eigenshift_types::{B256, Bytes, Registry, SigningDomain, TaskSpec};
+
+use crate::context::AvsContext;
+use crate::signing::bls_key::BlsKey;
+use crate::signing::guard::Guard;
+
+/// Timeout of a request to a remote signer.
+const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The operator's signing key, and the signing guard that prevents double signing. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct SigningKeys {
+    pub bls: BlsKey,
+    pub guard: Guard,
+    /// The registry in the operator's own configuration.
+    pub registry: Registry,
+}
+
+impl SigningKeys {
+    /// Returns the domain of a task, if this key may sign in it.
+    pub(crate) fn domain(&self, ctx: &AvsContext, spec: &TaskSpec) -> Result<SigningDomain, CallError> {
+        let domain = ctx.signing_domain(spec);
+        if may_sign(self.bls.scheme(), &self.registry, domain, spec.table_time) {
+            return Ok(domain);
+        }
+        let why = "the cluster's registry is not the configured one: check registry-kind, verifier and cluster-id";
+        Err(CallError::Unavailable(why.to_owned()))
+    }
+
+    /// Signs a digest that the signing guard vouches for. An ECDSA key also needs `message`, the digest's preimage.
+    pub(crate) async fn sign(
+        &self,
+        ctx: &AvsContext,
+        digest: B256,
+        message: Option<&[u8]>,
+    ) -> Result<Bytes, CallError> {
+        let name = if self.bls.scheme() == Scheme::Ecdsa { "ECDSA" } else { "BLS" };
+        let signer_error = |why: &str| CallError::Unavailable(format!("the {name} signer failed: {why}"));
+        let signature = match self.bls.clone() {
+            BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
+            BlsKey::Elsewhere(signer) => {
+                let request = message.map_or_else(|| signer.sign(digest), |message| signer.sign_message(message));
+                let reply = ctx.env.timeout(SIGNER_TIMEOUT, request).await;
+                let signature =
+                    reply.ok_or_else(|| signer_error("no reply within 3 s"))?.map_err(|why| signer_error(&why))?;
+                let verify_signature =
+                    move || eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature);
+                ctx.bls_pool.run(verify_signature).await
+            }
+        };
+        let signature = signature.map_err(|_| CallError::Busy)?;
+        Ok(signature.ok_or_else(|| signer_error("its signature does not match the key or digest"))?.encode())
+    }
+}
+
+/// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious bootstrap node chooses those settings, so an ECDSA
+/// key signs only in the domain of the registry that its own operator configured.
+fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_time: Option<u32>) -> bool {
+    match key {
+        Scheme::Ecdsa => domain.is_ecdsa() && domain == SigningDomain::of(configured, table_time),
+        Scheme::Bls(_) => !domain.is_ecdsa(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::{Address, TableRegistry};
+
+    use super::*;
+
+    #[test]
+    fn an_ecdsa_key_signs_only_for_the_configured_verifier() {
+        let verifier = Address::repeat_byte(1);
+        let configured =
+            Registry::EcdsaOperatorSet(TableRegistry { registry: verifier, verifier, avs: verifier, id: 0 });
+        for (domain, is_allowed) in [
+            (SigningDomain::EcdsaTable { verifier, time: 7 }, true),
+            (SigningDomain::EcdsaTable { verifier: Address::repeat_byte(2), time: 7 }, false),
+            (SigningDomain::PersonalMessage, false),
+            (SigningDomain::Bn254Table { time: 7 }, false),
+            (SigningDomain::Plain, false),
+        ] {
+            assert_eq!(may_sign(Scheme::Ecdsa, &configured, domain, Some(7)), is_allowed, "{domain:?}");
+        }
+    }
+}

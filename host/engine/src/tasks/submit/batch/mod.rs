@@ -1,0 +1,354 @@
+//! Submits the answers of many tasks in one transaction, with one signature check (`contracts/Batches.sol`).
+//!
+//! Each task is signed and certified as usual, so an answer that misses a batch, for whatever reason, goes on chain alone. A batch has no
+//! durable state of its own: once its intents are in the ledger, each task's worker follows the shared transaction.
+//!
+//! # Layout
+//! - this file: the waiting answers, and the steps that send a batch.
+//! - `plan`: the pure rules for which answers form a batch, and when it leaves.
+//! - `round`: collects the operators' signatures over a batch.
+
+mod plan;
+mod round;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_aggregation::contract_parts;
+use eigenshift_chain::{Error, batch, revert};
+use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::{Phase, Settings, State, Task};
+use eigenshift_types::logic::{BatchSettings, SubmissionDecision};
+use eigenshift_types::{Bytes, Certificate};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::logic::catch_panic;
+use crate::outbox::{AllowedCall, IntentError, Outbox};
+use crate::tasks::common::batch_signer::{BatchEntry, BatchSigner, statement};
+use crate::tasks::common::errors::StepError;
+use crate::tasks::common::proofs::{logic_digest, proof, with_proof};
+use crate::tasks::submit::intent_for;
+use plan::{Candidate, Limits, due_batches, is_half_expired};
+use round::{Round, RoundResult};
+
+/// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
+const SPAN_LIFETIME: Duration = Duration::from_secs(60);
+/// An answer stops waiting this long before its question's deadline, in seconds.
+const DEADLINE_MARGIN_SECONDS: u64 = 30;
+
+/// Why answers went alone. The operator sees the text as a warning.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Fallback {
+    #[error("the service manager has no batch function: it must inherit Batches.sol")]
+    NoBatchFunction,
+    #[error(
+        "with empty proofs, the plugin returns no call to the service manager without value: it must pass proofs on as bytes"
+    )]
+    UnsuitableCall,
+    #[error("operators with enough stake did not sign a batch: they are slow, down, or disagree")]
+    TooFewSignatures,
+    #[error("a batch needs {0} gas, more than a transaction may use: lower batch.size in avs.toml")]
+    TooMuchGas(u64),
+    #[error("the chain refused a batch: {0}; if it needs too much gas, lower batch.size in avs.toml")]
+    Refused(String),
+    #[error("a call reverted inside a batch: if all do, the contract does not use _checkCertificate of Batches.sol")]
+    CallFailed,
+    #[error("a batch was not sent: {0}")]
+    Failed(String),
+}
+
+impl Fallback {
+    const fn code(&self) -> &'static str {
+        match self {
+            Self::NoBatchFunction => "no-batch-function",
+            Self::UnsuitableCall => "unsuitable-call",
+            Self::TooFewSignatures => "too-few-signatures",
+            Self::TooMuchGas(_) => "too-much-gas",
+            Self::Refused(_) => "refused",
+            Self::CallFailed => "call-failed",
+            Self::Failed(_) => "failed",
+        }
+    }
+
+    fn failed(error: impl std::fmt::Display) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<IntentError> for Fallback {
+    fn from(error: IntentError) -> Self {
+        match error {
+            IntentError::TooMuchGas(gas) => Self::TooMuchGas(gas),
+            IntentError::Chain(Error::Reverted(data)) => Self::Refused(revert::explain(&data)),
+            IntentError::Chain(Error::Refused { message, .. }) => Self::Refused(message),
+            error => Self::failed(error),
+        }
+    }
+}
+
+/// Returns why a cluster with these settings sends no batches.
+pub(crate) fn blocker(settings: &Settings) -> Option<&'static str> {
+    if settings.ledger_version < 4 {
+        Some("batches need ledger version 4: run `eigenshift cluster upgrade`")
+    } else if settings.rotation.mode != Mode::Assignment {
+        Some("batches need the cluster setting rotation-mode = \"assignment\"")
+    } else if settings.max_open_tasks < 2 {
+        Some("batches need a cluster setting max-open-tasks of at least batch.size")
+    } else {
+        None
+    }
+}
+
+/// What became of an answer that was offered for a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Batched {
+    /// The ledger has the intent of its batch.
+    Sent,
+    /// The plugin waits for more certificates.
+    NotYet,
+    Alone,
+}
+
+/// A batch's statement, and the proof of its signatures in the registry's encoding.
+type SignedBatch = (batch::Statement, Bytes);
+
+struct Answer {
+    task: Task,
+    entry: BatchEntry,
+    call: AllowedCall,
+    /// Monotonic time until which it waits for others.
+    waits_until: Duration,
+    /// Dropping this makes the task's worker send the answer alone.
+    sent: oneshot::Sender<()>,
+}
+
+impl Answer {
+    /// Whether the task's worker still waits, and the ledger would accept its intent.
+    fn is_current(&self, state: &State) -> bool {
+        let known = state.unsettled_task(self.task.id());
+        !self.sent.is_closed()
+            && known
+                .is_some_and(|known| known.phase == Phase::Open && known.assignment_epoch == self.task.assignment_epoch)
+    }
+}
+
+pub(crate) struct Batcher {
+    outbox: Arc<Outbox>,
+    pub signer: BatchSigner,
+    /// Lock order: take this lock inside a ledger read, or while holding no other lock.
+    waiting: Mutex<Vec<Answer>>,
+    /// The contract's `maxSpan`, and when it was read (monotonic).
+    span: Mutex<Option<(Option<u32>, Duration)>>,
+    /// The last reason for a fallback since a batch was sent.
+    fallback: Mutex<Option<Fallback>>,
+}
+
+impl Batcher {
+    pub fn new(outbox: Arc<Outbox>, signer: BatchSigner) -> Self {
+        Self { outbox, signer, waiting: Mutex::default(), span: Mutex::default(), fallback: Mutex::default() }
+    }
+
+    /// Says why answers go alone although the active bundle asks for batches.
+    pub fn warning(&self) -> Option<String> {
+        let ctx = &self.outbox.ctx;
+        ctx.active_logic()?.batch()?;
+        let why = ctx.setting(blocker).map(str::to_owned);
+        let why = why.or_else(|| self.fallback.lock().as_ref().map(ToString::to_string))?;
+        Some(format!("answers go on chain alone, not in batches: {why}"))
+    }
+
+    pub fn note_fallback(&self, why: Fallback) {
+        self.outbox.ctx.counters.count("batch", why.code());
+        if self.fallback.lock().replace(why.clone()).is_none_or(|before| before.code() != why.code()) {
+            tracing::warn!("answers go on chain alone: {why}");
+        }
+    }
+
+    /// Offers a task's answer for a batch, and waits for the outcome. Cancelling the call withdraws an answer that still waits.
+    pub async fn offer(self: &Arc<Self>, task: &Task) -> Batched {
+        let ctx = &self.outbox.ctx;
+        let Some(settings) = ctx.logic_of(&task.spec).and_then(|logic| logic.batch()) else { return Batched::Alone };
+        let (sent, mut outcome) = oneshot::channel();
+        let prepared = async { Ok((self.span().await?, self.answer(task, settings, sent).await?)) };
+        let span = match prepared.await {
+            Ok((span, Some(answer))) => {
+                self.waiting.lock().push(answer);
+                span
+            }
+            Ok((_, None)) => return Batched::NotYet,
+            Err(why) => {
+                self.note_fallback(why);
+                return Batched::Alone;
+            }
+        };
+        loop {
+            let size = task.batch_size.min(ctx.setting(|settings| settings.max_open_tasks));
+            for batch in self.take_due(Limits { size: size as usize, span }) {
+                ctx.spawn(Arc::clone(self).send(batch));
+            }
+            if let Some(outcome) = ctx.env.timeout(ctx.timeouts.tick, &mut outcome).await {
+                return if outcome.is_ok() { Batched::Sent } else { Batched::Alone };
+            }
+        }
+    }
+
+    async fn span(&self) -> Result<u64, Fallback> {
+        let ctx = &self.outbox.ctx;
+        let cached = self.span.lock().filter(|(_, at)| ctx.now().saturating_sub(*at) < SPAN_LIFETIME);
+        let span = match cached {
+            Some((span, _)) => span,
+            None => {
+                let head = ctx.chain.heads().borrow().block.hash;
+                let span = batch::max_span(&*ctx.chain, ctx.service.service_manager, head).await;
+                self.span.lock().insert((span.map_err(Fallback::failed)?, ctx.now())).0
+            }
+        };
+        span.map(u64::from).ok_or(Fallback::NoBatchFunction)
+    }
+
+    /// Asks the plugin for its call with empty proofs. `None` if it waits for more certificates.
+    async fn answer(
+        &self,
+        task: &Task,
+        settings: BatchSettings,
+        sent: oneshot::Sender<()>,
+    ) -> Result<Option<Answer>, Fallback> {
+        let ctx = &self.outbox.ctx;
+        let logic = ctx.logic_of(&task.spec).ok_or_else(|| Fallback::failed(StepError::BundleNotLoaded))?;
+        let submission = logic.submission().ok_or(Fallback::UnsuitableCall)?;
+        let certificates = task.certificates.values();
+        let certificates: Vec<_> =
+            certificates.map(|certificate| with_proof(task, certificate, Bytes::new())).collect();
+        let head = ctx.chain.head().await.map_err(Fallback::failed)?.block;
+        let transaction = match catch_panic(submission.submit(&ctx.task(&task.spec), &certificates, false, head)).await
+        {
+            Ok(SubmissionDecision::NotYet) => return Ok(None),
+            Ok(SubmissionDecision::Submit(call)) if call.to == ctx.service.service_manager && call.value.is_zero() => {
+                call
+            }
+            Err(error) if error.is_transient() => return Err(Fallback::failed(error)),
+            _ => return Err(Fallback::UnsuitableCall),
+        };
+        let call = self.outbox.allow(logic.as_ref(), transaction).map_err(Fallback::failed)?;
+        let mut digests = Vec::with_capacity(certificates.len());
+        for certificate in task.certificates.values() {
+            digests.push(logic_digest(ctx, task, certificate).await.map_err(Fallback::failed)?);
+        }
+        let entry = BatchEntry { task: task.id(), digests };
+        Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + settings.wait, sent }))
+    }
+
+    /// Removes the batches that must leave now from the waiting answers.
+    fn take_due(&self, limits: Limits) -> Vec<Vec<Answer>> {
+        let ctx = &self.outbox.ctx;
+        let now = ctx.now();
+        let head = *ctx.chain.heads().borrow();
+        ctx.ledger.read(|state| {
+            let mut waiting = self.waiting.lock();
+            waiting.retain(|answer| answer.is_current(state));
+            let expiry = state.settings.as_ref().map(|settings| settings.expiry);
+            let is_due = |Answer { task, waits_until, .. }: &Answer| {
+                now >= *waits_until
+                    // This includes a node that shuts down.
+                    || !state.is_healthy(ctx.identity.node)
+                    || expiry.is_some_and(|expiry| is_half_expired(&task.spec, expiry, ctx.age(task.id()), head.block.number))
+                    || state.is_past_deadline(task.spec.reference_time, head.timestamp.saturating_add(DEADLINE_MARGIN_SECONDS))
+            };
+            let candidates = waiting.iter().map(|answer| Candidate {
+                spec: &answer.task.spec,
+                digests: answer.entry.digests.len(),
+                calldata_bytes: answer.call.calldata().len(),
+                is_due: is_due(answer),
+            });
+            let due = due_batches(&candidates.collect::<Vec<_>>(), limits);
+            let mut slots: Vec<Option<Answer>> = waiting.drain(..).map(Some).collect();
+            let take = |positions: Vec<usize>| positions.iter().filter_map(|at| slots.get_mut(*at)?.take()).collect();
+            let batches = due.into_iter().map(take).collect();
+            waiting.extend(slots.into_iter().flatten());
+            batches
+        })
+    }
+
+    async fn send(self: Arc<Self>, mut answers: Vec<Answer>) {
+        match self.try_send(&mut answers).await {
+            Ok(false) => {}
+            Ok(true) => {
+                self.outbox.ctx.counters.count("batch", "sent");
+                *self.fallback.lock() = None;
+                for answer in answers {
+                    // The worker may have been cancelled.
+                    answer.sent.send(()).ok();
+                }
+            }
+            Err(why) => self.note_fallback(why),
+        }
+    }
+
+    /// Sends a batch of `answers`, which ascend by reference block, after removing those that too few operators have signed. Returns
+    /// false if fewer than two are left.
+    async fn try_send(&self, answers: &mut Vec<Answer>) -> Result<bool, Fallback> {
+        let Some(signed) = self.sign(answers).await? else { return Ok(false) };
+        let ctx = &self.outbox.ctx;
+        let mut heads = ctx.chain.heads();
+        heads.mark_unchanged();
+        match self.record_and_send(answers, signed.clone()).await {
+            // Registries refuse the current block as a reference, and an endpoint may lack the pending state.
+            Err(IntentError::Chain(Error::Reverted(_)))
+                if answers
+                    .last()
+                    .is_some_and(|last| last.task.spec.reference_block.number >= heads.borrow().block.number) =>
+            {
+                ctx.env.timeout(ctx.timeouts.final_call / 2, heads.changed()).await;
+                Ok(self.record_and_send(answers, signed).await?)
+            }
+            sent => Ok(sent?),
+        }
+    }
+
+    /// Leaves out the answers that were reassigned or have ended meanwhile. The signature stays valid, because it covers only digests.
+    async fn record_and_send(
+        &self,
+        answers: &mut Vec<Answer>,
+        (statement, proof): SignedBatch,
+    ) -> Result<bool, IntentError> {
+        self.outbox.ctx.ledger.read(|state| answers.retain(|answer| answer.is_current(state)));
+        let Some(first) = answers.first() else { return Ok(false) };
+        let calls = answers.iter().map(|answer| &answer.call);
+        let call = AllowedCall::batch(statement, &first.task.spec.quorums.numbers, proof, calls);
+        let tasks = answers.iter().map(|answer| (answer.task.spec.index, answer.task.assignment_epoch)).collect();
+        self.outbox.record_and_send(call, None, intent_for(tasks)).await.map(|_| true)
+    }
+
+    /// Collects the operators' signatures. `None` if fewer than two answers are left.
+    async fn sign(&self, answers: &mut Vec<Answer>) -> Result<Option<SignedBatch>, Fallback> {
+        let ctx = &self.outbox.ctx;
+        for _ in 0..2 {
+            let [_, .., newest] = answers.as_slice() else { return Ok(None) };
+            let task = &newest.task;
+            let entries: Vec<BatchEntry> = answers.iter().map(|answer| answer.entry.clone()).collect();
+            let statement =
+                statement(ctx, &task.spec, &entries).ok_or(Fallback::failed("the block number is too high"))?;
+            let message = statement.digest();
+            let digest = ctx.signing_domain(&task.spec).signed_digest(message);
+            let round = Round::new(&self.signer, &task.spec).await.map_err(Fallback::failed)?;
+            let (signers, signature) = match round.run(&entries, digest).await {
+                RoundResult::Signed { signers, signature } => (signers, signature),
+                RoundResult::Without(tasks) => {
+                    ctx.counters.count("batch", "shrunk");
+                    answers.retain(|answer| !tasks.contains(&answer.task.spec.index));
+                    continue;
+                }
+                RoundResult::Failed => break,
+            };
+            let of_task = task.certificates.values().next().ok_or(Fallback::UnsuitableCall)?;
+            let certificate = Certificate { digest, signers, signature, ..of_task.clone() };
+            let quorums = task.spec.quorums.clone();
+            let parts = ctx.bls_pool.run(move || contract_parts(&round.operators, &quorums, &certificate)).await;
+            let parts = parts.map_err(Fallback::failed)?.map_err(Fallback::failed)?;
+            let proof = proof(ctx, &task.spec, parts, message).await.map_err(Fallback::failed)?;
+            return Ok(Some((statement, proof)));
+        }
+        Err(Fallback::TooFewSignatures)
+    }
+}

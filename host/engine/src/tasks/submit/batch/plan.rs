@@ -1,0 +1,168 @@
+//! Decides which waiting answers form a batch, and when it leaves. The functions here do no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use eigenshift_ledger::settings::Expiry;
+use eigenshift_types::{TaskIndex, TaskSpec};
+
+use crate::tasks::common::batch_signer::{MAX_DIGESTS, committee};
+
+/// Limit for the calldata of a batch's calls. Geth refuses transactions above 128 KiB, and the digests and the proof need space too.
+const MAX_CALLDATA_BYTES: usize = 96 * 1024;
+/// The ABI encoding adds an offset, a length and up to 31 bytes of padding to each call.
+const CALL_OVERHEAD_BYTES: usize = 96;
+
+/// An answer that waits for a batch.
+pub(super) struct Candidate<'a> {
+    pub spec: &'a TaskSpec,
+    pub digests: usize,
+    pub calldata_bytes: usize,
+    /// Whether it must not wait any longer.
+    pub is_due: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub size: usize,
+    /// By how many blocks the reference blocks may differ.
+    pub span: u64,
+}
+
+#[derive(Default)]
+struct Draft {
+    positions: Vec<usize>,
+    digests: usize,
+    bytes: usize,
+    must_leave: bool,
+}
+
+/// Returns the batches that must leave now, each as positions in `waiting`, ascending by reference block.
+pub(super) fn due_batches(waiting: &[Candidate<'_>], limits: Limits) -> Vec<Vec<usize>> {
+    let mut sorted: Vec<(usize, &Candidate<'_>)> = waiting.iter().enumerate().collect();
+    sorted.sort_by_key(|(_, candidate)| (candidate.spec.reference_block.number, candidate.spec.index));
+    // Each draft is stored with its first task.
+    let mut drafts: Vec<(&TaskSpec, Draft)> = Vec::new();
+    for (position, candidate) in sorted {
+        let spec = candidate.spec;
+        let bytes = candidate.calldata_bytes.saturating_add(CALL_OVERHEAD_BYTES);
+        let last = drafts.iter().rposition(|(first, _)| committee(first) == committee(spec));
+        let mut draft = (spec, Draft::default());
+        if let Some((first, last)) = last.map(|last| drafts.remove(last)) {
+            let fits = last.positions.len() < limits.size
+                && spec.reference_block.number - first.reference_block.number <= limits.span
+                && last.digests + candidate.digests <= MAX_DIGESTS
+                && last.bytes.saturating_add(bytes) <= MAX_CALLDATA_BYTES;
+            if fits {
+                draft = (first, last);
+            } else {
+                drafts.push((first, Draft { must_leave: true, ..last }));
+            }
+        }
+        let (first, mut draft) = draft;
+        draft.positions.push(position);
+        draft.digests += candidate.digests;
+        draft.bytes = draft.bytes.saturating_add(bytes);
+        draft.must_leave |= candidate.is_due || draft.positions.len() >= limits.size;
+        drafts.push((first, draft));
+    }
+    drafts.into_iter().filter(|(_, draft)| draft.must_leave).map(|(_, draft)| draft.positions).collect()
+}
+
+/// Whether half of a task's lifetime is over. The other half is kept for sending its answer alone, in case the batch fails.
+pub(super) fn is_half_expired(spec: &TaskSpec, expiry: Expiry, age: Duration, head: u64) -> bool {
+    match expiry {
+        Expiry::Ms(ms) => age >= Duration::from_millis(ms) / 2,
+        Expiry::Blocks(blocks) => head >= spec.reference_block.number.saturating_add(blocks / 2),
+    }
+}
+
+/// Chooses the operators that lack the fewest tasks, until they are enough to sign. Returns the tasks that any of them lacks. `lacks` is
+/// keyed by the position in the operator set.
+pub(super) fn tasks_to_drop(
+    lacks: &BTreeMap<usize, BTreeSet<TaskIndex>>,
+    are_enough: impl Fn(&BTreeSet<usize>) -> bool,
+) -> Option<BTreeSet<TaskIndex>> {
+    let mut operators: Vec<_> = lacks.iter().collect();
+    operators.sort_by_key(|(_, tasks)| tasks.len());
+    let mut signers = BTreeSet::new();
+    let mut dropped = BTreeSet::new();
+    for (position, tasks) in operators {
+        signers.insert(*position);
+        dropped.extend(tasks);
+        if are_enough(&signers) {
+            return Some(dropped);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::{Sim, block};
+    use eigenshift_types::B256;
+
+    use super::*;
+
+    const LIMITS: Limits = Limits { size: 3, span: 10 };
+
+    fn specs(blocks: &[u64]) -> Vec<TaskSpec> {
+        let sim = Sim::with(|_| {});
+        let spec = |(index, number): (u32, &u64)| TaskSpec { reference_block: block(*number), ..sim.spec(index) };
+        (0..).zip(blocks).map(spec).collect()
+    }
+
+    fn candidates(specs: &[TaskSpec]) -> Vec<Candidate<'_>> {
+        specs.iter().map(|spec| Candidate { spec, digests: 1, calldata_bytes: 100, is_due: false }).collect()
+    }
+
+    #[test]
+    fn a_batch_leaves_when_it_is_full_or_one_answer_is_due() {
+        assert!(due_batches(&candidates(&specs(&[5, 5])), LIMITS).is_empty());
+        let specs = specs(&[7, 5, 6, 8, 9]);
+        let mut waiting = candidates(&specs);
+        assert_eq!(due_batches(&waiting, LIMITS), [[1, 2, 0]]);
+        waiting[3].is_due = true;
+        assert_eq!(due_batches(&waiting, LIMITS), [vec![1, 2, 0], vec![3, 4]]);
+    }
+
+    #[test]
+    fn tasks_with_other_operators_never_share_a_batch() {
+        let mut specs = specs(&[1, 2, 3, 4, 5]);
+        specs[1].set_digest = B256::ZERO;
+        specs[2].table_time = Some(9);
+        assert_eq!(due_batches(&candidates(&specs), LIMITS), [[0, 3, 4]]);
+    }
+
+    #[test]
+    fn a_batch_leaves_early_when_the_next_answer_exceeds_a_limit() {
+        assert!(due_batches(&candidates(&specs(&[1, 11])), LIMITS).is_empty());
+        assert_eq!(due_batches(&candidates(&specs(&[1, 2, 12])), LIMITS), [[0, 1]]);
+        let specs = specs(&[1, 1, 1]);
+        let mut waiting = candidates(&specs);
+        waiting[2].digests = MAX_DIGESTS - 1;
+        assert_eq!(due_batches(&waiting, LIMITS), [[0, 1]]);
+        waiting[2].digests = 1;
+        waiting[2].calldata_bytes = MAX_CALLDATA_BYTES - 300;
+        assert_eq!(due_batches(&waiting, LIMITS), [[0, 1]]);
+    }
+
+    #[test]
+    fn an_answer_waits_for_at_most_half_of_its_lifetime() {
+        let spec = &specs(&[10])[0];
+        let by_time = |seconds| is_half_expired(spec, Expiry::Ms(60_000), Duration::from_secs(seconds), 0);
+        assert_eq!([29, 30].map(by_time), [false, true]);
+        assert_eq!([13, 14].map(|head| is_half_expired(spec, Expiry::Blocks(8), Duration::ZERO, head)), [false, true]);
+    }
+
+    #[test]
+    fn only_the_tasks_that_the_most_complete_operators_lack_are_dropped() {
+        let dropped = |lacks: &[&[TaskIndex]]| {
+            let lacks = lacks.iter().map(|tasks| tasks.iter().copied().collect()).enumerate().collect();
+            tasks_to_drop(&lacks, |signers| signers.len() >= 3).map(Vec::from_iter)
+        };
+        assert_eq!(dropped(&[&[1, 2, 3], &[], &[7], &[]]), Some(vec![7]));
+        assert_eq!(dropped(&[&[1], &[2], &[], &[3, 4]]), Some(vec![1, 2]));
+        assert_eq!(dropped(&[&[], &[]]), None, "the others did not reply");
+    }
+}

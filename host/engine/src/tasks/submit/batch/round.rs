@@ -1,0 +1,149 @@
+//! Asks all operators to sign a batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_aggregation::operators::Operator;
+use eigenshift_aggregation::{Operators, TaskQuorums};
+use eigenshift_bls::Signature;
+use eigenshift_ledger::State;
+use eigenshift_types::{B256, Bitmap, Bytes, NodeId, TaskIndex, TaskSpec};
+use futures::stream::{FuturesUnordered, StreamExt};
+
+use super::plan::tasks_to_drop;
+use crate::rpc::requests;
+use crate::tasks::common::batch_signer::{BatchEntry, BatchReply, BatchSigner};
+use crate::tasks::common::errors::StepError;
+
+/// How long operators have to sign. An operator that lacks a response is asked again, because it may just be slower than the others.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for further BLS signatures once the thresholds are met. Each non-signer costs gas.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+
+pub(super) enum RoundResult {
+    Signed {
+        signers: Bitmap,
+        signature: Bytes,
+    },
+    /// Enough operators would sign the batch without these tasks.
+    Without(BTreeSet<TaskIndex>),
+    Failed,
+}
+
+enum Vote {
+    Signed(Signature),
+    Lacks(BTreeSet<TaskIndex>),
+    /// No reply, or an invalid one.
+    Missing,
+}
+
+pub(super) struct Round<'a> {
+    signer: &'a BatchSigner,
+    pub operators: Arc<Operators>,
+    quorums: TaskQuorums,
+}
+
+impl<'a> Round<'a> {
+    /// Prepares to ask the operators of the task `spec`.
+    pub async fn new(signer: &'a BatchSigner, spec: &TaskSpec) -> Result<Self, StepError> {
+        let ctx = Arc::clone(&signer.ctx);
+        let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
+        let operators = signer.ctx.bls_pool.run(move || ctx.operator_sets.decoded(&set?)).await?;
+        let operators = operators.ok_or(StepError::CertificateMismatch)?;
+        let quorums = TaskQuorums::resolve(&operators, &spec.quorums).map_err(|_| StepError::CertificateMismatch)?;
+        Ok(Self { signer, operators, quorums })
+    }
+
+    /// Collects signatures over `digest`.
+    pub async fn run(&self, entries: &[BatchEntry], digest: B256) -> RoundResult {
+        let ctx = &self.signer.ctx;
+        let ask = |(node, position), delay| async move {
+            ctx.env.clock.sleep(delay).await;
+            (node, position, self.ask(node, position, entries, digest).await)
+        };
+        let members = ctx.ledger.read(|state| self.members(state));
+        let mut pending: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, Duration::ZERO)).collect();
+        let mut deadline = ctx.now() + ROUND_TIMEOUT;
+        let mut signatures = BTreeMap::new();
+        let mut lacks = BTreeMap::new();
+        while let Some(Some((node, position, vote))) =
+            ctx.env.timeout(deadline.saturating_sub(ctx.now()), pending.next()).await
+        {
+            match vote {
+                Vote::Signed(signature) => {
+                    signatures.insert(position, signature);
+                    lacks.insert(position, BTreeSet::new());
+                }
+                Vote::Lacks(tasks) => {
+                    lacks.insert(position, tasks);
+                    pending.push(ask((node, position), ctx.timeouts.tick));
+                }
+                Vote::Missing => {}
+            }
+            if self.are_enough(signatures.keys()) {
+                // With ECDSA it is each signer that costs gas.
+                if self.operators.scheme().curve().is_none() {
+                    break;
+                }
+                deadline = deadline.min(ctx.now() + STRAGGLER_TIMEOUT);
+            }
+        }
+        if self.are_enough(signatures.keys()) {
+            return self.combine(signatures).await;
+        }
+        tasks_to_drop(&lacks, |signers| self.are_enough(signers)).map_or(RoundResult::Failed, RoundResult::Without)
+    }
+
+    /// The members whose signatures count, with their positions in the operator set.
+    fn members(&self, state: &State) -> Vec<(NodeId, usize)> {
+        let nodes: BTreeMap<_, _> = state.members.iter().map(|(node, member)| (member.operator(), *node)).collect();
+        let member = |(position, operator): (usize, &Operator)| {
+            let counts = operator.can_sign() && self.quorums.multiplicity(operator) > 0;
+            Some((*nodes.get(&operator.account).filter(|_| counts)?, position))
+        };
+        self.operators.all().iter().enumerate().filter_map(member).collect()
+    }
+
+    fn are_enough<'p>(&self, positions: impl IntoIterator<Item = &'p usize>) -> bool {
+        self.quorums.are_met_by(positions.into_iter().filter_map(|position| self.operators.get(*position)))
+    }
+
+    async fn ask(&self, node: NodeId, position: usize, entries: &[BatchEntry], digest: B256) -> Vote {
+        let ctx = &self.signer.ctx;
+        let reply = if node == ctx.identity.node {
+            self.signer.sign(node, entries).await.ok()
+        } else {
+            let body = requests::json(&entries).unwrap_or_default();
+            let reply = ctx.group.ask(node, requests::SIGN_BATCH, body, ROUND_TIMEOUT).await;
+            reply.ok().and_then(|reply| serde_json::from_slice(&reply).ok())
+        };
+        match reply {
+            Some(BatchReply::Signed(bytes)) => {
+                let operators = Arc::clone(&self.operators);
+                let verify = move || {
+                    let key = &operators.get(position)?.public_key;
+                    let signature = Signature::decode(operators.scheme(), &bytes).ok()?;
+                    eigenshift_bls::any::verify(key, digest, &signature).then_some(signature)
+                };
+                ctx.bls_pool.run(verify).await.ok().flatten().map_or(Vote::Missing, Vote::Signed)
+            }
+            Some(BatchReply::Lacks(tasks)) => {
+                let listed = entries.iter().map(|entry| entry.task.0);
+                let tasks: BTreeSet<TaskIndex> = listed.filter(|index| tasks.contains(index)).collect();
+                if tasks.is_empty() { Vote::Missing } else { Vote::Lacks(tasks) }
+            }
+            None => Vote::Missing,
+        }
+    }
+
+    async fn combine(&self, signatures: BTreeMap<usize, Signature>) -> RoundResult {
+        let signers = Bitmap::from_fn(self.operators.len(), |position| signatures.contains_key(&position));
+        let weighted =
+            |(position, signature)| Some((signature, self.quorums.multiplicity(self.operators.get(position)?)));
+        let weighted: Vec<(Signature, u64)> = signatures.into_iter().filter_map(weighted).collect();
+        let scheme = self.operators.scheme();
+        let combined = self.signer.ctx.bls_pool.run(move || scheme.combine(weighted)).await;
+        combined.map_or(RoundResult::Failed, |signature| RoundResult::Signed { signers, signature })
+    }
+}
