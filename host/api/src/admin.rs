@@ -16,6 +16,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::settings::{Proposal, SettingsError};
+use eigenshift_engine::status::TaskStatus;
 use eigenshift_engine::{AvsHandle, Publication, RequestError, Shadow, Triggered};
 use eigenshift_env::Env;
 use eigenshift_types::{B256, Bytes, NodeId};
@@ -42,6 +43,9 @@ const MAX_SETTINGS_BYTES: usize = 16 * 1024;
 
 /// Long-poll timeout for a replacement transaction.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The longest time that a task request waits for certificates.
+const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
 
 /// The admin token. It cannot be printed.
 #[derive(Clone)]
@@ -80,6 +84,22 @@ pub(crate) struct Admin {
 pub struct TaskRequest {
     /// The input of the plugin's `task-source`, or the task's request if the plugin has no `task-source`. Encoded as 0x-prefixed hex.
     pub payload: Bytes,
+}
+
+/// The query of `POST /v1/avs/{avs}/tasks`.
+#[derive(Deserialize)]
+struct TaskQuery {
+    /// How long to wait for the task's certificates, in seconds.
+    wait: Option<u64>,
+}
+
+/// The reply to `POST /v1/avs/{avs}/tasks`.
+#[derive(Serialize)]
+struct TaskReply {
+    #[serde(flatten)]
+    triggered: Triggered,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<TaskStatus>,
 }
 
 /// The query of `POST /v1/avs/{avs}/bundles`, whose body is the bundle.
@@ -206,17 +226,24 @@ fn avs_handle(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
 async fn create_task(
     State(admin): State<Admin>,
     path: AvsPath,
+    query: Result<Query<TaskQuery>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<Triggered> {
+) -> ApiResult<TaskReply> {
     let avs = avs_handle(&admin, path)?;
+    let wait = query?.wait.map(|seconds| Duration::from_secs(seconds).min(MAX_TASK_WAIT));
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }
-    Ok(Json(avs.request_task(key, payload).await?))
+    let triggered = avs.request_task(key.clone(), payload).await?;
+    let task = match (wait, &triggered) {
+        (Some(wait), Triggered::Task { .. } | Triggered::Used) => avs.certified_task(key, wait).await,
+        _ => None,
+    };
+    Ok(Json(TaskReply { triggered, task }))
 }
 
 /// Waits until the leader replaces a task creation transaction, and returns the hashes of the replacement transactions. This is a long

@@ -1,15 +1,19 @@
 //! The status of a running AVS, as operators see it.
 
+use std::time::Duration;
+
 use eigenshift_chain::RequestTotals;
-use eigenshift_ledger::{State, Task};
+use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{self, Observation, Usage};
 use eigenshift_types::{Bytes, TaskIndex};
+use futures::FutureExt;
 use futures::future::join3;
 use tracing::Instrument;
 
 use super::AvsHandle;
 use crate::logic::observed::Entry;
 use crate::status::{AvsStatus, BundlesStatus, ChannelStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
+use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::times::{Histogram, millis};
 
@@ -162,6 +166,22 @@ impl AvsHandle {
             let signers = Signers::of(state, task).map(|signers| signers.accounts().collect()).unwrap_or_default();
             Some(TaskStatus { signers, ..self.task_status(state, task) })
         })
+    }
+
+    /// Waits until the task of the request with this idempotency key has all its certificates, or has ended. After `limit`, returns the task
+    /// as it is. `None` if this node does not know such a task by then.
+    pub async fn certified_task(&self, key: String, limit: Duration) -> Option<TaskStatus> {
+        let trigger = TriggerId::Request { key };
+        let mut changes = self.changes();
+        let mut index = None;
+        let is_ready = |_: &u64| {
+            self.read(|state| {
+                index = index.or_else(|| Some(state.tasks.values().rfind(|task| task.trigger == trigger)?.spec.index));
+                index.is_some_and(|index| state.tasks.get(&index).is_none_or(is_complete))
+            })
+        };
+        self.ctx.env.timeout(limit, changes.wait_for(is_ready).map(drop)).await;
+        self.task(index?)
     }
 
     /// Each operator's observation for a task. Empty for a task without observations.
