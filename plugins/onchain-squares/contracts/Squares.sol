@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
+import {Batches} from "../../../contracts/Batches.sol";
 import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
 
 /// @title Asks operators for the squares of numbers, and keeps their answers
 /// @notice Anybody may ask, and anybody may bring an answer: the contract checks the operators' signatures.
-contract Squares {
+/// @dev `Batches` lets many answers share one signature check, once `avs.toml` has `[batch]`.
+contract Squares is Batches {
     /// @notice A question. `ask` emits it, and `answer` needs the same values.
     struct Request {
         uint32 index;
@@ -42,10 +44,9 @@ contract Squares {
     uint32 public count;
     /// @notice keccak256(abi.encode(request)) of each question.
     mapping(uint32 index => bytes32) public requestHashes;
-    /// @notice The answers. Look at `isAnswered` first.
-    mapping(uint32 index => uint256) public answers;
-    /// @notice Whether a question has an answer.
-    mapping(uint32 index => bool) public isAnswered;
+    /// @dev Zero means no answer. A separate flag would cost a second storage slot, 22,100 gas. If your answers can be
+    /// `type(uint256).max`, which no square is, you need that flag.
+    mapping(uint32 index => uint256) private _answersPlusOne;
 
     /// @param registry_ the operators' registry
     constructor(ICertificateChecker registry_) {
@@ -64,24 +65,37 @@ contract Squares {
     /// @notice Stores an answer that enough operators have signed.
     /// @param request the question from the event `Asked`
     /// @param response the operators' answer
-    /// @param proof their signature, in the registry's encoding
+    /// @param proof their signature, in the registry's encoding; empty inside a batch
     function answer(Request calldata request, Response calldata response, bytes calldata proof) external {
         if (requestHashes[request.index] != keccak256(abi.encode(request))) revert UnknownRequest(request.index);
         if (response.taskIndex != request.index) revert WrongTask(request.index, response.taskIndex);
-        if (isAnswered[request.index]) revert AlreadyAnswered(request.index);
-        isAnswered[request.index] = true;
+        if (isAnswered(request.index)) revert AlreadyAnswered(request.index);
+        _answersPlusOne[request.index] = response.numberSquared + 1;
         (uint96[] memory signed, uint96[] memory total) =
-            registry.checkCertificate(digest(response), hex"00", request.createdBlock, proof);
+            _checkCertificate(digest(response), hex"00", request.createdBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) {
             revert ThresholdNotMet(signed[0], total[0]);
         }
-        answers[request.index] = response.numberSquared;
         emit Answered(request.index, response.numberSquared);
     }
 
+    /// @notice Returns whether a question has an answer.
+    function isAnswered(uint32 index) public view returns (bool) {
+        return _answersPlusOne[index] != 0;
+    }
+
+    /// @notice Returns the answer to a question, or zero if it has none. Look at `isAnswered` first.
+    function answers(uint32 index) external view returns (uint256) {
+        return isAnswered(index) ? _answersPlusOne[index] - 1 : 0;
+    }
+
     /// @notice Returns what operators sign for a response. It covers the chain, this contract and the question, so that
-    /// a signature is good for nothing else.
+    /// a signature is valid for nothing else. Keep the chain id first: then no response's digest can equal a batch's.
     function digest(Response calldata response) public view returns (bytes32) {
         return keccak256(abi.encode(block.chainid, address(this), requestHashes[response.taskIndex], response));
+    }
+
+    function _certificateChecker() internal view override returns (ICertificateChecker) {
+        return registry;
     }
 }

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
+import {Batches} from "../../../contracts/Batches.sol";
 import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
 
 /// @title Asks operators for the temperature at a weather station, and keeps their answers
 /// @notice Anybody may ask, and anybody may bring an answer: the contract checks the operators' signatures.
-contract Weather {
+/// @dev `Batches` lets many answers share one signature check, once `avs.toml` has `[batch]`.
+contract Weather is Batches {
     /// @notice A question. `ask` emits it, and `answer` needs the same values.
     struct Request {
         uint32 index;
@@ -16,6 +18,12 @@ contract Weather {
     /// @notice What operators sign: the median of their observations, in tenths of a degree Celsius.
     struct Response {
         uint32 taskIndex;
+        int16 tenths;
+    }
+
+    /// @dev One storage slot. Each further slot would add 22,100 gas to an answer.
+    struct Record {
+        bool isAnswered;
         int16 tenths;
     }
 
@@ -42,10 +50,7 @@ contract Weather {
     uint32 public count;
     /// @notice keccak256(abi.encode(request)) of each question.
     mapping(uint32 index => bytes32) public requestHashes;
-    /// @notice The answers, in tenths of a degree Celsius. Look at `isAnswered` first.
-    mapping(uint32 index => int16) public answers;
-    /// @notice Whether a question has an answer.
-    mapping(uint32 index => bool) public isAnswered;
+    mapping(uint32 index => Record) private _records;
 
     /// @param registry_ the operators' registry
     constructor(ICertificateChecker registry_) {
@@ -64,24 +69,37 @@ contract Weather {
     /// @notice Stores an answer that enough operators have signed.
     /// @param request the question from the event `Asked`
     /// @param response the operators' answer
-    /// @param proof their signature, in the registry's encoding
+    /// @param proof their signature, in the registry's encoding; empty inside a batch
     function answer(Request calldata request, Response calldata response, bytes calldata proof) external {
         if (requestHashes[request.index] != keccak256(abi.encode(request))) revert UnknownRequest(request.index);
         if (response.taskIndex != request.index) revert WrongTask(request.index, response.taskIndex);
-        if (isAnswered[request.index]) revert AlreadyAnswered(request.index);
-        isAnswered[request.index] = true;
+        if (isAnswered(request.index)) revert AlreadyAnswered(request.index);
+        _records[request.index] = Record(true, response.tenths);
         (uint96[] memory signed, uint96[] memory total) =
-            registry.checkCertificate(digest(response), hex"00", request.createdBlock, proof);
+            _checkCertificate(digest(response), hex"00", request.createdBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) {
             revert ThresholdNotMet(signed[0], total[0]);
         }
-        answers[request.index] = response.tenths;
         emit Answered(request.index, response.tenths);
     }
 
+    /// @notice Returns whether a question has an answer.
+    function isAnswered(uint32 index) public view returns (bool) {
+        return _records[index].isAnswered;
+    }
+
+    /// @notice Returns the answer to a question, in tenths of a degree Celsius. Look at `isAnswered` first.
+    function answers(uint32 index) external view returns (int16) {
+        return _records[index].tenths;
+    }
+
     /// @notice Returns what operators sign for a response. It covers the chain, this contract and the question, so that
-    /// a signature is valid for nothing else.
+    /// a signature is valid for nothing else. Keep the chain id first: then no response's digest can equal a batch's.
     function digest(Response calldata response) public view returns (bytes32) {
         return keccak256(abi.encode(block.chainid, address(this), requestHashes[response.taskIndex], response));
+    }
+
+    function _certificateChecker() internal view override returns (ICertificateChecker) {
+        return registry;
     }
 }

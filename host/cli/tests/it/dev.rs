@@ -240,6 +240,18 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     dev.wait(0, "signed; the contract refuses the result: ThresholdNotMet(signedStake ");
 }
 
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_the_template_sends_batches_once_their_table_is_uncommented() {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    onchain(workspace.path());
+    let path = workspace.path().join("my-avs/avs.toml");
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("# [batch]", "[batch]")).unwrap();
+    let mut dev = Dev::start(workspace.path(), &["--payload", "12"]);
+    dev.wait(0, "on chain in a batch of ");
+}
+
 /// The address of the service in the example of the plugin `http-bridge`.
 const SERVICE: &str = "127.0.0.1:8700";
 

@@ -67,8 +67,10 @@ pub fn show_component(
     Ok(())
 }
 
+const SUBMISSION_INTERFACE: &str = "eigenshift:avs/task-submission@";
+
 /// The interfaces whose functions return transactions.
-const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", "eigenshift:avs/task-submission@"];
+const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", SUBMISSION_INTERFACE];
 
 /// Prints what a host with these grants does with each import, and which transactions the plugin may send.
 pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) {
@@ -82,6 +84,17 @@ pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) 
             observe.max_bytes, observe.wait
         ),
         (Ok(()), None) => {}
+    }
+    let submits = report.exports.iter().any(|export| export.name.starts_with(SUBMISSION_INTERFACE));
+    match manifest.batch {
+        Some(batch) if submits => println!(
+            "  batches: at most {} answers in one call of submitBatch; an answer waits up to {:?} for others",
+            batch.size, batch.wait
+        ),
+        Some(_) => {
+            println!("  batches: none; [batch] has no effect, because the plugin does not export task-submission")
+        }
+        None => {}
     }
     let sends = |export: &Interface| TRANSACTION_INTERFACES.iter().any(|interface| export.name.starts_with(interface));
     if manifest.transactions.is_empty() || !report.exports.iter().any(sends) {

@@ -21,9 +21,9 @@ use std::time::Duration;
 use clap::Args;
 use eigenshift_config::{FromText, number_parser};
 use eigenshift_engine::Triggered;
-use eigenshift_ledger::State;
+use eigenshift_ledger::{State, Task};
 use eigenshift_plugin::Manifest;
-use eigenshift_types::Bytes;
+use eigenshift_types::{Bytes, TaskIndex};
 
 use crate::author::project::{Project, ProjectBundle};
 use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
@@ -49,7 +49,8 @@ pub struct DevArgs {
     /// Read the requests from standard input, one on each line, and stop at its end.
     #[arg(long, conflicts_with = "payloads")]
     stdin: bool,
-    /// Time from the end of one task to the next request, for example 2s or 500ms.
+    /// Time from the end of one task to the next request, for example 2s or 500ms. With batches, it counts from the task's
+    /// certificate.
     #[arg(long, default_value = "2s", value_parser = Duration::from_text)]
     every: Duration,
     /// Stop after this number of tasks. The command fails if one of them has no result, or if an event or a timer gets no task.
@@ -196,9 +197,19 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     ended
 }
 
+/// Whether a task has all its certificates, and its answer may share a transaction with those of later tasks.
+fn awaits_batch(task: &Task) -> bool {
+    task.batch_size > 1 && task.certificates.len() >= task.spec.keys_expected as usize
+}
+
+fn live_task(state: &State, index: TaskIndex) -> Option<&Task> {
+    state.tasks.get(&index).filter(|task| task.is_live())
+}
+
 /// Creates a task for each request, sequentially. If `must_create` is true, a failed request is a fatal error.
 async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) -> Result<(), Error> {
     let mut number = 0;
+    let mut open: Vec<TaskIndex> = Vec::new();
     while let Some(request) = requests.next(&stage.cluster.env).await {
         let created = match request {
             Ok(request) => stage.create_task(number, request).await,
@@ -207,9 +218,11 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
         number += 1;
         match created {
             Ok(Triggered::Task { index }) => {
-                let has_ended =
-                    |state: &State| state.tasks.get(&index).is_none_or(|task| !task.is_live()).then_some(());
-                stage.cluster.wait_at(stage.node()?, &format!("task {index} ends"), has_ended).await?;
+                // Waiting for the end of such a task would leave it alone in its batch.
+                let may_continue = |state: &State| live_task(state, index).is_none_or(awaits_batch).then_some(());
+                stage.cluster.wait_at(stage.node()?, &format!("task {index} ends"), may_continue).await?;
+                open.push(index);
+                stage.node()?.read(|state| open.retain(|index| live_task(state, *index).is_some()));
             }
             Ok(Triggered::Planned { tx }) => note(&format!("transaction {tx} creates the task on chain")),
             Ok(Triggered::Ignored { reason }) => note(&format!("the plugin ignores the request: {reason}")),
@@ -217,6 +230,10 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
             Err(why) if must_create => return Err(Error::TaskNotCreated(Box::new(why))),
             Err(why) => note(&format!("no task was created: {why}")),
         }
+    }
+    for index in open {
+        let has_ended = |state: &State| live_task(state, index).is_none().then_some(());
+        stage.cluster.wait_at(stage.node()?, &format!("task {index} ends"), has_ended).await?;
     }
     Ok(())
 }

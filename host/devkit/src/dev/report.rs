@@ -9,7 +9,8 @@ use eigenshift_engine::{AvsHandle, observed};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{B256, NodeId, Outcome, TaskIndex};
 
-use super::stage::{LoadedPlugin, Stage};
+use super::awaits_batch;
+use super::stage::{LoadedPlugin, MAX_BATCH_WAIT, Stage};
 use crate::author::Schema;
 use crate::cluster::Signers;
 use crate::{Error, note, say};
@@ -60,6 +61,15 @@ struct Printed {
 }
 
 impl Printed {
+    /// Returns the tasks that have been open for too long. The wait for a batch does not count.
+    fn slow_tasks(&self, state: &State, now: Duration) -> Vec<TaskIndex> {
+        let is_slow = |index: &TaskIndex, since: Duration| {
+            let wait = if state.tasks.get(index).is_some_and(awaits_batch) { MAX_BATCH_WAIT } else { Duration::ZERO };
+            now.saturating_sub(since) >= SLOW_TASK_THRESHOLD + wait
+        };
+        self.open.iter().filter(|(index, since)| is_slow(index, **since)).map(|(index, _)| *index).collect()
+    }
+
     /// Prints why a task has no result, unless the same was printed before.
     fn explain(&mut self, task: TaskIndex, reasons: Vec<String>) {
         if self.reasons.get(&task) != Some(&reasons) {
@@ -158,8 +168,8 @@ impl Report {
             }
             printed.lines.pop_front();
         }
-        let slow = printed.open.iter().filter(|(_, since)| now.saturating_sub(**since) >= SLOW_TASK_THRESHOLD);
-        for task in slow.map(|(task, _)| *task).collect::<Vec<_>>() {
+        let slow = node.read(|state| printed.slow_tasks(state, now));
+        for task in slow {
             let reasons = missing_result_reasons(stage, node, task).await;
             printed.explain(task, reasons);
         }
@@ -200,7 +210,7 @@ impl Report {
                 let text = format!(
                     "task {index:>4}  asked {}  {}, {}",
                     schema.format_request(&observed::request(&task.spec)),
-                    outcome_text(&schema, task, outcome, &signers, operators, now.saturating_sub(since)),
+                    outcome_text(state, &schema, task, outcome, &signers, operators, now.saturating_sub(since)),
                     self.name(task.spec.bundle_digest)
                 );
                 printed.lines.push_back(Line {
@@ -213,7 +223,13 @@ impl Report {
     }
 }
 
+/// Counts the tasks whose answers this transaction carries.
+fn answers_in(state: &State, tx: B256) -> usize {
+    state.tasks.values().filter(|task| task.intents.iter().any(|intent| intent.tx == tx)).count()
+}
+
 fn outcome_text(
+    state: &State,
     schema: &Schema,
     task: &Task,
     outcome: &Outcome,
@@ -222,8 +238,12 @@ fn outcome_text(
     took: Duration,
 ) -> String {
     let on_chain = match outcome {
-        Outcome::Done => "",
-        Outcome::Finalized { .. } => ", on chain",
+        Outcome::Done => String::new(),
+        Outcome::Finalized { tx, .. } if task.batch_size > 1 => match answers_in(state, *tx) {
+            0 | 1 => ", on chain alone".to_owned(),
+            answers => format!(", on chain in a batch of {answers}"),
+        },
+        Outcome::Finalized { .. } => ", on chain".to_owned(),
         Outcome::Expired if task.certificates.len() >= task.spec.keys_expected as usize => {
             return "EXPIRED: the result was not on chain in time".to_owned();
         }

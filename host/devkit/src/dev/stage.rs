@@ -1,6 +1,7 @@
 //! The chain and the operators of `eigenshift dev`, and the plugin that they run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY};
 use eigenshift_chain::{Chain, Wallet};
@@ -39,6 +40,9 @@ const WINDOW_MS: u64 = 500;
 
 /// How long a task without a result stays open, in milliseconds.
 const EXPIRY_MS: u64 = 15_000;
+
+/// Whatever `[batch]` says, an answer waits for at most half of its task's lifetime.
+pub const MAX_BATCH_WAIT: Duration = Duration::from_millis(EXPIRY_MS / 2);
 
 /// A plugin that the operators can run.
 pub struct LoadedPlugin {
@@ -150,7 +154,7 @@ impl Stage {
         settings.quorums.thresholds = vec![THRESHOLD];
         settings.window_ms = WINDOW_MS;
         settings.publishers = vec![self.publisher.address()];
-        // The defaults of `[avs.cluster]`.
+        // The defaults of `[avs.cluster]`. They allow batches of any size.
         (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 256);
         let plugin = PluginOptions {
             bundle: plugin.bundle.clone(),

@@ -209,6 +209,7 @@ fn shared(recipe: &Recipe) -> Files {
             files.add("contract.json", text);
         } else if path.starts_with("contracts/") {
             files.add(path, &text.replace("../../../contracts/", "./"));
+            files.add("contracts/Batches.sol", repository_file!("contracts/Batches.sol"));
             files.add("contracts/ICertificateChecker.sol", repository_file!("contracts/ICertificateChecker.sol"));
         } else if ["avs.toml", "tasks.toml"].contains(&path) {
             files.add(path, text);

@@ -73,12 +73,24 @@ fn templates_decide_on_the_contract_and_on_observations() {
         let manifest = Manifest::parse(&files["avs.toml"]).unwrap();
         assert_eq!(manifest.observe.is_some(), recipe.has(Template::Observe), "{case}");
         assert_eq!(manifest.triggers.is_empty(), !recipe.has(Template::Onchain), "{case}");
-        for path in ["contract.json", "contracts/ICertificateChecker.sol"] {
+        for path in ["contract.json", "contracts/Batches.sol", "contracts/ICertificateChecker.sol"] {
             assert_eq!(files.contains_key(path), recipe.has(Template::Onchain), "{case}: {path}");
         }
         if let Some(package) = files.get("package.json") {
             assert_eq!(package.contains(" -d http"), !recipe.has(Template::Observe), "{case}");
         }
+    }
+}
+
+#[test]
+fn a_project_with_a_contract_takes_batches_once_their_table_is_uncommented() {
+    for (language, recipe, files) in all("a").into_iter().filter(|(_, recipe, _)| recipe.has(Template::Onchain)) {
+        let case = format!("{language:?} {}", recipe.plugin);
+        assert_eq!(Manifest::parse(&files["avs.toml"]).unwrap().batch, None, "{case}");
+        let (before, table) = files["avs.toml"].split_once("# [batch]").unwrap();
+        let manifest = Manifest::parse(&format!("{before}[batch]{}", table.replace("\n# ", "\n"))).unwrap();
+        assert_eq!(manifest.batch.map(|batch| batch.size), Some(16), "{case}");
+        assert!(files["contract.json"].contains("\"submitBatch\""), "{case}");
     }
 }
 
