@@ -46,6 +46,8 @@ pub enum Error {
         "the Byzantine operator of --differing must have less than a third of the stake: choose --operators {min} or more"
     )]
     TooFewOperators { min: u32 },
+    #[error("--batch sends one answer alone, and needs two more for a batch: choose --tasks {min} or more")]
+    TooFewTasks { min: u32 },
     #[error("--from {from} with --tasks {tasks} needs {needed} rows, the prices have {rows}: choose a lower number")]
     TooFewRows { from: u32, tasks: u32, needed: usize, rows: usize },
     #[error(

@@ -207,6 +207,29 @@ fn long_the_demo_runs_on_an_ecdsa_operator_set_also_after_a_crash() {
 }
 
 #[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_batches_cost_less_than_half_the_gas_of_single_answers_also_after_a_crash() {
+    let _alone = alone();
+    let folder = tempfile::tempdir().unwrap();
+    let out = demo(folder.path(), &["--batch"]).success();
+    assert_passed(&out, 49);
+    let (_, after) = out.split_once("the leader, is killed").unwrap_or_else(|| panic!("no crash:\n{out}"));
+    assert!(after.contains(" answers in one transaction: "), "{out}");
+    let summary = summary(&out);
+    let gas = |name: &str| value(&summary, name).split(' ').next().unwrap().parse::<u64>().unwrap();
+    assert!(gas("gas per batched answer") * 2 < gas("gas per single answer"), "{out}");
+}
+
+#[test]
+fn batches_need_three_tasks_and_have_no_picture() {
+    let folder = tempfile::tempdir().unwrap();
+    let said = demo(folder.path(), &["--batch", "--tasks", "2"]).refused();
+    assert!(said.contains("--tasks 3"), "{said}");
+    let refused = demo(folder.path(), &["--batch", "--picture", "run.svg"]);
+    assert!(refused.code == Some(2) && refused.err.contains("--picture"), "{refused:?}");
+}
+
+#[test]
 fn ecdsa_needs_eigenlayers_contracts() {
     let folder = tempfile::tempdir().unwrap();
     let refused = demo(folder.path(), &["--scheme", "ecdsa"]);

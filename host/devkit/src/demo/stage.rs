@@ -11,16 +11,17 @@ use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions};
 use eigenshift_chain::{Chain, EmbeddedChain, Error as ChainError, EthereumChain, EthereumOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
+use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_node::local::setup;
 use eigenshift_node::{Logic, OperatorKeys};
 use eigenshift_plugin::{Grants, files};
-use eigenshift_types::{Address, Bundle, Bytes, Outcome, TaskIndex};
-use serde_json::json;
+use eigenshift_types::{Address, B256, Bundle, Bytes, Outcome, TaskIndex};
+use serde_json::{Value, json};
 
 use super::contracts::{self, Deployment};
 use super::prices::{Prices, Row};
-use super::{ChainKind, DemoArgs, differing, eigenlayer};
+use super::{ChainKind, DemoArgs, batch, differing, eigenlayer};
 use crate::cluster::{
     ClusterSpec, LocalCluster, STEP_TIMEOUT, Signers, embedded_chain, local_settings, shared_plugins,
 };
@@ -41,12 +42,13 @@ pub(super) struct Stage {
     /// The indices of all tasks seen so far. A task whose index is not in this set belongs to the newest request.
     seen: BTreeSet<TaskIndex>,
     /// Stops the chain when dropped.
-    _local: LocalChain,
+    local: LocalChain,
 }
 
 /// How a task was answered.
 pub(super) struct Answered {
     pub leader: usize,
+    pub tx: B256,
     pub sources: Vec<String>,
     pub signers: Signers,
 }
@@ -98,6 +100,18 @@ impl LocalChain {
         }
     }
 
+    /// Returns a transaction's receipt as JSON. [`Chain::receipt`] has the fee, but not the gas.
+    async fn raw_receipt(&self, tx: B256) -> Result<Value, ChainError> {
+        const METHOD: &str = "eth_getTransactionReceipt";
+        match self {
+            Self::Embedded(chain) => {
+                let request = json!({ "jsonrpc": "2.0", "id": 1, "method": METHOD, "params": [tx] }).to_string();
+                Ok(chain.answer(request.as_bytes()).await.get("result").cloned().unwrap_or_default())
+            }
+            Self::Anvil { chain, .. } => chain.raw_request(METHOD, json!([tx])).await,
+        }
+    }
+
     /// From now on, blocks come on a timer, as on a real chain. Anvil makes one per second.
     async fn start_interval_mining(&self) -> Result<(), ChainError> {
         match self {
@@ -116,6 +130,7 @@ impl Stage {
             (Some(folder), false) => read(&folder, "price-oracle")?,
             (Some(folder), true) => read(&folder, "price-oracle-live")?,
         };
+        let bundle = if args.batch { batch::enable(bundle) } else { bundle };
         if args.eigenlayer && std::env::var_os("EIGENSHIFT_EIGENLAYER").is_none() {
             return Err(Error::NoEigenLayer);
         }
@@ -149,6 +164,10 @@ impl Stage {
         let start_block = chain.head().await?.block.number;
         let mut settings = local_settings(deployment.registry);
         settings.quorums.thresholds = vec![contracts::THRESHOLD];
+        if args.batch {
+            settings.rotation.mode = Mode::Assignment;
+            settings.max_open_tasks = 2 * batch::SIZE;
+        }
         // The cluster calls the logic factory once for each operator, in order.
         let started = AtomicUsize::new(0);
         let spec = ClusterSpec {
@@ -163,7 +182,7 @@ impl Stage {
         };
         let mut cluster = LocalCluster::new(env, chain)?;
         cluster.start(operators, &spec).await?;
-        Ok(Self { cluster, owner, start_block, deployment, seen: BTreeSet::new(), _local: local })
+        Ok(Self { cluster, owner, start_block, deployment, seen: BTreeSet::new(), local })
     }
 
     pub fn now(&self) -> Duration {
@@ -192,6 +211,11 @@ impl Stage {
         Ok(index)
     }
 
+    pub async fn wait_for_task(&self, index: TaskIndex) -> Result<(), Error> {
+        let exists = |state: &State| state.tasks.contains_key(&index).then_some(());
+        self.cluster.wait(&format!("request {index} becomes a task"), exists).await
+    }
+
     pub async fn wait_certified(&self, index: TaskIndex) -> Result<(), Error> {
         let certified = |state: &State| {
             let task = state.tasks.get(&index)?;
@@ -205,17 +229,23 @@ impl Stage {
         let ended = |state: &State| {
             let task = state.tasks.get(&index)?;
             let Phase::Closed(outcome) = &task.phase else { return None };
-            let answered = Answered {
+            let Outcome::Finalized { tx, .. } = outcome else { return Some(Err(Error::NotConfirmed(outcome.clone()))) };
+            Some(Ok(Answered {
                 leader: self.cluster.operator_number(task.aggregator)?,
+                tx: *tx,
                 sources: task.certificates.keys().map(ToString::to_string).collect(),
                 signers: self.cluster.signers(state, task),
-            };
-            Some((outcome.clone(), answered))
+            }))
         };
-        match self.cluster.wait(&format!("task {index} ends"), ended).await? {
-            (Outcome::Finalized { .. }, answered) => Ok(answered),
-            (outcome, _) => Err(Error::NotConfirmed(outcome)),
-        }
+        self.cluster.wait(&format!("task {index} ends"), ended).await?
+    }
+
+    /// Reads the gas that a mined transaction used.
+    pub async fn gas_used(&self, tx: B256) -> Result<u64, Error> {
+        let receipt = self.local.raw_receipt(tx).await?;
+        let digits = receipt.get("gasUsed").and_then(Value::as_str).and_then(|gas| gas.strip_prefix("0x"));
+        let gas = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        gas.ok_or_else(|| Error::Chain(ChainError::Malformed(format!("the receipt of {tx} has no gasUsed"))))
     }
 
     /// Returns the numbers of a task's observers, each with its price.

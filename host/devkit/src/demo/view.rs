@@ -4,12 +4,15 @@ use std::io::{IsTerminal, Write, stdout};
 use std::path::Path;
 
 use super::prices::{Feed, Prices, display};
-use super::{ChainKind, DemoArgs, DemoRun, FinishedTask, SchemeKind, contracts, signatures_needed};
+use super::{
+    ChainKind, Cost, DemoArgs, DemoRun, FinishedTask, MIN_TASKS, SchemeKind, batch, contracts, signatures_needed,
+};
 use crate::say;
 
 pub(super) struct View {
     is_terminal: bool,
     is_differing: bool,
+    is_batch: bool,
     operators: usize,
     /// Width of the column with the price sources.
     sources: usize,
@@ -24,11 +27,16 @@ impl View {
         };
         let contracts = if args.eigenlayer { ", with EigenLayer's contracts" } else { "" };
         let operators = args.operators as usize;
+        let pace =
+            if args.batch { format!("up to {} at a time", batch::SIZE) } else { format!("one every {:?}", args.every) };
         say(&format!(
-            "EigenShift demo: {operators} operators with equal stakes, {} tasks, one every {:?}, on {chain}{contracts}",
-            args.tasks, args.every
+            "EigenShift demo: {operators} operators with equal stakes, {} tasks, {pace}, on {chain}{contracts}",
+            args.tasks
         ));
         say(match args.scheme {
+            SchemeKind::Bls if args.batch => {
+                "Signatures: BLS. The contract checks one aggregate signature for each batch."
+            }
             SchemeKind::Bls => "Signatures: BLS. The contract checks one aggregate signature for each price.",
             SchemeKind::Ecdsa => {
                 "Signatures: ECDSA, with an operator set. The contract checks each signer's signature."
@@ -44,8 +52,14 @@ impl View {
             say("Each operator reads its own feeds, with slightly different prices. All operators sign the median.");
             say(&format!("The prices of operator {operators} are ten times too high."));
         }
+        if args.batch {
+            say(
+                "The first answer waits for others in vain, and goes on the chain alone. The others share transactions.",
+            );
+        }
         if !has_crash {
-            say("In this run the leader is not killed: that needs at least 4 operators and 6 tasks.");
+            let tasks = if args.batch { batch::MIN_TASKS_FOR_CRASH } else { MIN_TASKS };
+            say(&format!("In this run the leader is not killed: that needs at least 4 operators and {tasks} tasks."));
         }
         let width = |feed: &Feed| {
             feed.columns
@@ -55,7 +69,13 @@ impl View {
                 .sum::<usize>()
         };
         let sources = feeds.iter().map(width).max().unwrap_or(0).max("sources".len());
-        Self { is_terminal: stdout().is_terminal(), is_differing: args.differing, operators, sources }
+        Self {
+            is_terminal: stdout().is_terminal(),
+            is_differing: args.differing,
+            is_batch: args.batch,
+            operators,
+            sources,
+        }
     }
 
     /// Explains the threshold, and prints the head of the table.
@@ -63,15 +83,19 @@ impl View {
         let threshold = contracts::THRESHOLD;
         let operators = self.operators;
         let needed = signatures_needed(self.operators);
-        say("\nFor each task, the operators read a price and sign it. The task's leader collects the signatures.");
+        // With batches, leadership stays, and only the aggregator's role rotates.
+        let role = if self.is_batch { "aggregator" } else { "leader" };
+        say(&format!(
+            "\nFor each task, the operators read a price and sign it. The task's {role} collects the signatures."
+        ));
         let enough = if needed < operators {
-            format!("{needed} of {operators} operators are enough, and the leader does not wait for the rest.")
+            format!("{needed} of {operators} operators are enough, and the {role} does not wait for the rest.")
         } else {
             "here, every operator must sign.".to_owned()
         };
         say(&format!("The contract accepts a price when {threshold} % of the stake has signed it: {enough}\n"));
         let stake = format!("stake (min {threshold} %)");
-        self.row(["task", "feed", "leader", "sources", "signed by", &stake, "signed after", "on chain", "recorded"]);
+        self.row(["task", "feed", role, "sources", "signed by", &stake, "signed after", "on chain", "recorded"]);
     }
 
     fn row(&self, [task, feed, leader, sources, signed_by, stake, after, on_chain, recorded]: [&str; 9]) {
@@ -125,6 +149,15 @@ impl View {
         }
     }
 
+    pub fn transaction(&self, cost: &Cost) {
+        let Cost { answers, gas } = *cost;
+        self.note(&if cost.is_batch() {
+            format!("{answers} answers in one transaction: {gas} gas, {} per answer", cost.per_answer())
+        } else {
+            format!("one answer alone: {gas} gas")
+        });
+    }
+
     pub fn summary(&self, run: &DemoRun, kept: Option<&Path>) {
         self.clear_progress();
         let leaders: Vec<String> = run.leaders().iter().map(ToString::to_string).collect();
@@ -133,9 +166,16 @@ impl View {
         say(&format!("  confirmed once           {} of {} tasks", run.tasks.len(), run.wanted));
         let kind = if self.is_differing { "observed" } else { "recorded" };
         say(&format!("  price = {kind} median  {right} of {} tasks", run.wanted));
-        say(&format!("  operators that led       {} (at least {} wanted)", leaders.join(", "), run.leaders_wanted()));
+        let role = if self.is_batch { "aggregators" } else { "operators that led" };
+        say(&format!("  {role:<25}{} (at least {} wanted)", leaders.join(", "), run.leaders_wanted()));
         if let Some(crash) = run.crash {
             say(&format!("  killed                   operator {}, while it led", crash.operator));
+        }
+        if let Some(alone) = Cost::total(&run.transactions, |cost| !cost.is_batch()) {
+            say(&format!("  gas per single answer    {}", alone.per_answer()));
+        }
+        if let Some(batched) = Cost::total(&run.transactions, Cost::is_batch) {
+            say(&format!("  gas per batched answer   {} (mean of {} answers)", batched.per_answer(), batched.answers));
         }
         for problem in &run.problems {
             say(&format!("  problem                  {problem}"));
