@@ -1,12 +1,14 @@
 //! Compares the registries by the gas of one whole answer transaction of the price oracle, with one price source.
 //!
 //! A figure is named `answer_gas_REGISTRY_SIGNERS_of_OPERATORS`. `gas_per_answer_batch_16_…` is the same for one of 16 answers
-//! in a batch. Keys are random, so the calldata's cost varies slightly between runs.
+//! in a batch. Without a suffix, it is the figure of an operator set with BLS keys whose 4 operators all sign: an aggregator
+//! waits briefly for every BLS signature of a batch. Keys are random, so the calldata's cost varies slightly between runs.
 
 use alloy_primitives::I256;
 use alloy_primitives::aliases::U80;
 use alloy_sol_types::SolCall;
 use eigenshift_chain::EthereumChain;
+use eigenshift_chain::batch::Statement;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_devkit::demo::contracts::THRESHOLD;
 use eigenshift_env::Env;
@@ -26,6 +28,9 @@ const SIZES: [usize; 3] = [4, 16, 30];
 
 const BATCH_SIZE: usize = 16;
 
+/// The registry and the number of operators of the figure `gas_per_answer_batch_16`.
+const HEADLINE: (Kind, usize) = (Kind::Table, 4);
+
 mod abi {
     #![allow(missing_docs, reason = "the contract documents itself")]
     alloy_sol_types::sol! {
@@ -37,8 +42,6 @@ mod abi {
         function createTask(bytes32 feed) returns (uint32);
         function responseDigest(Response response) returns (bytes32);
         function respondToTask(Task task, Answer[] submitted);
-        function batchDigest(uint32 referenceBlock, bytes32[] digests) returns (bytes32);
-        function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
         function isAnswered(uint32 index) returns (bool);
     }
 }
@@ -68,9 +71,19 @@ async fn measure(env: &Env, kind: Kind, size: usize) {
     }
     print(committee.min_signers(), "").await;
     print(size, "").await;
-    let signers = committee.min_signers();
-    let gas = answer_batch(&chain, &owner, oracle, &committee, signers).await / U256::from(BATCH_SIZE);
-    println!("gas_per_answer_batch_{BATCH_SIZE}_{}_{signers}_of_{size} {gas} gas", kind.name());
+    let print_batch = async |signers: usize| {
+        let gas = answer_batch(&chain, &owner, oracle, &committee, signers).await / U256::from(BATCH_SIZE);
+        println!("gas_per_answer_batch_{BATCH_SIZE}_{}_{signers}_of_{size} {gas} gas", kind.name());
+        gas
+    };
+    print_batch(committee.min_signers()).await;
+    // With ECDSA, an aggregator takes no more signatures than it needs.
+    if kind.scheme() != Scheme::Ecdsa {
+        let gas = print_batch(size).await;
+        if (kind, size) == HEADLINE {
+            println!("gas_per_answer_batch_{BATCH_SIZE} {gas} gas");
+        }
+    }
 }
 
 /// A new task, with its response.
@@ -114,17 +127,16 @@ async fn answer_batch(
         questions.push(ask(chain, owner, oracle).await);
     }
     let newest = questions.last().unwrap();
-    let block = newest.task.createdBlock;
-    let digests: Vec<B256> = questions.iter().map(|question| question.digest).collect();
-    let message = read(chain, oracle, &abi::batchDigestCall { referenceBlock: block, digests: digests.clone() }).await;
-    let batch = abi::submitBatchCall {
-        referenceBlock: block,
-        quorumNumbers: newest.task.quorumNumbers.clone(),
-        digests,
-        proof: committee.proof(chain, message, signers, newest.created).await,
-        calls: questions.iter().map(|question| question.calldata(Bytes::new()).into()).collect(),
+    let statement = Statement {
+        chain_id: owner.chain.chain_id(),
+        service_manager: oracle,
+        reference_block: newest.task.createdBlock,
+        digests: questions.iter().map(|question| question.digest).collect(),
     };
-    let gas = send(chain, owner, oracle, batch.abi_encode()).await;
+    let proof = committee.proof(chain, statement.digest(), signers, newest.created).await;
+    let calls = questions.iter().map(|question| question.calldata(Bytes::new()).into()).collect();
+    let calldata = statement.calldata(&newest.task.quorumNumbers, proof, calls);
+    let gas = send(chain, owner, oracle, calldata.to_vec()).await;
     for question in &questions {
         assert!(read(chain, oracle, &abi::isAnsweredCall { index: question.task.index }).await);
     }
