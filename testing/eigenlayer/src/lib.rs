@@ -4,6 +4,7 @@
 //! - [`code`]: the contracts' creation code, which `cargo xtask` takes from packages.
 //! - [`core`]: staking: delegation, strategies, allocations.
 //! - [`middleware`]: an AVS on the middleware: registry coordinator, service manager, task manager.
+//! - [`questions`]: a service manager for tests of batches.
 //! - [`stake`]: an AVS of Hello World's shape, with an ECDSA stake registry.
 //! - [`tables`]: an AVS with operator sets, and the transport of their tables.
 //!
@@ -15,6 +16,7 @@
 pub mod code;
 pub mod core;
 pub mod middleware;
+pub mod questions;
 pub mod stake;
 pub mod tables;
 

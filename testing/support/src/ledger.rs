@@ -6,7 +6,7 @@ use alloy_primitives::{Address, B256, Bytes, keccak256};
 use eigenshift_aggregation::operators::assemble;
 use eigenshift_bls::bn254::{G1, SecretKey};
 use eigenshift_bls::{ContractKey, ecdsa};
-use eigenshift_ledger::command::{Bootstrap, Claim, CreateTask, Intent};
+use eigenshift_ledger::command::{Bootstrap, Claim, CreateTask, Intent, Intents};
 use eigenshift_ledger::settings::{Mode, Settings};
 use eigenshift_ledger::{Command, LedgerEntry, Machine, Payload, Reply, SignedCommand, State, TriggerId};
 use eigenshift_types::{
@@ -276,6 +276,12 @@ impl Sim {
         Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits, batch_size: 0 }))
     }
 
+    /// Returns the command that creates a task whose result may share a transaction with others.
+    pub fn create_batched(&self, index: TaskIndex, batch_size: u32) -> Command {
+        let trigger = TriggerId::Request { key: format!("task-{index}") };
+        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits: true, batch_size }))
+    }
+
     /// A certificate for a response that the operators at these positions of the set (ascending) signed.
     pub fn certificate(&self, task: TaskIndex, name: &str, signers: &[usize], answer: u8) -> Certificate {
         Certificate {
@@ -310,6 +316,18 @@ impl Sim {
         Command::Intent(Intent {
             task,
             assignment_epoch: self.state().tasks.get(&task).map_or(0, |task| task.assignment_epoch),
+            sender: Address::repeat_byte(1),
+            nonce,
+            calldata_hash: B256::repeat_byte(2),
+            tx: B256::repeat_byte(tx),
+        })
+    }
+
+    /// Like [`Sim::intent`], for a transaction that these tasks share.
+    pub fn intents(&self, tasks: &[TaskIndex], nonce: u64, tx: u8) -> Command {
+        let epoch = |task: &TaskIndex| self.state().tasks.get(task).map_or(0, |task| task.assignment_epoch);
+        Command::Intents(Intents {
+            tasks: tasks.iter().map(|task| (*task, epoch(task))).collect(),
             sender: Address::repeat_byte(1),
             nonce,
             calldata_hash: B256::repeat_byte(2),

@@ -1,12 +1,14 @@
-//! Tests `contracts/Batches.sol` through the price oracle, with signatures that EigenLayer's stake registry checks.
+//! Tests `contracts/Batches.sol` through the price oracle and a test contract, with signatures that EigenLayer's stake registry checks.
 
 use alloy_primitives::aliases::U80;
 use alloy_primitives::{Address, B256, Bytes, I256, U256, keccak256};
-use alloy_sol_types::{SolCall, SolValue, sol};
+use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_bls::{Scheme, SecretKey};
+use eigenshift_chain::batch::{Statement, excessive_gas, max_span};
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::{Error, Wallet};
+use eigenshift_chain::{Error, TransactionRequest, Wallet};
 use eigenshift_testing_eigenlayer::code::Deployer;
+use eigenshift_testing_eigenlayer::questions::{self, BATCHED, PLAIN, SLOT_GAS, abi};
 use eigenshift_testing_eigenlayer::{Core, StakeAvs};
 use eigenshift_types::SigningDomain;
 
@@ -24,9 +26,7 @@ sol! {
     function respondToTask(Task task, Answer[] submitted);
     function answers(uint32 index) returns (int256 price, uint64 answeredAt, uint32 sources, address submitter);
 
-    function maxSpan() returns (uint32);
     function batchDigest(uint32 referenceBlock, bytes32[] digests) returns (bytes32);
-    function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
 }
 
 const CHECKER: &str = include_str!("../../../../contracts/out/EcdsaStakeChecker.json");
@@ -57,6 +57,20 @@ impl Question {
     fn call(&self, proof: Bytes) -> Bytes {
         let submitted = vec![Answer { response: self.response.clone(), proof }];
         respondToTaskCall { task: self.task.clone(), submitted }.abi_encode().into()
+    }
+}
+
+/// The arguments of `submitBatch`.
+#[derive(Clone)]
+struct Batch {
+    statement: Statement,
+    proof: Bytes,
+    calls: Vec<Bytes>,
+}
+
+impl Batch {
+    fn calldata(&self) -> Bytes {
+        self.statement.clone().calldata(&QUORUMS, self.proof.clone(), self.calls.clone())
     }
 }
 
@@ -111,18 +125,19 @@ impl Avs {
         (accounts, signatures, block).abi_encode_params().into()
     }
 
+    fn statement(&self, service_manager: Address, reference_block: u32, digests: Vec<B256>) -> Statement {
+        Statement { chain_id: self.world.chain().chain_id(), service_manager, reference_block, digests }
+    }
+
     /// Returns a batch that lists the questions' digests and carries their answers.
-    async fn batch(&self, questions: &[&Question], signers: usize, block: u32) -> submitBatchCall {
-        let digests: Vec<B256> = questions.iter().map(|question| question.digest).collect();
-        let message = self.read(batchDigestCall { referenceBlock: block, digests: digests.clone() }).await;
+    fn batch(&self, questions: &[&Question], signers: usize, block: u32) -> Batch {
+        let statement = self.statement(self.oracle, block, questions.iter().map(|question| question.digest).collect());
         let calls = questions.iter().map(|question| question.call(Bytes::new())).collect();
-        submitBatchCall {
-            referenceBlock: block,
-            quorumNumbers: QUORUMS,
-            digests,
-            proof: self.proof(message, signers, block),
-            calls,
-        }
+        Batch { proof: self.proof(statement.digest(), signers, block), statement, calls }
+    }
+
+    async fn max_span(&self, contract: Address) -> Option<u32> {
+        max_span(self.world.chain(), contract, self.world.head().await.hash).await.unwrap()
     }
 
     async fn is_answered(&self, question: &Question) -> bool {
@@ -160,8 +175,8 @@ async fn a_batch_stores_all_answers_except_those_that_revert() {
     avs.send(early.call(avs.proof(early.digest, 3, early.task.createdBlock))).await.unwrap();
     // Blocks come on a timer, so on a slow machine the tasks may span more than `maxSpan` blocks.
     for part in questions.chunk_by(|a, b| a.task.createdBlock / 64 == b.task.createdBlock / 64) {
-        let batch = avs.batch(&Vec::from_iter(part), 3, part.last().unwrap().task.createdBlock).await;
-        avs.send(batch.abi_encode()).await.unwrap();
+        let batch = avs.batch(&Vec::from_iter(part), 3, part.last().unwrap().task.createdBlock);
+        avs.send(batch.calldata()).await.unwrap();
     }
     for question in &questions {
         assert_eq!(avs.is_answered(question).await, question.task.index != 0, "task {}", question.task.index);
@@ -174,29 +189,78 @@ async fn a_batch_counts_only_for_its_digests_its_stake_its_blocks_and_its_contra
     let question = avs.ask(1).await;
     let block = question.task.createdBlock;
     let unlisted = avs.ask(2).await;
-    let too_late = block + avs.read(maxSpanCall {}).await + 1;
+    let too_late = block + avs.max_span(avs.oracle).await.unwrap() + 1;
     while avs.world.head().await.number <= too_late.into() {
         avs.world.mine().await;
     }
     assert_reverted(avs.send(question.call(Bytes::new())).await, "NotInBatch");
-    let valid = avs.batch(&[&question], 3, block).await;
-    let other_digest = submitBatchCall { calls: valid.calls.clone(), ..avs.batch(&[&unlisted], 3, block).await };
-    let nested = submitBatchCall { calls: vec![valid.abi_encode().into()], ..valid.clone() };
+    let valid = avs.batch(&[&question], 3, block);
+    let other_digest = Batch { calls: valid.calls.clone(), ..avs.batch(&[&unlisted], 3, block) };
+    let nested = Batch { calls: vec![valid.calldata()], ..valid.clone() };
     for (name, batch) in [
         ("an unlisted digest", other_digest),
-        ("too little stake", avs.batch(&[&question], 2, block).await),
-        ("a block before the task", avs.batch(&[&question], 3, block - 1).await),
-        ("a block beyond the span", avs.batch(&[&question], 3, too_late).await),
+        ("too little stake", avs.batch(&[&question], 2, block)),
+        ("a block before the task", avs.batch(&[&question], 3, block - 1)),
+        ("a block beyond the span", avs.batch(&[&question], 3, too_late)),
         ("a batch in a batch", nested),
     ] {
-        avs.send(batch.abi_encode()).await.unwrap();
+        avs.send(batch.calldata()).await.unwrap();
         assert!(!avs.is_answered(&question).await, "{name}");
     }
-    let extended = submitBatchCall { digests: vec![question.digest, unlisted.digest], ..valid.clone() };
-    assert_reverted(avs.send(extended.abi_encode()).await, "InvalidSignature");
-    avs.send(avs.batch(&[&question], 3, too_late - 1).await.abi_encode()).await.unwrap();
+    let extended = Batch { proof: valid.proof.clone(), ..avs.batch(&[&question, &unlisted], 3, block) };
+    assert_reverted(avs.send(extended.calldata()).await, "InvalidSignature");
+    avs.send(avs.batch(&[&question], 3, too_late - 1).calldata()).await.unwrap();
     assert!(avs.is_answered(&question).await);
 
     avs.oracle = deploy_oracle(&avs.world.setup(), avs.checker).await;
-    assert_reverted(avs.send(valid.abi_encode()).await, "InvalidSignature");
+    assert_reverted(avs.send(valid.calldata()).await, "InvalidSignature");
+}
+
+#[tokio::test]
+async fn the_host_computes_the_contracts_batch_digest_and_recognizes_contracts_without_batches() {
+    let avs = Avs::start().await;
+    for count in [0_u8, 1, 16] {
+        let digests: Vec<B256> = (0..count).map(B256::repeat_byte).collect();
+        let expected = avs.read(batchDigestCall { referenceBlock: u32::MAX, digests: digests.clone() }).await;
+        assert_eq!(avs.statement(avs.oracle, u32::MAX, digests).digest(), expected, "{count} digests");
+    }
+    assert_eq!(avs.max_span(avs.oracle).await, Some(64));
+    let plain = avs.world.setup().deploy(PLAIN, &avs.checker.abi_encode()).await.unwrap();
+    assert_eq!(avs.max_span(plain).await, None, "the call reverts");
+    assert_eq!(avs.max_span(avs.world.other.address()).await, None, "the account has no code");
+}
+
+#[tokio::test]
+async fn a_batch_reverts_rather_than_skip_a_call_that_runs_out_of_gas() {
+    const ANSWER_GAS: u32 = 2_000_000;
+    let avs = Avs::start().await;
+    let owner = avs.world.setup();
+    let contract = owner.deploy(BATCHED, &avs.checker.abi_encode()).await.unwrap();
+    let ask = abi::askCall { number: 2, slots: ANSWER_GAS / SLOT_GAS };
+    let block: u32 = owner.send(contract, ask.abi_encode()).await.unwrap().block.number.try_into().unwrap();
+    avs.world.mine().await;
+    let value = U256::from(1);
+    let digest = |index| questions::digest(avs.world.chain().chain_id(), contract, index, value);
+    let call = |index| Bytes::from(abi::answerCall { index, value, proof: Bytes::new() }.abi_encode());
+    let statement = avs.statement(contract, block, vec![digest(0), digest(1)]);
+    let batch = Batch { proof: avs.proof(statement.digest(), 3, block), statement, calls: vec![call(0), call(1)] };
+    let request = TransactionRequest::call(contract, batch.calldata());
+
+    let starved = TransactionRequest { gas: Some(u64::from(ANSWER_GAS) * 3 / 2), ..request.clone() };
+    assert_reverted(owner.run(&starved).await.map(drop), "BatchOutOfGas");
+    let receipt = owner.run(&request).await.unwrap();
+    let events: Vec<B256> = receipt.logs.iter().map(|log| log.topics[0]).collect();
+    assert_eq!(events, [abi::Answered::SIGNATURE_HASH; 2], "the estimate covers both calls");
+}
+
+#[tokio::test]
+async fn a_gas_limit_is_excessive_only_above_the_cap_of_a_transaction() {
+    const CAP: u64 = 1 << 24;
+    let world = World::embedded(Blocks::OnDemand).await;
+    for (gas, expected) in [(CAP, None), (CAP + 1, Some(CAP + 1))] {
+        let request =
+            TransactionRequest { gas: Some(gas), ..TransactionRequest::call(world.other.address(), Bytes::new()) };
+        let signed = world.chain().prepare(&world.owner, &request, 0, 0).await.unwrap();
+        assert_eq!(excessive_gas(&signed), expected);
+    }
 }

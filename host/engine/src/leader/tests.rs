@@ -213,6 +213,30 @@ fn a_task_without_progress_is_reassigned_after_a_timeout() {
 }
 
 #[test]
+fn only_a_certified_answer_that_may_join_a_batch_gets_the_batchs_wait_before_it_is_reassigned() {
+    for (batch_size, is_certified, seconds) in [(16, true, 25), (16, false, 15), (0, true, 15)] {
+        let mut leader = Leader::with(|settings| {
+            settings.ledger_version = 4;
+            settings.expiry = Expiry::Ms(600_000);
+        });
+        leader.view.batch_wait = Duration::from_secs(10);
+        let (index, operator) = leader.create_for_another();
+        if is_certified {
+            let certify = leader.sim.certify(index, "k", &[0, 1, 2], 1);
+            leader.sim.log_as(operator, &certify);
+        }
+        let mut state = leader.sim.state().clone();
+        state.tasks.get_mut(&index).unwrap().batch_size = batch_size;
+        let is_moved_after = |seconds| {
+            leader.view.now += Duration::from_secs(seconds);
+            let commands = next(&state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false);
+            commands.iter().any(|command| matches!(command, Command::Assign { task, idle: true, .. } if *task == index))
+        };
+        assert_eq!([0, seconds - 1, 1].map(is_moved_after), [false, false, true], "{batch_size}, {is_certified}");
+    }
+}
+
+#[test]
 fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order() {
     let mut leader = Leader::with(|settings| {
         settings.expiry = Expiry::Ms(600_000);

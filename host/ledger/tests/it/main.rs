@@ -8,6 +8,7 @@
 )]
 
 mod authors;
+mod batches;
 mod bundles;
 mod ecdsa;
 mod endings;

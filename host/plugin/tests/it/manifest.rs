@@ -5,6 +5,7 @@ use eigenshift_plugin::manifest::{
 };
 use eigenshift_plugin::{Import, Limits, Manifest, ManifestError};
 use eigenshift_testing::sandbox::guest::manifest;
+use eigenshift_types::logic::BatchSettings;
 use eigenshift_types::{Address, B256, Bytes};
 use serde_json::Value;
 
@@ -75,6 +76,10 @@ max-value = "0.5 ether"
 [runtime]
 reuse-calls = 1000
 
+[batch]
+size = 8
+wait = "2s"
+
 [[golden]]
 index = 7
 request = "0x0102"
@@ -114,6 +119,25 @@ fn gzip_and_redirects_are_parsed_strictly() {
         let error = Manifest::parse(&EVERYTHING.replace(valid, invalid)).unwrap_err();
         assert_eq!(error.code(), "manifest-value", "{error}");
     }
+}
+
+#[test]
+fn batches_are_off_without_their_table_which_has_defaults_and_limits() {
+    assert_eq!(Manifest::parse(&manifest("", "")).unwrap().batch, None);
+    let parse = |keys: &str| Manifest::parse(&manifest("", &format!("[batch]\n{keys}")));
+    for (keys, size, seconds) in
+        [("", 16, 10), ("size = 2\nwait = \"0s\"", 2, 0), ("size = 64\nwait = \"5m\"", 64, 300)]
+    {
+        assert_eq!(
+            parse(keys).unwrap().batch,
+            Some(BatchSettings { size, wait: Duration::from_secs(seconds) }),
+            "{keys}"
+        );
+    }
+    for invalid in ["size = 1", "size = 65", "wait = \"300001ms\"", "wait = 10"] {
+        assert_eq!(parse(invalid).unwrap_err().code(), "manifest-value", "{invalid}");
+    }
+    assert_eq!(parse("span = 1").unwrap_err().code(), "manifest-unknown-key");
 }
 
 #[test]
@@ -160,6 +184,7 @@ fn every_key_is_read() {
     };
     assert_eq!(parsed.transactions, [TransactionRule::default(), rule]);
     assert_eq!(parsed.reuse_calls, 1000);
+    assert_eq!(parsed.batch, Some(BatchSettings { size: 8, wait: Duration::from_secs(2) }));
     let golden = Golden { index: 7, request: Bytes::from_static(&[1, 2]), digest: B256::repeat_byte(0x33) };
     assert_eq!(parsed.golden, [golden]);
 }
@@ -328,7 +353,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 15);
+    assert_eq!(count, 16);
 }
 
 #[test]

@@ -79,7 +79,11 @@ async fn a_plugin_may_call_only_what_both_its_manifest_and_the_operator_allow() 
 #[tokio::test]
 async fn delegating_privileges_must_be_listed_by_both_manifest_and_operator() {
     let manager = service().service_manager;
-    for function in ["nameSubmitter(address,bool)", "transferOwnership(address)"] {
+    for function in [
+        "nameSubmitter(address,bool)",
+        "transferOwnership(address)",
+        "submitBatch(uint32,bytes,bytes32[],bytes,bytes[])",
+    ] {
         let naming = format!("[[transactions]]\ncontract = \"service-manager\"\nfunctions = [\"{function}\"]\n");
         let every = rule(Receiver::ServiceManager, &[], "0 ether");
         let named = rule(Receiver::ServiceManager, &[function], "0 ether");

@@ -211,7 +211,7 @@ impl Log {
         let aggregator = self.sim.operators.iter().position(|operator| Some(operator.node) == aggregator);
         let aggregator = aggregator.unwrap_or(leader);
         let sequence = self.sim.state().activations;
-        let (name, author, command) = match self.dice.random_range(0..45) {
+        let (name, author, command) = match self.dice.random_range(0..47) {
             0..5 => ("CreateTask", leader, self.create()),
             5..10 => {
                 let signers: &[usize] = if self.once_in(6) { &[0, 1] } else { &[0, 1, 2] };
@@ -294,6 +294,9 @@ impl Log {
                 ("StateDigest", anyone, Command::StateDigest { index, digest })
             }
             43 => ("ECDSA", leader, self.with_ecdsa()),
+            // Releases before ledger version 4 know no batches.
+            44 => ("Intents", aggregator, self.sim.intents(&[task], 5, self.dice.random_range(0..4))),
+            45 => ("CreateTask", leader, self.create_batched()),
             _ => ("Bootstrap", leader, self.sim.bootstrap(self.settings_now())),
         };
         (name, if self.once_in(10) { anyone } else { author }, command)
@@ -307,6 +310,14 @@ impl Log {
             create.trigger = triggers(&self.sim, index, self.dice.random_range(0..3));
             create.spec.bundle_digest = self.sim.state().bundle;
             create.spec.set_digest = self.sim.state().latest_set.unwrap();
+        }
+        command
+    }
+
+    fn create_batched(&mut self) -> Command {
+        let mut command = self.create();
+        if let Command::CreateTask(create) = &mut command {
+            create.batch_size = 16;
         }
         command
     }

@@ -64,6 +64,16 @@ impl Aggregator {
         lost
     }
 
+    /// The task's bundle asks for batches.
+    fn batching(mut self) -> Self {
+        self.task.batch_size = 16;
+        self
+    }
+
+    fn offered(&mut self, outcome: Batched) -> Step {
+        step_after_offer(&self.task, outcome, &mut self.state)
+    }
+
     fn next(&mut self) -> Step {
         next(&self.task, &self.local, &self.results, &mut self.state)
     }
@@ -270,4 +280,72 @@ fn a_reverting_submission_fails_only_tasks_that_cannot_expire() {
     let [first, second, third] = steps_after_revert(submitting);
     assert_eq!((first, second), (Step::Rebroadcast, Step::Rebroadcast), "its nonce must not become a gap");
     fails_with(third, "the contract refuses the result: too late");
+}
+
+#[test]
+fn a_certified_answer_is_offered_for_a_batch_until_it_has_missed_one() {
+    let mut open = Aggregator::new().batching();
+    let certificates = std::mem::take(&mut open.task.certificates);
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick), "there is nothing to offer");
+    open.task.certificates = certificates;
+    assert_eq!(open.next(), Step::Offer);
+    assert_eq!(open.offered(Batched::NotYet), Step::Wait(WakeUp::Tick));
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick), "the plugin waits for another certificate");
+    let first = open.task.certificates.values().next().unwrap().clone();
+    open.task.certificates.insert(eigenshift_testing::ledger::key("second"), first);
+    assert_eq!(open.next(), Step::Offer);
+    assert_eq!(open.offered(Batched::Alone), Step::Wait(WakeUp::Now));
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
+    open.results.plugin = Some(Decision::Submit);
+    assert_eq!(open.next(), NEW);
+}
+
+#[test]
+fn an_answer_that_has_had_a_transaction_goes_alone() {
+    let mut lost = Aggregator::lost().batching();
+    assert_eq!(lost.next(), Step::Read(Query::Plugin { is_final: true }));
+    // A reorg has restarted the task.
+    lost.task.phase = Phase::Open;
+    assert_eq!(lost.next(), Step::Read(Query::Plugin { is_final: false }));
+}
+
+#[test]
+fn an_answer_whose_task_is_about_to_expire_goes_alone() {
+    let mut open = Aggregator::new().batching();
+    open.local.age = Duration::from_secs(54);
+    assert_eq!(open.next(), Step::Offer);
+    open.offered(Batched::NotYet);
+    open.local.age = Duration::from_secs(55);
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: true }));
+}
+
+#[test]
+fn only_the_lowest_task_rebroadcasts_or_replaces_a_shared_transaction() {
+    let replaced = ReplacedTx { nonce: 3, replacements: 0 };
+    for (pending, step_of_lowest) in [
+        (Some(PendingTx { replaced, is_stuck: false }), Step::Rebroadcast),
+        (
+            Some(PendingTx { replaced, is_stuck: true }),
+            Step::RecordIntent { replaced: Some(replaced), same_call: true },
+        ),
+        // The node has restarted.
+        (None, Step::Read(Query::Plugin { is_final: true })),
+    ] {
+        let mut submitting = Aggregator::submitting().batching();
+        submitting.results.tx_status = Some(TxStatus::Own);
+        submitting.local.pending = pending;
+        assert_eq!(submitting.next(), step_of_lowest);
+        submitting.local.shares_nonce_with_lower_task = true;
+        assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
+    }
+}
+
+#[test]
+fn every_task_of_a_batch_acts_for_itself_once_the_nonce_is_used() {
+    let mut lost = Aggregator::lost().batching();
+    lost.local.shares_nonce_with_lower_task = true;
+    lost.results.plugin = Some(Decision::Submit);
+    assert_eq!(lost.next(), NEW);
+    lost.results.receipts = Some(Receipts::Submitted { tx: TX, block: block(19) });
+    assert_eq!(lost.next(), Step::Close(Outcome::Finalized { tx: TX, block: block(19) }));
 }
