@@ -1,8 +1,12 @@
 //! Two AVSs on EigenLayer's own contracts: the price oracle, and a third-party task manager made for a central
 //! aggregator.
 
+use std::sync::Arc;
+
 use alloy_primitives::U256;
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
+use eigenshift_bls::{Scheme, SecretKey};
+use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, EthereumChain, LogFilter};
 use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, State};
@@ -15,8 +19,8 @@ use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
-use eigenshift_types::{Address, B256, Bytes, Outcome, Quorums, Registry};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum, StakeAvs};
+use eigenshift_types::{Address, B256, Bytes, Outcome, Quorums, Registry, RegistryKind};
 
 sol! {
     function setAggregator(address aggregator);
@@ -36,9 +40,85 @@ mod oracle {
 
 const CHECKER: &str = include_str!("../../../../contracts/out/MiddlewareChecker.json");
 const TABLE_CHECKER: &str = include_str!("../../../../contracts/out/TableChecker.json");
+const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaTableChecker.json");
+const ECDSA_STAKE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaStakeChecker.json");
 const ORACLE: &str = include_str!("../../../../examples/price-oracle/contracts/out/PriceOracle.json");
 const FEED: &str = include_str!("../../../../examples/price-oracle/contracts/out/PriceFeed.json");
 const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwarder.json");
+
+/// The price of the feed `EUR/USD`.
+const PRICE: &str = "115610000";
+
+const MAX_TABLE_AGE_SECONDS: u32 = 86_400;
+
+/// Moves a cluster whose nodes do not run yet to a registry of this kind. All operators get the same stake in quorum 0. Returns the
+/// contract that checks their certificates.
+pub async fn register(cluster: &mut Cluster, kind: RegistryKind) -> Address {
+    if let (RegistryKind::OperatorRegistry, Registry::OperatorRegistry(address)) = (kind, cluster.registry) {
+        return address;
+    }
+    if kind.is_ecdsa() {
+        for (operator, seed) in cluster.operators.iter_mut().zip(1_u8..) {
+            operator.keys.bls = Arc::new(SecretKey::from_bytes(Scheme::Ecdsa, &[seed; 32]).unwrap());
+        }
+    }
+    let (registry, checker) = within_long("the contracts", deploy_registry(cluster, kind)).await;
+    cluster.registry = registry;
+    cluster.settings.registry = registry;
+    checker
+}
+
+/// Returns the registry and its checker.
+async fn deploy_registry(cluster: &Cluster, kind: RegistryKind) -> (Registry, Address) {
+    let chain = cluster.chain.as_ref();
+    let owner = setup(chain, &cluster.env, &cluster.owner);
+    let contracts = eigenshift_testing::chain::eigenlayer();
+    let deployer = Deployer::new(&owner, &contracts).await;
+    let mut operators = Vec::new();
+    for operator in &cluster.operators {
+        operators.push((setup(chain, &cluster.env, &operator.keys.wallet), &operator.keys.bls));
+    }
+    let (registry, checker, arguments) = match kind {
+        RegistryKind::Middleware => {
+            let core = Core::deploy(&deployer).await;
+            let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
+            let avs = Middleware::deploy(&deployer, &core, &[quorum]).await;
+            for (own, key) in &operators {
+                avs.enrol(&core, own, key, 1_000, &[0]).await;
+            }
+            let arguments = (avs.coordinator, avs.task_manager).abi_encode_params();
+            (Registry::Middleware { address: avs.coordinator }, CHECKER, arguments)
+        }
+        RegistryKind::EcdsaStakeRegistry => {
+            let core = Core::deploy(&deployer).await;
+            // The registry's own threshold is low, so that the service manager's decides.
+            let avs = StakeAvs::deploy(&deployer, &core, 1).await;
+            for (own, key) in &operators {
+                avs.enrol(&core, own, key.contract_key().address().unwrap(), 1_000).await;
+            }
+            (Registry::EcdsaStakeRegistry(avs.registry), ECDSA_STAKE_CHECKER, avs.registry.address.abi_encode())
+        }
+        _ => {
+            let source = Source::deploy(&deployer).await;
+            let verifier = Verifier::deploy(&deployer).await;
+            let verifier = if kind.is_ecdsa() { verifier.for_ecdsa() } else { verifier };
+            let set =
+                source.create_set(&deployer, verifier, 0, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS).await;
+            for (own, key) in &operators {
+                source.enrol(set, own, key, 1_000_000).await;
+            }
+            transport(chain, &[set], &[(&owner, verifier)]).await;
+            let arguments = (set.verifier, set.avs, set.id).abi_encode_params();
+            if kind.is_ecdsa() {
+                (Registry::EcdsaOperatorSet(set), ECDSA_TABLE_CHECKER, arguments)
+            } else {
+                (Registry::OperatorSet(set), TABLE_CHECKER, arguments)
+            }
+        }
+    };
+    let checker = owner.deploy(checker, &arguments).await.unwrap();
+    (registry, checker)
+}
 
 /// Deploys EigenLayer's contracts and registers the cluster's operators. The last operator is only in quorum 0.
 async fn deploy(cluster: &Cluster) -> Middleware {
@@ -96,19 +176,17 @@ async fn run(cluster: &mut Cluster, plugin: &str) {
     cluster.wait_voters(4).await;
 }
 
-/// Deploys a price oracle whose certificates `checker` checks, and has a cluster complete some of its tasks. The operators
-/// name their accounts for transactions, if they have any. Then their own accounts send nothing else.
-pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'static [u8]) {
-    let chain = std::sync::Arc::clone(&cluster.chain);
-    let env = cluster.env.clone();
-    let wallet = cluster.owner.clone();
-    let owner = setup(chain.as_ref(), &env, &wallet);
+/// Encodes the name of a feed or a source.
+pub fn name(text: &str) -> B256 {
+    B256::right_padding_from(text.as_bytes())
+}
+
+/// Deploys a price oracle with the feed `EUR/USD`, which has one source.
+pub async fn deploy_oracle(owner: &Setup<'_>, checker: Address, quorums: &'static [u8]) -> Address {
     let arguments = (checker, Bytes::from_static(quorums), U256::from(60), U256::from(10_000)).abi_encode_params();
     let contract = owner.deploy(ORACLE, &arguments).await.unwrap();
     let feed = owner.deploy(FEED, &("EUR/USD".to_owned(),).abi_encode_params()).await.unwrap();
-    let name = |text: &str| B256::right_padding_from(text.as_bytes());
-    let answer = "115610000".parse().unwrap();
-    let update = oracle::updateCall { answer, updatedAt: U256::from(1_700_000_000) };
+    let update = oracle::updateCall { answer: PRICE.parse().unwrap(), updatedAt: U256::from(1_700_000_000) };
     owner.send(feed, update.abi_encode()).await.unwrap();
     let add = oracle::addFeedCall {
         feed: name("EUR/USD"),
@@ -118,6 +196,17 @@ pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'st
         aggregators: vec![feed],
     };
     owner.send(contract, add.abi_encode()).await.unwrap();
+    contract
+}
+
+/// Deploys a price oracle whose certificates `checker` checks, and has a cluster complete some of its tasks. The operators
+/// name their accounts for transactions, if they have any. Then their own accounts send nothing else.
+pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'static [u8]) {
+    let chain = Arc::clone(&cluster.chain);
+    let env = cluster.env.clone();
+    let wallet = cluster.owner.clone();
+    let owner = setup(chain.as_ref(), &env, &wallet);
+    let contract = deploy_oracle(&owner, checker, quorums).await;
 
     let mut silent = Vec::new();
     for operator in &cluster.operators {
@@ -142,7 +231,7 @@ pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'st
     let question = oracle::fetchLatestAggregatedPriceCall { feed: name("EUR/USD") };
     let read = chain.call(contract, question.abi_encode().into(), head).await.unwrap();
     let read = oracle::fetchLatestAggregatedPriceCall::abi_decode_returns_validate(&read).unwrap();
-    assert_eq!((read.price, read.taskIndex), (answer, 2));
+    assert_eq!((read.price.to_string(), read.taskIndex), (PRICE.to_owned(), 2));
     let mut sent = 0;
     for (account, count, sender) in &silent {
         assert_eq!(chain.transaction_count(*account).await.unwrap(), *count);
@@ -165,24 +254,7 @@ async fn long_the_price_oracle_has_its_prices_checked_by_eigenlayer() {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_tables() {
     let mut cluster = Cluster::prepare(&Plan::of(4)).await;
-    let chain = std::sync::Arc::clone(&cluster.chain);
-    let env = cluster.env.clone();
-    let wallet = cluster.owner.clone();
-    let owner = setup(chain.as_ref(), &env, &wallet);
-    let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let source = Source::deploy(&deployer).await;
-    let verifier = Verifier::deploy(&deployer).await;
-    let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 3600).await;
-    for operator in &cluster.operators {
-        let own = setup(chain.as_ref(), &env, &operator.keys.wallet);
-        source.enrol(set, &own, &operator.keys.bls, 1_000_000).await;
-    }
-    transport(chain.as_ref(), &[set], &[(&owner, verifier)]).await;
-    let arguments = (verifier.verifier, set.avs, set.id).abi_encode_params();
-    let checker = owner.deploy(TABLE_CHECKER, &arguments).await.unwrap();
-    cluster.registry = Registry::OperatorSet(set);
-    cluster.settings.registry = cluster.registry;
+    let checker = register(&mut cluster, RegistryKind::OperatorSet).await;
     answer_prices(cluster, checker, &[0]).await;
 }
 

@@ -12,6 +12,7 @@ mod answers;
 mod approvals;
 mod assignment;
 mod backoff;
+mod batches;
 mod bridge;
 mod byzantine_leader;
 mod chains;
