@@ -79,6 +79,7 @@ pub use signing::guard;
 pub use tasks::aggregate::collect::Ack;
 pub use tasks::aggregate::collect::Rejection;
 pub use tasks::create::{TriggerError, Triggered};
+pub use tasks::submit::batch::blocker as batch_blocker;
 pub use telemetry::answers;
 pub use telemetry::counters;
 pub use telemetry::times;

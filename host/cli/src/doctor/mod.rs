@@ -1,8 +1,9 @@
 //! `eigenshift doctor`: check everything that a node needs, and suggest fixes.
 //!
-//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain` and `cluster` have the other checks.
-//! `finding` shows their outcomes. `report` collects diagnostics for a support request.
+//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `scheme`, `batch` and `cluster`
+//! have the other checks. `finding` shows their outcomes. `report` collects diagnostics for a support request.
 
+mod batch;
 mod chain;
 mod cluster;
 mod finding;
@@ -12,10 +13,12 @@ mod plugin;
 mod report;
 mod scheme;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use eigenshift_api::health::Ready;
 use eigenshift_chain::development::{self, Key};
 use eigenshift_engine::http::HttpClient;
 use eigenshift_env::files::{create_private, file_io_error, world_readable_warning};
@@ -159,9 +162,13 @@ async fn check_avs(
             let cluster_quorums = settings.map(|settings| settings.quorums.numbers.as_slice()).unwrap_or_default();
             chain::check_registration(&operator, cluster_quorums, report).await;
             let configured = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
-            let findings = scheme::check(&operator, settings.or(configured.as_ref())).await;
+            let settings = settings.or(configured.as_ref());
+            let findings = scheme::check(&operator, settings).await;
             for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
                 report.add(&label("certificates"), finding);
+            }
+            for finding in batch::check(&operator, &files, settings).await {
+                report.add(&label("batch"), finding);
             }
             let findings = chain::check_sender(&operator, files.sender()).await;
             for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
@@ -181,6 +188,12 @@ async fn check_avs(
     }
 }
 
+/// Whether `findings` already give the cause of a running node's warning. The cause follows the warning's first colon.
+fn is_reported(warning: &str, findings: &str) -> bool {
+    let cause = warning.split_once(": ").map_or(warning, |(_, cause)| cause);
+    findings.lines().any(|line| line.ends_with(cause))
+}
+
 pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let path = &args.node.config;
     let config = config::read(path)?;
@@ -198,8 +211,13 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let local_url = format!("http://{}", node.http);
     let is_running =
         HttpClient::new(&env).get::<serde_json::Value>(&local_url, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
+    let mut node_warnings = BTreeMap::new();
     if is_running {
         report.add("ports", Passed(format!("the node is running at {}", node.http)));
+        match HttpClient::new(&env).get::<Ready>(&local_url, "/readyz", REPLY_TIMEOUT).await {
+            Ok(ready) => node_warnings = ready.warnings,
+            Err(error) => report.add("node", Note(format!("its warnings are unknown: {error}"))),
+        }
     } else {
         let raft = (!node.outbound_only).then_some(node.raft);
         for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
@@ -209,7 +227,13 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
         }
     }
     for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::read_all_avs_files(&config))) {
+        let start = report.text.len();
         check_avs(&env, avs, files, &node, is_running.then_some(local_url.as_str()), &mut report).await;
+        for warning in node_warnings.remove(&avs.id).unwrap_or_default() {
+            if !is_reported(&warning, report.text.get(start..).unwrap_or_default()) {
+                report.add(&format!("{} node", avs.id), Warning(warning));
+            }
+        }
     }
     if let Some(to) = &args.report {
         let text = report::collect(path, config, &report.text).await;

@@ -13,9 +13,11 @@ use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet, registry};
 use eigenshift_env::Env;
 use eigenshift_node::local::{deploy_registry, setup};
+use eigenshift_testing::chain::web3signer::serve;
 use eigenshift_testing::process::{Finished, Running, compiled, finish, free_port, private_folder};
 use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_testing_eigenlayer::code::Deployer;
+use eigenshift_testing_eigenlayer::questions::{BATCHED, PLAIN};
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
 use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::Stake;
@@ -237,6 +239,48 @@ async fn status_and_doctor_report_missing_stake_and_a_sender_that_cannot_pay() {
     assert!(status().ends_with("nothing is missing\n"));
     let said = doctor();
     assert!(said.contains("good  squares stake") && said.contains("good  squares sender"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_says_once_why_answers_go_alone_with_or_without_a_running_node() {
+    let env = Env::real();
+    let (node, chain, owner, _) = start_chain(&env).await;
+    let owner = setup(&chain, &env, &owner);
+    let contract = deploy_registry(&owner, Curve::Bn254).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let plugin = components().join("price-oracle").display().to_string();
+    let manifest = std::fs::read_to_string(format!("{plugin}.avs.toml")).unwrap();
+    write(folder.path(), "avs.toml", &format!("{manifest}\n[batch]\n"));
+    write_keys(folder.path());
+    let doctor = |manager: Address, http: u16, cluster: &str| {
+        let text = config(node.url(), manager, &format!("registry = \"{contract}\""), http)
+            .replace(":7101", &format!(":{}", free_port()))
+            .replace("plugin.wasm", &format!("{plugin}.wasm"));
+        write(folder.path(), "eigenshift.toml", &format!("{text}\n[avs.cluster]\n{cluster}\n"));
+        finish(&mut eigenshift(folder.path(), ["doctor"]), TIMEOUT).out
+    };
+
+    let manager = owner.deploy(PLAIN, &contract.abi_encode()).await.unwrap();
+    let said = doctor(manager, free_port(), "max-open-tasks = 4\nexpiry = \"10s\"");
+    let warnings: Vec<&str> = said.lines().filter(|line| line.starts_with("warn  squares batch: ")).collect();
+    assert_eq!(warnings.len(), 3, "{said}");
+    for (warning, fix) in warnings.iter().zip(["inherit Batches.sol", "max-open-tasks=16", "expiry=20s"]) {
+        assert!(warning.contains(fix), "{fix}: {said}");
+    }
+
+    // This server stands in for a running node. The doctor finds the cause of its first warning too.
+    let manager = owner.deploy(BATCHED, &contract.abi_encode()).await.unwrap();
+    let known = "batches need the cluster setting rotation-mode = \"assignment\"";
+    let warnings = [known, "a batch needs too much gas"].map(|why| format!("answers go on chain alone: {why}"));
+    let ready = json!({ "ready": true, "problems": {}, "warnings": { "squares": warnings } }).to_string();
+    let running = serve(move |request, _| match request {
+        "GET /eigen/node" | "GET /readyz" => (200, ready.clone()),
+        _ => (404, "Not Found".to_owned()),
+    });
+    let said = doctor(manager, running.await.port(), "rotation-mode = \"leadership\"");
+    assert!(said.contains("good  squares batch: the service manager takes batches"), "{said}");
+    assert_eq!(said.matches("rotation-mode = \"assignment\"").count(), 1, "{said}");
+    assert!(said.contains("warn  squares node: answers go on chain alone: a batch needs too much gas"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

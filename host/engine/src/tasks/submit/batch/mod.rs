@@ -88,7 +88,8 @@ impl From<IntentError> for Fallback {
 }
 
 /// Returns why a cluster with these settings sends no batches.
-pub(crate) fn blocker(settings: &Settings) -> Option<&'static str> {
+#[must_use]
+pub fn blocker(settings: &Settings) -> Option<&'static str> {
     if settings.ledger_version < 4 {
         Some("batches need ledger version 4: run `eigenshift cluster upgrade`")
     } else if settings.rotation.mode != Mode::Assignment {
