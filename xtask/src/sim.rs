@@ -30,6 +30,9 @@ pub struct Options {
     /// Signature scheme of the operators [default: bls]
     #[arg(long, value_parser = ["bls", "ecdsa"])]
     scheme: Option<String>,
+    /// Submit answers in batches, whose size and wait the seed chooses
+    #[arg(long, conflicts_with = "versions")]
+    batch: bool,
     /// Run only this seed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -100,6 +103,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     run.arg("--nodes").arg(options.nodes.unwrap_or(default_nodes).to_string());
     if let Some(scheme) = &options.scheme {
         run.args(["--scheme", scheme]);
+    }
+    if options.batch {
+        run.arg("--batch");
     }
     if has_adversary {
         run.arg("--adversary");
@@ -208,6 +214,8 @@ const NEW_SEEDS: u64 = 6;
 /// The same for ECDSA. Four consecutive seeds cover faults, the adversary and outages.
 const FIXED_ECDSA_SEEDS: u64 = 4;
 const NEW_ECDSA_SEEDS: u64 = 2;
+/// The seeds with batches are fixed. They use ECDSA, which is faster.
+const BATCH_SEEDS: u64 = 4;
 
 /// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
 /// build would take longer than it saves on these seeds.
@@ -220,14 +228,18 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     println!("sim: seeds 0 to {}, and {first} to {}", FIXED_SEEDS - 1, first + NEW_SEEDS - 1);
     check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())?;
     println!("sim: ECDSA seeds 0 to {}, and {first} to {}", FIXED_ECDSA_SEEDS - 1, first + NEW_ECDSA_SEEDS - 1);
-    check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())
+    check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())?;
+    println!("sim: ECDSA seeds 0 to {} with batches", BATCH_SEEDS - 1);
+    check(&program, 0..BATCH_SEEDS, &Options { batch: true, ..Options::ecdsa() })
 }
 
-/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then 300
-/// ECDSA seeds in the default mode.
+/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then, in
+/// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, and 300 with both.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 300, ..Options::ecdsa() })
+    command(workspace, &Options { seeds: 300, ..Options::ecdsa() })?;
+    command(workspace, &Options { seeds: 1_000, batch: true, ..Options::default() })?;
+    command(workspace, &Options { seeds: 300, batch: true, ..Options::ecdsa() })
 }

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
-pragma solidity ^0.8.27;
+pragma solidity ^0.8.28;
 
+import {Batches} from "../../../contracts/Batches.sol";
 import {ICertificateChecker} from "../../../contracts/ICertificateChecker.sol";
 
 /// @title The weakest contract that an AVS may have, for the simulator's adversary
 /// @notice It cannot compute an answer, anybody may submit one, and its digest covers only the response. Do not copy it.
-contract Questions {
+contract Questions is Batches {
     struct Request {
         uint32 index;
         uint32 createdBlock;
@@ -41,6 +42,11 @@ contract Questions {
         registry = registry_;
     }
 
+    /// @notice Small, so that the batches of a run reach it.
+    function maxSpan() public pure override returns (uint32) {
+        return 8;
+    }
+
     function askMany(uint64 first, uint32 many) external {
         for (uint64 number = first; number < first + many; number++) {
             ask(number);
@@ -59,8 +65,12 @@ contract Questions {
         if (request.number & URGENT != 0 && block.number > request.createdBlock + WINDOW) revert WindowClosed();
         isAnswered[response.question] = true;
         (uint96[] memory signed, uint96[] memory total) =
-            registry.checkCertificate(keccak256(abi.encode(response)), hex"00", request.createdBlock, proof);
+            _checkCertificate(keccak256(abi.encode(response)), hex"00", request.createdBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) revert ThresholdNotMet();
         emit Answered(response);
+    }
+
+    function _certificateChecker() internal view override returns (ICertificateChecker) {
+        return registry;
     }
 }

@@ -20,6 +20,7 @@ use eigenshift_types::{Address, B256, EventLog, NodeId, OperatorSet, Outcome};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::batches;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
 use crate::questions::{self, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
@@ -154,7 +155,7 @@ impl Checker {
     async fn keep_asking(self: Arc<Self>, dice: Dice) {
         let longest = Duration::from_secs(if self.is_attacked() { 15 } else { 50 });
         while !self.is_finishing.load(Ordering::Relaxed) {
-            self.ask(0, 1).await;
+            self.ask(0, batches::burst(&self.cluster, &dice, 3)).await;
             sleep(dice.between(Duration::from_secs(3), longest)).await;
         }
     }
@@ -186,6 +187,7 @@ impl Checker {
                 if self.is_attacked() {
                     self.check_members(state);
                     state.tasks.values().for_each(|task| self.check_task(state, task));
+                    state.tasks.values().for_each(|task| self.check_batch_size(task));
                 }
             });
             sleep(BLOCK_INTERVAL).await;
@@ -300,6 +302,20 @@ impl Checker {
     fn check_members(&self, state: &State) {
         if let Some((number, _)) = self.honest.iter().find(|(_, node)| !state.members.contains_key(node)) {
             fail("no honest operator is removed", format_args!("operator {number} is"));
+        }
+    }
+
+    /// A larger batch size would prolong an aggregator's turn.
+    fn check_batch_size(&self, task: &Task) {
+        // Operators may have signed an earlier task with this index.
+        let is_first = task.first_created_at == task.created_at;
+        if !is_first || task.batch_size <= self.cluster.batch.map_or(0, |batch| batch.size) {
+            return;
+        }
+        let index = task.spec.index;
+        if self.honest().any(|operator| self.cluster.truth.has_responded(&operator.id().to_string(), index)) {
+            let what = format_args!("task {index} has the batch size {}", task.batch_size);
+            fail("honest operators sign no task with a batch size above the bundle's", what);
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use alloy_sol_types::SolCall;
 use async_trait::async_trait;
 use eigenshift_chain::{
     Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest, Wallet,
@@ -12,6 +13,21 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, U256, keccak256
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::batches::{REPLACED_ONCE, is_failed_call, submitBatchCall};
+use crate::report::fail;
+
+/// A batch is not replaced within this time of its signing. Nodes count a transaction as stuck after 15 seconds.
+const MIN_REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A signed transaction with a batch.
+struct SignedBatch {
+    calldata_hash: B256,
+    nonce: u64,
+    /// How many transactions with this nonce preceded it.
+    bump: u32,
+    at: Instant,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Health {
@@ -39,6 +55,8 @@ pub enum Health {
     RefusesLogs,
     /// It has only the state of the last 128 blocks.
     Pruned,
+    /// It accepts transactions, but does not pass them on.
+    DropsTransactions,
 }
 
 /// An operator's endpoint. Clones share their state.
@@ -52,6 +70,7 @@ pub struct Endpoint {
     heads: Arc<watch::Sender<Header>>,
     /// The nonce of each transaction, and when it was first sent.
     sent: Arc<Mutex<BTreeMap<B256, (u64, Instant)>>>,
+    batches: Arc<Mutex<Vec<SignedBatch>>>,
     /// Events that [`Health::OmitsEvents`] has omitted.
     left_out: Arc<Mutex<Vec<EventLog>>>,
     /// Hashes of the front-runner's copies.
@@ -71,6 +90,7 @@ impl Endpoint {
             dead_since: Arc::default(),
             heads,
             sent: Arc::default(),
+            batches: Arc::default(),
             left_out: Arc::default(),
             copies: Arc::default(),
             max_logs: Arc::new(Mutex::new(usize::MAX)),
@@ -118,14 +138,35 @@ impl Endpoint {
         self.sent.lock().values().map(|(nonce, _)| *nonce).max()
     }
 
-    /// How many of the operator's mined transactions reverted or had no effect.
+    /// How many of the operator's mined transactions reverted or had no effect. A batch has none if all of its calls reverted.
     pub async fn useless_transactions(&self) -> Result<usize, Error> {
         let sent: Vec<B256> = self.sent.lock().keys().copied().collect();
         let mut useless = 0;
         for tx in sent {
-            useless += usize::from(self.chain.receipt(tx).await?.is_some_and(|receipt| receipt.logs.is_empty()));
+            useless += usize::from(
+                self.chain.receipt(tx).await?.is_some_and(|receipt| receipt.logs.iter().all(is_failed_call)),
+            );
         }
         Ok(useless)
+    }
+
+    /// How often the operator has signed a replacement for a batch, including identical ones.
+    pub fn batch_replacements(&self) -> usize {
+        self.batches.lock().iter().filter(|batch| batch.bump > 0).count()
+    }
+
+    /// Records a signed batch. Fails the run if it replaces a transaction that cannot be stuck yet.
+    fn note_batch(&self, signed: &SignedTransaction, bump: u32) {
+        let SignedTransaction { calldata_hash, nonce, .. } = *signed;
+        let mut batches = self.batches.lock();
+        // A node signs the same transaction again if it could not record the intent, so the first signature counts.
+        let is_replaced =
+            |known: &&SignedBatch| (known.calldata_hash, known.nonce, known.bump + 1) == (calldata_hash, nonce, bump);
+        let age = batches.iter().find(is_replaced).map(|known| known.at.elapsed());
+        if let Some(age) = age.filter(|age| *age < MIN_REPLACEMENT_INTERVAL) {
+            fail(REPLACED_ONCE, format_args!("transaction {nonce} of {} is replaced after {age:?}", signed.from));
+        }
+        batches.push(SignedBatch { calldata_hash, nonce, bump, at: Instant::now() });
     }
 
     pub fn left_out(&self) -> Vec<EventLog> {
@@ -268,6 +309,9 @@ impl Chain for Endpoint {
         if self.health()? == Health::NoGas {
             return Err(Error::NoFunds { account: signer.address(), have: U256::ZERO, need: U256::from(1) });
         }
+        if request.data.starts_with(&submitBatchCall::SELECTOR) {
+            self.note_batch(&prepared, bump);
+        }
         if self.health()? == Health::Copied {
             let nonce = self.chain.transaction_count(self.front_runner.address()).await?;
             let copy = self.chain.prepare(&self.front_runner, request, nonce, 0).await?;
@@ -280,6 +324,9 @@ impl Chain for Endpoint {
     async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error> {
         self.allows(Health::ReadOnly)?;
         self.sent.lock().entry(transaction.hash).or_insert_with(|| (transaction.nonce, Instant::now()));
+        if self.health()? == Health::DropsTransactions {
+            return Ok(());
+        }
         self.chain.send(transaction).await
     }
 

@@ -14,8 +14,8 @@ use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_types::logic::{
-    AggregateKey, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable, SubmissionCertificate,
-    SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, BatchSettings, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable,
+    SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, ResponseKey, TaskIndex, U256, keccak256};
 use parking_lot::Mutex;
@@ -47,6 +47,7 @@ pub struct Oracle {
     pub noisy: Arc<AtomicBool>,
     /// Whether the operators see different values, and combine them.
     pub observes: bool,
+    pub batch: Option<BatchSettings>,
     pub observer_mode: Arc<Mutex<ObserverMode>>,
     pub env: Env,
     /// The contract that receives the answers, if the AVS has one.
@@ -152,6 +153,10 @@ impl Callbacks for Oracle {
 
     fn observer(&self) -> Option<&dyn Observer> {
         self.observes.then_some(self)
+    }
+
+    fn batch(&self) -> Option<BatchSettings> {
+        self.batch
     }
 
     fn source(&self) -> Option<&dyn TaskSource> {

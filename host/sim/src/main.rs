@@ -10,6 +10,7 @@
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
+//! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
@@ -19,6 +20,7 @@
 //! - `truth`: the invariants that are checked continuously. `recorder`: reads the log lines. `report`: what a run prints.
 
 mod adversary;
+mod batches;
 mod checker;
 mod cluster;
 mod contract;
@@ -51,9 +53,10 @@ use std::time::{Duration, Instant};
 use eigenshift_bls::Scheme;
 use eigenshift_env::sim::{Dice, World};
 use eigenshift_ledger::settings::Mode;
+use eigenshift_types::logic::BatchSettings;
 
 use adversary::scripts;
-use cluster::{Attack, Cluster, Kind};
+use cluster::{Attack, Cluster, Features, Kind};
 use scenarios::{SCENARIOS, Scenario};
 use truth::Truth;
 
@@ -61,6 +64,8 @@ struct Options {
     seed: u64,
     nodes: u64,
     scheme: Scheme,
+    /// Whether answers go on chain in batches.
+    batch: bool,
     /// The scenario to run instead of random faults.
     scenario: Option<(&'static str, Scenario)>,
     /// Whether to run malicious members instead of random faults.
@@ -88,7 +93,14 @@ impl Options {
     /// The start of the command that reproduces the run.
     fn command(&self, nodes: u64) -> String {
         let scheme = if self.scheme == Scheme::Ecdsa { " --scheme ecdsa" } else { "" };
-        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme} --verbose", self.seed)
+        let batch = if self.batch { " --batch" } else { "" };
+        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme}{batch} --verbose", self.seed)
+    }
+
+    fn batch_settings(&self) -> Option<BatchSettings> {
+        let has_batches = self.batch || self.script.is_some_and(|name| name.starts_with(batches::SCENARIO_PREFIX));
+        let of_case = self.script.and_then(batches::find).map(|case| case.settings);
+        of_case.or_else(|| has_batches.then(|| batches::draw(self.seed)))
     }
 }
 
@@ -97,6 +109,7 @@ fn options() -> Option<Options> {
         seed: 0,
         nodes: 3,
         scheme: Scheme::default(),
+        batch: false,
         scenario: None,
         adversary: false,
         outages: false,
@@ -123,10 +136,13 @@ fn options() -> Option<Options> {
             }
             "--scenario" => {
                 let name = arguments.next()?;
-                options.script = scripts::NAMES.into_iter().chain(outages::NAMES).find(|known| *known == name);
+                let cases = batches::CASES.iter().map(|case| case.name);
+                options.script =
+                    scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
                 options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
                 options.script.or(options.scenario.map(|(name, _)| name))?;
             }
+            "--batch" => options.batch = true,
             "--adversary" => options.adversary = true,
             "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
@@ -150,10 +166,11 @@ fn options() -> Option<Options> {
 /// Simulates one cluster with malicious members, or with outages. Returns what the run prints.
 async fn attack(options: &Options) -> String {
     let has_outages = options.outages || options.script.is_some_and(|name| outages::NAMES.contains(&name));
+    let case = options.script.and_then(batches::find);
     let seed = options.seed;
     let nodes = match options.script {
         Some(outages::LEADER_WITHOUT_STAKE) => 7,
-        _ if has_outages => 4,
+        _ if has_outages || case.is_some() => 4,
         _ => options.nodes.max(4),
     };
     let world = World::rough(seed);
@@ -168,14 +185,17 @@ async fn attack(options: &Options) -> String {
     let (attack, tactics) = options.script.and_then(scripts::find).unzip();
     let drawn = || options.outages.then(|| outages::draw(&dice));
     let (honest, outages) = options.script.and_then(outages::find).or_else(drawn).unzip();
-    let attack = attack.or(honest).unwrap_or_else(|| Attack::draw(&dice));
+    let attack = attack.or(honest).or(case.map(batches::Case::cluster)).unwrap_or_else(|| Attack::draw(&dice));
+    let features = Features { observes: false, batch: options.batch_settings() };
     let cluster =
-        Cluster::start(Kind::Attacked(attack), options.scheme, false, seed, nodes, world.clone(), truth).await;
+        Cluster::start(Kind::Attacked(attack), options.scheme, features, seed, nodes, world.clone(), truth).await;
     tracing::info!("{attack:?}, {:?}", cluster.settings);
-    let summary = match outages {
-        Some(outages) => outages::run(&cluster, &dice, &outages).await,
-        None => adversary::run(&cluster, &dice, tactics).await,
+    let summary = match (case, outages) {
+        (Some(case), _) => case.run(&cluster).await,
+        (None, Some(outages)) => outages::run(&cluster, &dice, &outages).await,
+        (None, None) => adversary::run(&cluster, &dice, tactics).await,
     };
+    let summary = format!("{summary}{}", batches::summary(&cluster).await);
     let version = cluster.settings.ledger_version;
     let simulated = world.age().as_secs_f64();
     let fingerprint = world.fingerprint();
@@ -215,7 +235,8 @@ async fn simulate(options: &Options) -> String {
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
     let observes = options.observes || is_about_observations || (is_storm && options.seed % 5 == 4);
-    let cluster = Cluster::start(kind, options.scheme, observes, options.seed, nodes, world.clone(), truth).await;
+    let features = Features { observes, batch: options.batch_settings() };
+    let cluster = Cluster::start(kind, options.scheme, features, options.seed, nodes, world.clone(), truth).await;
     if options.rounds.is_some() {
         return rounds::count(&cluster).await;
     }
@@ -231,16 +252,17 @@ async fn simulate(options: &Options) -> String {
     }
     // The faults have their own random generator, so changes to the node's code do not affect them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
+    let batches = batches::summary(&cluster).await;
     let seed = options.seed;
     let simulated = world.age().as_secs_f64();
     let fingerprint = world.fingerprint();
-    format!("seed {seed}: {tasks} tasks, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    format!("seed {seed}: {tasks} tasks{batches}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

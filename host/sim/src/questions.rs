@@ -12,8 +12,8 @@ use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Observer, TaskSource, TaskSubmission};
 use eigenshift_types::logic::{
-    AggregateKey, CallError, EventFilter, NewTask, Observation, PeerResponse, ProcessError, Question, Signable,
-    SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, BatchSettings, CallError, EventFilter, NewTask, Observation, PeerResponse, ProcessError, Question,
+    Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, ResponseKey, U256, keccak256};
 use parking_lot::Mutex;
@@ -112,6 +112,7 @@ pub struct Answerer {
     pub chain: Arc<dyn Chain>,
     pub digests: Digests,
     pub observes: bool,
+    pub batch: Option<BatchSettings>,
     /// Whether `is_answered` looks up answers only by task index.
     pub keys_by_task: bool,
     pub service: Arc<Mutex<Service>>,
@@ -195,6 +196,10 @@ impl Callbacks for Answerer {
 
     fn observer(&self) -> Option<&dyn Observer> {
         self.observes.then_some(self)
+    }
+
+    fn batch(&self) -> Option<BatchSettings> {
+        self.batch
     }
 
     fn source(&self) -> Option<&dyn TaskSource> {

@@ -103,6 +103,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
                     let _ = write!(line, " {name}={value}");
                 }
                 let operator = operator.unwrap_or(0);
+                if fields.take("event").contains("batch-signature") {
+                    truth.signed_batch(operator, serde_json::from_str(&fields.take("tasks")).unwrap_or_default());
+                }
                 if self.verbose {
                     println!("{operator} {line}");
                 }

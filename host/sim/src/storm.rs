@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::batches;
 use crate::cluster::{ALL_BUT_KEY, Cluster, EVERYTHING, LOG, Operator, Order, until};
 use crate::contract;
 use crate::endpoint::Health;
@@ -81,6 +82,13 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
     let world = &cluster.world;
     let number = victim.number;
     let hold = seconds(dice, 8);
+    if cluster.batch.is_some() && dice.once_in(10) {
+        // Long enough for a transaction to count as stuck.
+        victim.endpoint.set(Health::DropsTransactions);
+        sleep(Duration::from_secs(15) + hold).await;
+        victim.endpoint.set(Health::Healthy);
+        return;
+    }
     match dice.below(31) {
         0..3 => victim.order(Order::Crash),
         3..6 => {
@@ -250,6 +258,10 @@ pub async fn work(cluster: Arc<Cluster>, dice: Dice, acknowledged: Acknowledged)
         let requesting =
             request(Arc::clone(&cluster), operator.number, format!("r{number}"), Arc::clone(&acknowledged));
         requests.spawn(requesting);
+        for part in 1..batches::burst(&cluster, &dice, 6) {
+            let key = format!("r{number}-{part}");
+            requests.spawn(request(Arc::clone(&cluster), operator.number, key, Arc::clone(&acknowledged)));
+        }
     }
 }
 
@@ -442,6 +454,7 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
         }
     }
     check_chain(cluster, handle).await;
+    batches::check_signatures(cluster);
     for operator in &cluster.operators {
         let bytes = operator.disk().bytes();
         if bytes > MAX_DISK_BYTES {

@@ -21,6 +21,9 @@ const MAX_CLOCK_SKEW_MS: u64 = 10_000;
 /// The minimum delay between two changes of the settings. It is short, so that a run can have several.
 pub const SETTINGS_DELAY: Duration = Duration::from_secs(20);
 
+/// The calldata hash of an `Intents` command that lists an invalid task. No task may get such an intent.
+pub const INVALID_INTENTS: B256 = B256::repeat_byte(0x66);
+
 /// A log entry.
 ///
 /// A term can have several leaders: a leader with a higher node id replaces the others, just as one with a higher term does. So the pair
@@ -40,6 +43,8 @@ struct History {
     checked: u64,
     /// Signed digests, keyed by operator, task and response key.
     signed: BTreeMap<(String, String, String), String>,
+    /// The tasks in the batches that operators have signed, each with the number of the operator.
+    batched: BTreeSet<(u64, TaskIndex)>,
     certificates: BTreeMap<(TaskId, ResponseKey), Certificate>,
     /// The tasks that timers created, keyed by timer name and slot.
     timed: BTreeMap<TriggerId, TaskId>,
@@ -68,6 +73,14 @@ fn differs<K: Ord, V: PartialEq + Clone>(map: &mut BTreeMap<K, V>, key: K, value
 }
 
 impl History {
+    /// The digests that an operator has signed for any task with this index.
+    fn responses(&self, operator: &str, index: TaskIndex) -> Vec<&str> {
+        // A task is identified by the `Debug` output of its `GuardedTask`.
+        let field = format!(" index: {index},");
+        let own = self.signed.iter().filter(|((signer, task, _), _)| signer == operator && task.contains(&field));
+        own.map(|(_, digest)| digest.as_str()).collect()
+    }
+
     fn check_settings(&mut self, revision: u64, settings: &Settings, now: u64) {
         if self.settings.contains_key(&revision) {
             return;
@@ -103,6 +116,28 @@ impl Truth {
     pub fn digests_of(&self, operator: &str) -> BTreeSet<String> {
         let history = self.0.lock();
         history.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
+    }
+
+    pub fn has_responded(&self, operator: &str, index: TaskIndex) -> bool {
+        !self.0.lock().responses(operator, index).is_empty()
+    }
+
+    /// Records that the operator with this number has signed a batch of these tasks.
+    pub fn signed_batch(&self, number: u64, tasks: Vec<TaskIndex>) {
+        self.0.lock().batched.extend(tasks.into_iter().map(|index| (number, index)));
+    }
+
+    /// Returns a task that an operator has signed in a batch, although its own response is not the certified one. Only for runs without an
+    /// adversary, whose batches list only certified responses.
+    pub fn batched_despite_dissent(&self, number: u64, operator: &str) -> Option<TaskIndex> {
+        let history = self.0.lock();
+        let certified: BTreeSet<String> = history.certificates.values().map(|known| known.digest.to_string()).collect();
+        let dissents = |index: &TaskIndex| {
+            let own = history.responses(operator, *index);
+            // The log line of a response is lost if the node crashes right after storing it.
+            !own.is_empty() && own.iter().all(|digest| !certified.contains(*digest))
+        };
+        history.batched.iter().filter(|(signer, _)| *signer == number).map(|(_, index)| *index).find(dissents)
     }
 
     /// Resets the log history, because a successor cluster starts a new log.
@@ -257,6 +292,13 @@ fn violated_invariant(state: &State, is_attacked: bool) -> Option<&'static str> 
                 state.intake(id) == Intake::Deferred || state.task_of(id).is_some() || !state.plans.is_empty()
             }),
             "the task of a waiting question is missing",
+        ),
+        (
+            state
+                .unsettled_tasks()
+                .flat_map(|task| &task.intents)
+                .all(|intent| intent.calldata_hash != INVALID_INTENTS),
+            "a batch's intent is recorded for only some of its tasks",
         ),
         (unsettled == state.unsettled, "the index of unsettled tasks is wrong"),
         (state.tasks.values().all(|task| state.sets.contains_key(&task.spec.set_digest)), "an operator set is missing"),

@@ -50,6 +50,47 @@ fn an_ecdsa_seed_with_faults_violates_no_invariant() {
 }
 
 #[test]
+fn members_sign_no_forged_batch() {
+    passes("batch-forged");
+}
+
+#[test]
+fn answers_go_alone_when_members_refuse_their_batch() {
+    let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "batch-refused"]);
+    assert!(passed, "{last:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_seed_with_faults_mines_batches() {
+    let (passed, last) = run(&["--batch", "--seed", "2"]);
+    assert!(passed && last[0].contains(" batches ") && !last[0].contains(" 0 batches "), "{last:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_batches_respect_turns_waits_operator_sets_and_the_contracts_span() {
+    for scenario in ["batch-turns", "batch-long-wait", "batch-across-sets", "batch-beyond-span"] {
+        passes(scenario);
+    }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_batch_survives_bad_replies_a_stuck_transaction_and_a_front_runner() {
+    for scenario in ["batch-bad-replies", "batch-stuck", "batch-front-run"] {
+        passes(scenario);
+    }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_neither_leader_nor_aggregator_can_abuse_batches() {
+    passes("batch-size-inflated");
+    passes("batch-of-a-byzantine-aggregator");
+}
+
+#[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_more_seeds_are_deterministic() {
     for seed in ["2", "6"] {

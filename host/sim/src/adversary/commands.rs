@@ -9,13 +9,14 @@ use eigenshift_ledger::command::{
     Publication,
 };
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
+use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, Join, NodeId, Outcome, SignedJoin, Stake, TaskSpec, keccak256,
 };
 
-use super::{Loot, ecdsa, pick};
+use super::{Loot, batches, ecdsa, pick};
 use crate::checker::{INVENTED, Record};
 use crate::cluster::{Cluster, Operator};
 use crate::questions::{self, Request, Response, Style};
@@ -76,12 +77,7 @@ generators! {
     },
     Certificate: 10 => certificate,
     Intent: 8 => intent,
-    Intents: 4 => |view| {
-        let Command::Intent(Intent { sender, nonce, calldata_hash, tx, .. }) = intent(view)? else { return None };
-        let own = view.state.unsettled_tasks().filter(|task| task.aggregator == view.node);
-        let tasks = own.map(|task| (task.spec.index, task.assignment_epoch)).collect();
-        Some(Command::Intents(Intents { tasks, sender, nonce, calldata_hash, tx }))
-    },
+    Intents: 8 => intents,
     Close: 4 => |view| {
         let task = view.own_task()?;
         Some(Command::Close { task: task.spec.index, outcome: view.outcome(task), at: view.far_block() })
@@ -341,7 +337,8 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         }
         spec.index = answered().unwrap_or(spec.index);
     }
-    for _ in 0..if reuses_indexes { 0 } else { dice.below(3) } {
+    let inflates_batches = view.cluster.attack.is_some_and(|attack| attack.inflates_batches);
+    for _ in 0..if reuses_indexes || inflates_batches { 0 } else { dice.below(3) } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
                 // A forged trigger is only useful with a forged request. The request uses the index of an open question, or of a future
@@ -376,7 +373,15 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     if !state.sets.contains_key(&spec.set_digest) {
         return Some(Command::OperatorSet(Box::new(view.record.operators.clone()?)));
     }
-    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits, batch_size: 0 })))
+    let batch_size = match view.cluster.batch {
+        None => 0,
+        Some(_) if inflates_batches => MAX_BATCH_SIZE,
+        Some(batch) if dice.once_in(4) => {
+            view.pick([0, 1, batch.size - 1, batch.size + 1, MAX_BATCH_SIZE, u32::MAX])?
+        }
+        Some(batch) => batch.size,
+    };
+    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits, batch_size })))
 }
 
 /// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It
@@ -417,4 +422,16 @@ fn intent(view: &View<'_>) -> Option<Command> {
     let calldata_hash = view.hash();
     let tx = view.transaction();
     Some(Command::Intent(Intent { task, assignment_epoch, sender, nonce, calldata_hash, tx }))
+}
+
+/// Like [`intent`], for several tasks. The list may include tasks without a certificate, or end with an invalid entry.
+fn intents(view: &View<'_>) -> Option<Command> {
+    let Command::Intent(Intent { sender, nonce, calldata_hash, tx, .. }) = intent(view)? else { return None };
+    let is_listed =
+        |task: &&Task| task.aggregator == view.node && (!task.certificates.is_empty() || view.dice.once_in(4));
+    let listed = view.state.unsettled_tasks().filter(is_listed);
+    let tasks = listed.map(|task| (task.spec.index, task.assignment_epoch)).collect();
+    let intents = Intents { tasks, sender, nonce, calldata_hash, tx };
+    let kind = view.dice.below(batches::INVALID_LIST_KINDS);
+    Some(Command::Intents(if view.dice.once_in(2) { batches::invalidate(intents, kind) } else { intents }))
 }

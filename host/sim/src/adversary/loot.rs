@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_aggregation::{ContractParts, Operators, contract_parts};
 use eigenshift_bls::Signature;
-use eigenshift_chain::registry::ProofForm;
 use eigenshift_ledger::{Command, State};
-use eigenshift_types::{B256, BlockRef, Bytes, Certificate, ResponseEnvelope, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, Certificate, OperatorSet, ResponseEnvelope, keccak256};
 
 use crate::checker::Record;
 use crate::cluster::{Cluster, Operator};
@@ -17,17 +15,16 @@ use crate::questions::{Request, Response, answerCall, value};
 pub struct Submission {
     request: Request,
     response: Response,
-    parts: ContractParts,
+    certificate: Certificate,
+    set: OperatorSet,
     /// The block of the question.
     reference: BlockRef,
 }
 
 impl Submission {
     pub async fn calldata(self, cluster: &Cluster) -> Option<Bytes> {
-        let Self { request, response, parts, reference } = self;
-        let settings = &cluster.settings;
-        let form = ProofForm::read(&cluster.chain, settings.registry, settings.curve, &parts, reference).await.ok()?;
-        let proof = form.encode(&parts).ok()?;
+        let Self { request, response, certificate, set, reference } = self;
+        let proof = cluster.proof(&set, &certificate, reference).await?;
         Some(answerCall { request, response, proof }.abi_encode().into())
     }
 }
@@ -95,7 +92,7 @@ impl Loot {
 
     /// Returns an answer to an open question, with a certificate that has not been submitted yet. `include_correct` also allows
     /// correct answers, with which the adversary front-runs an honest aggregator.
-    pub fn next_submission(&mut self, cluster: &Cluster, record: &Record, include_correct: bool) -> Option<Submission> {
+    pub fn next_submission(&mut self, record: &Record, include_correct: bool) -> Option<Submission> {
         let mut unsent = self.certificates.values().filter(|certificate| !self.submitted.contains(&certificate.digest));
         let (certificate, question, response) = unsent.find_map(|certificate| {
             let response = Response::abi_decode(&certificate.payload).ok()?;
@@ -104,8 +101,13 @@ impl Loot {
         })?;
         let certificate = certificate.clone();
         self.submitted.insert(certificate.digest);
-        let operators = Operators::from_set(record.operators.as_ref()?).ok()?;
-        let parts = contract_parts(&operators, &cluster.settings.quorums, &certificate).ok()?;
-        Some(Submission { request: question.request.clone(), response, parts, reference: question.event.block })
+        let set = record.operators.clone()?;
+        Some(Submission {
+            request: question.request.clone(),
+            response,
+            certificate,
+            set,
+            reference: question.event.block,
+        })
     }
 }

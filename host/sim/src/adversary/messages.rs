@@ -16,13 +16,13 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{Adversary, ecdsa, pick};
+use super::{Adversary, batches, ecdsa, pick};
 use crate::cluster::Operator;
 use crate::questions::{self, Request, Response};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option<Vec<u8>> {
+pub(super) async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option<Vec<u8>> {
     avs.group().ask(node, kind, body.into(), REPLY_TIMEOUT).await.ok().map(Vec::from)
 }
 
@@ -62,6 +62,7 @@ impl Adversary {
             "applied" => json!(shifted(avs.read(|state| state.applied), 1000)),
             "reaches" | "opposes" | "rejects" => json!(manner.is_multiple_of(2)),
             "cause" => json!(Trigger::Request(manner.to_be_bytes().into())),
+            batches::SIGN_BATCH => batches::reply(&self.cluster, avs, body, manner / 8).unwrap_or_default(),
             _ if kind.starts_with("approve") => json!(NodeSignature::default()),
             _ => Value::Null,
         }

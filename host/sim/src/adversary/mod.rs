@@ -6,8 +6,9 @@
 //! # Layout
 //! - this file: the run. `scripts`: named tactics, for the planted bugs.
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
-//! - `ecdsa`: malleated, repeated and reordered signatures.
+//! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
 
+pub mod batches;
 mod commands;
 mod ecdsa;
 mod loot;
@@ -23,6 +24,7 @@ use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::{Command, State};
+use eigenshift_types::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -57,6 +59,8 @@ pub enum Trick {
     Malleate,
     /// It submits correct answers before their aggregators do.
     FrontRun,
+    /// It asks for signatures over genuine and forged batches, and submits what it gets. Only with batches.
+    RequestBatch,
     /// As leader, it transfers leadership to its ally. Otherwise it triggers an election.
     KeepPower,
     /// It sends nothing to one honest member.
@@ -94,20 +98,24 @@ pub struct Tactic {
 }
 
 impl Tactic {
-    fn draw(dice: &Dice, scheme: Scheme) -> Self {
+    fn draw(dice: &Dice, scheme: Scheme, has_batches: bool) -> Self {
         use {Mishap::*, Trick::*};
         // An attack with only a few kinds of commands reaches deeper states, because all kinds together cancel each other out.
         let rarity = 12 + 10 * dice.below(3);
-        let commands = GENERATORS.iter().filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
+        // Leave `Intents` out first: an extra draw would change the runs of seeds without batches.
+        let generators = GENERATORS.iter().filter(|(name, ..)| has_batches || *name != "Intents");
+        let commands = generators.filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
         let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
         let mishaps = [Crash, Restart, Pause, NewUrls, NewUrls, EndpointBehind, Reorganisation];
         // Check the scheme first: an extra draw would change the runs of BLS seeds.
         let malleates = scheme == Scheme::Ecdsa && dice.once_in(2);
+        let requests_batches = has_batches && !dice.once_in(3);
+        let optional = malleates.then_some(Malleate).into_iter().chain(requests_batches.then_some(RequestBatch));
         Self {
             leads: dice.once_in(2),
             withholds: !dice.once_in(5),
             commands: commands.collect(),
-            tricks: tricks.into_iter().filter(|_| dice.once_in(5)).chain(malleates.then_some(Malleate)).collect(),
+            tricks: tricks.into_iter().filter(|_| dice.once_in(5)).chain(optional).collect(),
             mishap: pick(dice, mishaps).filter(|_| dice.once_in(2)),
             pace: dice.between(Duration::from_millis(100), Duration::from_secs(2)),
             length: dice.between(Duration::from_secs(15), Duration::from_secs(35)),
@@ -145,8 +153,9 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
         accepted: Mutex::default(),
     });
     let scheme = cluster.settings.scheme();
+    let draw = |_| Tactic::draw(dice, scheme, cluster.batch.is_some());
     let mut longest = Duration::ZERO;
-    for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(|_| Tactic::draw(dice, scheme)).collect()) {
+    for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(draw).collect()) {
         tracing::info!("operators {:?} attack: {tactic:?}", adversary.members);
         longest = longest.max(adversary.attack(&tactic).await);
     }
@@ -320,6 +329,7 @@ impl Adversary {
             }
             Trick::WrongResponse => drop(self.send_response(avs, operator).await),
             Trick::Malleate => drop(self.send_malleated_response(avs, operator).await),
+            Trick::RequestBatch => drop(self.request_batch(avs, operator).await),
             Trick::KeepPower if dice.once_in(4) => {
                 let ally =
                     self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);
@@ -339,10 +349,15 @@ impl Adversary {
 
     /// Submits one of the adversary's certificates to the contract. Certificates for a wrong answer are always eligible.
     async fn submit(&self, operator: &Operator, include_correct: bool) -> Option<()> {
+        let submission = self.loot.lock().next_submission(&self.checker.record(), include_correct)?;
+        let call = submission.calldata(&self.cluster).await?;
+        self.send(operator, call).await
+    }
+
+    /// Calls the contract, with a fee that replaces the account's pending transaction.
+    async fn send(&self, operator: &Operator, call: Bytes) -> Option<()> {
         let chain = &self.cluster.chain;
         let wallet = &operator.keys.wallet;
-        let submission = self.loot.lock().next_submission(&self.cluster, &self.checker.record(), include_correct)?;
-        let call = submission.calldata(&self.cluster).await?;
         let request = TransactionRequest::call(self.cluster.service.service_manager, call);
         let nonce = chain.transaction_count(wallet.address()).await.ok()?;
         chain.send(&chain.prepare(wallet, &request, nonce, 4).await.ok()?).await.ok()

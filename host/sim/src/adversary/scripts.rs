@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::Attack;
 use crate::questions::Style;
 
-pub const NAMES: [&str; 15] = [
+pub const NAMES: [&str; 17] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -25,6 +25,8 @@ pub const NAMES: [&str; 15] = [
     "certificates-falsified",
     "questions-skipped",
     "questions-planned",
+    "batch-size-inflated",
+    "batch-of-a-byzantine-aggregator",
 ];
 
 /// Returns the cluster and the attacks of a script.
@@ -64,6 +66,10 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "certificates-falsified" => (cluster, follower(&["Certificate"])),
         "questions-skipped" => (sticky, leader(&["UpdateQueue"])),
         "questions-planned" => (sticky, leader(&["PlanTask", "ClosePlan"])),
+        "batch-size-inflated" => (Attack { inflates_batches: true, ..cluster }, leader(&["CreateTask"])),
+        "batch-of-a-byzantine-aggregator" => {
+            (cluster, Tactic { tricks: vec![Trick::RequestBatch], ..follower(&["Certificate", "Intents"]) })
+        }
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

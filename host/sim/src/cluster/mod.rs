@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use eigenshift_aggregation::{Operators, contract_parts};
 use eigenshift_bls::{Scheme, Signature};
+use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
@@ -18,7 +20,10 @@ use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, Rotatio
 use eigenshift_ledger::{Member, Settings, State};
 use eigenshift_node::OperatorKeys;
 use eigenshift_node::local::setup;
-use eigenshift_types::{Address, B256, Bitmap, Bytes, NodeId, OperatorSet, Quorums, Registry, Service, SigningDomain};
+use eigenshift_types::logic::BatchSettings;
+use eigenshift_types::{
+    Address, B256, Bitmap, BlockRef, Bytes, Certificate, NodeId, OperatorSet, Quorums, Registry, Service, SigningDomain,
+};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -39,6 +44,8 @@ const FINALITY_DEPTH: u64 = 4;
 pub const LATE_FINALITY_DEPTH: u64 = 64;
 /// The number of operators with open ports in a cluster with outbound-only members, counted from the first.
 const REACHABLE: u64 = 3;
+/// The limit of open tasks in a run with batches: enough for two of the largest.
+const MAX_OPEN_TASKS_WITH_BATCHES: u32 = 16;
 
 /// The data directory of every node.
 const DATA: &str = "/data";
@@ -61,6 +68,14 @@ pub enum Kind {
     Attacked(Attack),
 }
 
+/// The optional features that the AVS's logic uses.
+#[derive(Clone, Copy)]
+pub struct Features {
+    pub observes: bool,
+    /// If set, the cluster also gets the settings that batches need, whatever its [`Kind`].
+    pub batch: Option<BatchSettings>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attack {
     pub style: Style,
@@ -79,6 +94,8 @@ pub struct Attack {
     pub keys_by_task: bool,
     /// Whether a malicious leader gives each new task the index of an answered task, if there is one.
     pub reuses_indexes: bool,
+    /// Whether the batch size is the only false field in each task of a malicious leader.
+    pub inflates_batches: bool,
     /// How many ended tasks the ledger keeps. It also limits how many questions may wait.
     pub retention: u32,
     /// The deadline of questions. `None` selects the default.
@@ -104,6 +121,7 @@ impl Attack {
             observes: false,
             keys_by_task: false,
             reuses_indexes: false,
+            inflates_batches: false,
             retention: 1024,
             deadline: None,
         }
@@ -156,6 +174,7 @@ pub struct Cluster {
     pub digests: Digests,
     pub web_service: Arc<Mutex<questions::Service>>,
     observes: bool,
+    pub batch: Option<BatchSettings>,
     pub settings: Settings,
     pub operators: Vec<Operator>,
     pub neighbour: Option<Neighbour>,
@@ -252,7 +271,7 @@ impl Cluster {
     pub async fn start(
         kind: Kind,
         scheme: Scheme,
-        observes: bool,
+        Features { observes, batch }: Features,
         seed: u64,
         nodes: u64,
         world: World,
@@ -279,7 +298,7 @@ impl Cluster {
         let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
         let by_owner = setup(&chain, &env, &owner);
         let (registry, certificate_checker) = set_up("the registry", registry::deploy(&by_owner, scheme)).await;
-        let submits = kind != Kind::Drawn || !dice.once_in(3);
+        let submits = kind != Kind::Drawn || batch.is_some() || !dice.once_in(3);
         let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
         let service_manager = if attack.is_some() {
             truth.expect_attacks();
@@ -339,7 +358,13 @@ impl Cluster {
                 Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
             }
         };
-        let settings = Settings { ledger_version: settings.ledger_version.max(settings.since()), ..settings };
+        let mut settings = Settings { ledger_version: settings.ledger_version.max(settings.since()), ..settings };
+        if batch.is_some() {
+            tracing::info!("{batch:?}");
+            settings.ledger_version = settings.ledger_version.max(4);
+            settings.rotation.mode = Mode::Assignment;
+            settings.max_open_tasks = MAX_OPEN_TASKS_WITH_BATCHES;
+        }
         let neighbour = (kind == Kind::Shared).then(|| {
             let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), front_runner.clone())).collect();
             Neighbour { settings: steady(Mode::Assignment, registry, publisher.address(), nodes), endpoints }
@@ -358,6 +383,7 @@ impl Cluster {
             digests: Digests::default(),
             web_service: Arc::default(),
             observes,
+            batch,
             settings,
             operators,
             neighbour,
@@ -391,6 +417,14 @@ impl Cluster {
     pub fn combine(&self, set: &OperatorSet, signatures: BTreeMap<usize, Signature>) -> (Bitmap, Bytes) {
         let signers = Bitmap::from_fn(set.operators.len(), |position| signatures.contains_key(&position));
         (signers, self.settings.scheme().combine(signatures.into_values().map(|signature| (signature, 1))))
+    }
+
+    /// Encodes a certificate for the contract. Returns `None` if the certificate is invalid.
+    pub async fn proof(&self, set: &OperatorSet, certificate: &Certificate, reference: BlockRef) -> Option<Bytes> {
+        let settings = &self.settings;
+        let parts = contract_parts(&Operators::from_set(set).ok()?, &settings.quorums, certificate).ok()?;
+        let form = ProofForm::read(&self.chain, settings.registry, settings.curve, &parts, reference).await.ok()?;
+        form.encode(&parts).ok()
     }
 
     async fn until_running(&self, at: usize) {

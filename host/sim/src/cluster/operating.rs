@@ -83,6 +83,7 @@ impl Cluster {
                     digests,
                     observes,
                     keys_by_task,
+                    batch: self.batch,
                     service: Arc::clone(&self.web_service),
                     delays: Default::default(),
                 }))
@@ -101,6 +102,7 @@ impl Cluster {
             nondeterministic: Arc::clone(&self.nondeterministic),
             noisy: Arc::clone(&self.noisy),
             observes: self.observes,
+            batch: self.batch,
             observer_mode: Arc::clone(&operator.observer_mode),
             env: env.clone(),
             contract: self.submits.then_some(self.service.service_manager),
