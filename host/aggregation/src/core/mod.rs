@@ -183,14 +183,22 @@ impl Core {
         self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.admit(response, signature)
     }
 
-    /// Returns whether verifying this response now could have an effect. It could if the response meets the thresholds together with the
-    /// pending `others`, if its response key has already met them, or if it may be evidence of equivocation.
+    /// Returns whether verifying this response now could have an effect. It could if the pending `others` meet the thresholds with the
+    /// response but not without it, if its response key has already met them, or if it may be evidence of equivocation.
     pub fn could_reach_threshold<'a>(
         &self,
         response: &'a AdmittedResponse,
         others: impl Iterator<Item = &'a AdmittedResponse>,
     ) -> bool {
         self.tasks.get(&response.task).is_none_or(|task| task.could_reach_threshold(response, others))
+    }
+
+    /// Returns whether the response key is certified with the response's digest, and verifying the response would reveal nothing.
+    #[must_use]
+    pub fn is_superfluous(&self, response: &AdmittedResponse) -> bool {
+        let open = self.tasks.get(&response.task).filter(|task| task.generation == response.generation);
+        open.and_then(|task| task.known_outcome_of(response))
+            == Some(Ok(Accepted::AlreadyCertified { digest: response.digest }))
     }
 
     /// Records that the signature of a response cannot be decoded. It counts as an invalid signature.

@@ -155,13 +155,16 @@ impl Task {
             self.keys.get(&response.key).map_or_else(none, |key| key.collected_stakes(response.digest, &self.quorums));
         let Some(mut stakes) = collected_stakes else { return true };
         let same = others.filter(|other| (&other.key, other.digest) == (&response.key, response.digest));
-        for operator in same.chain([response]).filter_map(|response| self.operators.get(response.position)) {
-            self.quorums.add(&mut stakes, operator);
-        }
-        response.first.is_some() || self.quorums.first_shortfall(&stakes).is_none()
+        let add = |stakes: &mut [Stake], response: &AdmittedResponse| {
+            self.operators.get(response.position).inspect(|operator| self.quorums.add(stakes, operator));
+        };
+        same.for_each(|other| add(&mut stakes, other));
+        let is_needed = self.quorums.first_shortfall(&stakes).is_some();
+        add(&mut stakes, response);
+        response.first.is_some() || (is_needed && self.quorums.first_shortfall(&stakes).is_none())
     }
 
-    fn known_outcome_of(&self, response: &AdmittedResponse) -> Option<Outcome> {
+    pub(super) fn known_outcome_of(&self, response: &AdmittedResponse) -> Option<Outcome> {
         self.known_outcome(response.position, &response.key, response.digest, response.signature)
     }
 

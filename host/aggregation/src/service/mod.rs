@@ -41,8 +41,8 @@ pub struct Options {
     pub max_waiting_bytes: usize,
     /// Number of batches that are verified concurrently. Use the pool's thread count.
     pub concurrency: usize,
-    /// How long verification may be deferred while the pending responses cannot meet the thresholds yet. Deferring lets one check cover
-    /// more of them.
+    /// How long verification may be deferred while the pending responses cannot meet the thresholds yet, or meet them without
+    /// this one. Deferring lets one check cover more of them, or saves the check.
     pub batch_delay: Duration,
 }
 
@@ -470,6 +470,10 @@ impl Driver {
             let (outcome, events) = state.core.count(&response, verdict, now);
             state.emit(events);
             reply(state.queue.remove(&response), outcome);
+        }
+        let AggregatorState { core, queue, .. } = &mut *state;
+        for (waiters, digest) in queue.skip(|response| core.is_superfluous(response)) {
+            reply(waiters, Ok(Accepted::AlreadyCertified { digest }));
         }
     }
 }

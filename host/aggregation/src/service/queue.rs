@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use eigenshift_types::{ResponseKey, TaskIndex};
+use eigenshift_types::{B256, ResponseKey, TaskIndex};
 use tokio::sync::oneshot;
 
 use crate::core::AdmittedResponse;
@@ -246,6 +246,22 @@ impl Queue {
         let of_task = self.waiting.iter().filter(|(slot, waiting)| slot.task == task && !waiting.taken);
         let slots: Vec<Slot> = of_task.map(|(slot, _)| slot.clone()).collect();
         slots.iter().flat_map(|slot| self.remove_slot(slot)).collect()
+    }
+
+    /// Removes the responses of each deferred task whose responses are all superfluous. Returns their callers, with the digest of each.
+    pub(super) fn skip(&mut self, is_superfluous: impl Fn(&AdmittedResponse) -> bool) -> Vec<(Vec<Waiter>, B256)> {
+        let mut skipped = Vec::new();
+        for task in self.trusted.deferred.keys().copied().collect::<Vec<_>>() {
+            let superfluous = |slot: &Slot| {
+                let response = &self.waiting.get(slot)?.response;
+                is_superfluous(response).then(|| (slot.clone(), response.digest))
+            };
+            let slots: Option<Vec<_>> = self.trusted.slots.get(&task).into_iter().flatten().map(superfluous).collect();
+            let Some(slots) = slots else { continue };
+            self.trusted.forget(task);
+            skipped.extend(slots.iter().map(|(slot, digest)| (self.remove_slot(slot), *digest)));
+        }
+        skipped
     }
 
     /// Removes all responses. Dropping the waiters tells their callers that the service has ended.
