@@ -25,6 +25,10 @@ pub trait StateMachine: Send + 'static {
     where
         Self: Sized;
 
+    /// Does expensive work for a command that is about to be replicated, so that `apply` finds it done. It must not change the state. The
+    /// leader calls it for a member's command, if no other is being replicated.
+    fn anticipate(&mut self, _command: Bytes) {}
+
     /// Applies committed entries in log order. Returns one reply per entry, which goes to the proposer.
     fn apply(&mut self, entries: Vec<CommittedEntry>) -> Vec<Bytes>;
 
@@ -124,6 +128,11 @@ impl Machine {
         } else {
             Err(io::Error::other(format!("the state machine gave {} replies to {expected} entries", replies.len())))
         }
+    }
+
+    /// Does nothing if other work waits for the thread.
+    pub(crate) fn anticipate(&self, command: Bytes) {
+        drop(self.0.try_send(Box::new(move |machine| machine.anticipate(command))));
     }
 
     pub(crate) async fn snapshot(&self) -> io::Result<Vec<u8>> {

@@ -183,7 +183,7 @@ impl Endpoint {
             }
             Call::Transfer { from: vote, to, last } => self.transfer(from, vote, to, last).await,
             Call::Snapshot(chunk) => self.snapshot(from, chunk).await,
-            Call::Propose(command) => Ok(CallReply::Propose(match self.proposer.propose(command).await {
+            Call::Propose(command) => Ok(CallReply::Propose(match self.proposer.propose_forwarded(command).await {
                 Ok(applied) => ProposeReply::Applied { index: applied.index, reply: applied.reply },
                 Err(ProposeError::NotLeader { leader }) => ProposeReply::NotLeader { leader },
                 Err(ProposeError::Uncertain) => ProposeReply::Uncertain,

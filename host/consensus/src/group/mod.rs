@@ -249,8 +249,14 @@ impl Group {
 
         let timeout = (timing.election_max * 4).max(Duration::from_secs(2));
         let (paused, paused_receiver) = watch::channel(false);
-        let proposer =
-            Proposer { raft: raft.clone(), env: env.clone(), timeout, paused: paused_receiver, check: M::check };
+        let proposer = Proposer {
+            raft: raft.clone(),
+            env: env.clone(),
+            timeout,
+            paused: paused_receiver,
+            check: M::check,
+            machine: machine.clone(),
+        };
         let heartbeater = Arc::new(Heartbeater::new(raft.clone(), env.clone(), timing.heartbeat));
         let elections = ElectionCheck {
             client: Arc::clone(&client),

@@ -43,6 +43,12 @@ pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(55);
 /// Maximum number of pipelined appends per member.
 const MAX_APPENDS_IN_FLIGHT: usize = 4;
 
+/// With this many uncommitted entries, the group is under load. One task alone never has so many.
+const LOAD_ENTRIES: u64 = 4;
+/// Under load, the pause between two appends to a member. Each append then carries more entries, which share one fsync, and whose
+/// certificates share one pairing check.
+const GATHER_INTERVAL: Duration = Duration::from_millis(4);
+
 /// If a majority follows this node, a member must keep claiming a higher term for this long before this node adopts that term. This is also
 /// the minimum time between two adoptions.
 const TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -182,6 +188,10 @@ fn rpc_error(error: &CallError) -> RPCError<Types> {
 /// The member's last entry once it has accepted this message.
 fn last_entry(rpc: &AppendEntriesRequest<Types>) -> Option<LogId> {
     rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)
+}
+
+fn is_under_load((last, committed): (Option<LogId>, Option<LogId>)) -> bool {
+    last.zip(committed).is_some_and(|(last, committed)| last.index.saturating_sub(committed.index) >= LOAD_ENTRIES)
 }
 
 fn reordered_error() -> RPCError<Types> {
@@ -380,6 +390,9 @@ impl RaftNetworkV2<Types> for MemberLink {
     {
         let link = &*self;
         let messages = stream::unfold((input, None), move |(mut input, sent)| async move {
+            if sent.is_some_and(is_under_load) {
+                link.client.env.clock.sleep(GATHER_INTERVAL).await;
+            }
             let mut rpc = input.next().await?;
             link.await_commit(&mut rpc).await;
             let content = Some((last_entry(&rpc), rpc.leader_commit));

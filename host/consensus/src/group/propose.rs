@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_types::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::watch;
 
 use super::Applied;
 use crate::applier::Raft;
 use crate::error::ProposeError;
-use crate::machine::MachineError;
+use crate::machine::{Machine, MachineError};
 use crate::raft::Command;
 
 #[derive(Clone)]
@@ -23,9 +24,24 @@ pub(crate) struct Proposer {
     pub(super) paused: watch::Receiver<bool>,
     /// [`StateMachine::check`](crate::StateMachine::check) of the group's state machine.
     pub(super) check: fn(&[u8]) -> Result<(), MachineError>,
+    pub(super) machine: Machine,
 }
 
 impl Proposer {
+    /// Proposes a command that another member has sent.
+    pub(crate) async fn propose_forwarded(&self, command: Bytes) -> Result<Applied, ProposeError> {
+        // Under load the state machine handles many entries at once, which is cheaper.
+        let is_idle = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.state.is_leader() && metrics.last_applied.map(|id| id.index) == metrics.last_log_index
+        };
+        if is_idle && command.len() <= crate::MAX_COMMAND_BYTES {
+            self.machine.anticipate(command.clone());
+        }
+        self.propose(command).await
+    }
+
     pub(crate) async fn propose(&self, command: Bytes) -> Result<Applied, ProposeError> {
         if command.len() > crate::MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { bytes: command.len() });

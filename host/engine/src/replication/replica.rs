@@ -54,6 +54,14 @@ impl StateMachine for Replica {
         Ok(())
     }
 
+    /// Verifies a certificate while its entry is replicated, instead of afterwards.
+    fn anticipate(&mut self, command: Bytes) {
+        let entry =
+            LedgerEntry { index: 0, term: 0, leader: NodeId::default(), payload: Payload::Command(command.into()) };
+        let prepared = self.machine.read().prepare(&[entry]);
+        self.machine.write().learn(prepared);
+    }
+
     fn apply(&mut self, entries: Vec<eigenshift_consensus::CommittedEntry>) -> Vec<Bytes> {
         let entries: Vec<LedgerEntry> = entries.into_iter().map(ledger_entry).collect();
         // Verify signatures without the write lock, so that readers are not blocked. Only this thread changes the state.
