@@ -44,8 +44,9 @@ const SLOW_CORES: Cores = if cfg!(debug_assertions) { Cores::Shared } else { Cor
 /// A turn on a slow thread ends after two ticks of CPU time. If it takes this much wall time, the thread is being starved.
 const STARVATION_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// Ticks for which the ticker keeps running after the last call, so that back-to-back calls need not wake it.
-const LINGER_TICKS: u32 = 100;
+/// Ticks for which the ticker keeps running after the last call, so that back-to-back calls need not wake it. Each tick
+/// costs a wake-up, so a longer time would cost more than it saves.
+const LINGER_TICKS: u32 = 2;
 
 /// Why a call has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
