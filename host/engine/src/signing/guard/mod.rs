@@ -5,8 +5,10 @@
 //! because a copy under another id would not know what the first node has signed since.
 
 mod floor;
+mod group;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use eigenshift_env::Env;
 use eigenshift_env::database::{Journaled, Shared};
@@ -20,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use floor::Floor;
+use group::{Group, Write};
 
 /// Responses to tasks without an event. Keys that begin with [`TRIGGER_PREFIX`] map each event and timer slot to its task. Both share one
 /// table so that release 0.2 can replay the journal.
@@ -174,6 +177,7 @@ pub struct Owner {
 pub struct Guard {
     database: Shared<Journaled>,
     service: Service,
+    group: Arc<Group>,
 }
 
 impl Guard {
@@ -203,7 +207,7 @@ impl Guard {
             }
             Ok(None)
         })?;
-        Ok(Self { database: database.into(), service })
+        Ok(Self { database: database.into(), service, group: Arc::default() })
     }
 
     /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.
@@ -302,19 +306,30 @@ impl Guard {
         responses: &[SignedResponse],
         dropped: &[BlockRef],
     ) -> Result<(), GuardError> {
-        let task = task.into();
+        let span = tracing::Span::current();
+        self.store(&[Write { task: task.into(), responses: responses.to_vec(), dropped: dropped.to_vec(), span }])
+    }
+
+    /// Persists all writes, or none.
+    fn store(&self, writes: &[Write]) -> Result<(), GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
-        let mut added = Vec::new();
+        let mut added = vec![Vec::new(); writes.len()];
         database.write(|write| {
-            self.check_floor(write, &task)?;
-            let mut records = self.add(write, &task, responses, dropped, &mut added)?;
-            records.extend(self.add_trigger(write, &task, responses)?);
+            let mut records = Vec::new();
+            for (Write { task, responses, dropped, .. }, added) in writes.iter().zip(&mut added) {
+                self.check_floor(write, task)?;
+                records.extend(self.add(write, task, responses, dropped, added)?);
+                records.extend(self.add_trigger(write, task, responses)?);
+            }
             Ok::<_, GuardError>(Some(frame::canonical(&records)))
         })?;
         let avs = self.service.avs.as_str();
-        let task = task.index;
-        for SignedResponse { key, digest, .. } in added {
-            tracing::info!(target: "eigenshift::audit", event = "signature", avs, task, %key, %digest);
+        for (write, added) in writes.iter().zip(added) {
+            let _span = write.span.enter();
+            let task = write.task.index;
+            for SignedResponse { key, digest, .. } in added {
+                tracing::info!(target: "eigenshift::audit", event = "signature", avs, task, %key, %digest);
+            }
         }
         Ok(())
     }

@@ -77,7 +77,7 @@ impl TaskSigner {
         let task = self.guarded;
         let dropped = self.dropped.clone();
         let record = signed.clone();
-        ctx.io_pool.run(move || guard.record(task, &record, &dropped)).await.map_err(|_| GuardError::Closed)??;
+        guard.record_grouped(&ctx.io_pool, task, record, dropped).await?;
         self.keys.complete(ctx, &self.spec, signed).await.map_err(SignError::Call)
     }
 
