@@ -9,7 +9,7 @@
 //! - [`complaints`]: proposes complaints about the leader or an aggregator.
 //! - [`new_certificates`]: certificates that are not in the ledger yet.
 //! - [`proofs`]: encodes certificates for the contract.
-//! - [`certificate`]: checks a certificate against this node's own plugin.
+//! - [`certificate`]: checks a certificate against this node's own plugin. [`own_responses`] saves most of those checks.
 //! - [`keys`]: the operator's signing key. [`batch_signer`]: signs batches with it.
 //! - [`slots`]: computes a timer's slots (the consecutive periods, each of which gets one task).
 //! - [`errors`]: why a step failed.
@@ -25,5 +25,6 @@ pub(crate) mod keys;
 pub(crate) mod new_certificates;
 pub(crate) mod observe;
 pub(crate) mod origin;
+pub(crate) mod own_responses;
 pub(crate) mod proofs;
 pub(crate) mod slots;

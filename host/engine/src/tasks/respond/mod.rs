@@ -166,6 +166,7 @@ impl Responder {
             Ok(signables) => signer.sign_all(signables).await,
             Err(error) => Err(SignError::Call(error)),
         };
+        signed.iter().flatten().for_each(|response| self.audit.own_responses.add(task.id(), response));
         signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error)).map_err(|error| match error {
             SignError::Call(error) => call_failed(error),
             SignError::Guard(error @ GuardError::OtherBlock(_)) => NoResponse::later(error),

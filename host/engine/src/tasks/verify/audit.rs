@@ -20,6 +20,7 @@ use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
+use crate::tasks::common::own_responses::OwnResponses;
 use crate::tasks::common::slots::{newest_slot, slot_at};
 use crate::tasks::create::free_capacity;
 use crate::tasks::submit::submission::is_complete;
@@ -82,6 +83,7 @@ fn verdict(state: &State, task: &Task, invalid_in_epoch: Option<u64>) -> Verdict
 pub(crate) struct Audit {
     pub ctx: Arc<AvsContext>,
     pub health: Arc<Health>,
+    pub own_responses: OwnResponses,
     tasks: Mutex<BTreeMap<TaskId, WatchedTask>>,
     /// When the next signed task is sampled (monotonic).
     next_sample: Mutex<Duration>,
@@ -98,7 +100,13 @@ struct AuditState {
 
 impl Audit {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
-        Self { ctx, health, tasks: Mutex::default(), next_sample: Mutex::default() }
+        Self {
+            ctx,
+            health,
+            own_responses: OwnResponses::default(),
+            tasks: Mutex::default(),
+            next_sample: Mutex::default(),
+        }
     }
 
     /// Notes that this operator has signed a task, and starts watching the task if the sampling interval has passed. Only a sample of the

@@ -276,6 +276,9 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
     let ctx = &audit.ctx;
     let spec = &task.spec;
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
+    if audit.own_responses.contains(task.id(), certificate) {
+        return;
+    }
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
         // Check this only for the first aggregator. Another aggregator would certify the same result again, so one complaint is enough.
