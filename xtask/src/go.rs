@@ -8,6 +8,7 @@ use eigenshift_build::go::{TARGET_ENV, check_version};
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
+use crate::peers;
 use crate::suite::{Group, Options, Suite};
 
 /// Staticcheck 2026.1, the newest release that builds with Go 1.25. Go's checksum database verifies the download.
@@ -20,12 +21,16 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     check_version(&workspace.root)?;
     let staticcheck = staticcheck(workspace)?;
     for module in modules(&workspace.root)? {
-        check(workspace, &module, &staticcheck).with_context(|| format!("in {}", module.display()))?;
+        let checked =
+            check(workspace, &module, &staticcheck).and_then(|()| lint_wasip1(workspace, &module, &staticcheck));
+        checked.with_context(|| format!("in {}", module.display()))?;
     }
+    check(workspace, &workspace.root.join(peers::MODULE), &staticcheck)
+        .with_context(|| format!("in {}", peers::MODULE))?;
     Suite::build(workspace)?.run_group(Group::Go, |_| true, &Options::default())
 }
 
-/// Returns the folders of the repository's Go modules.
+/// Returns the folders of the Go modules that plugins are built from.
 fn modules(root: &Path) -> Result<Vec<PathBuf>> {
     let mut modules = Vec::new();
     for parent in PARENTS {
@@ -39,7 +44,7 @@ fn modules(root: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Returns a command that shares compiled packages with the builds of plugins: Go's cache keys include these settings.
-fn command(workspace: &Workspace, program: &Path, folder: &Path) -> Command {
+pub fn command(workspace: &Workspace, program: &Path, folder: &Path) -> Command {
     let mut command = workspace.child(program, folder);
     let flags = std::env::var("GOFLAGS").unwrap_or_default();
     command.env("GOFLAGS", format!("{flags} -trimpath")).env("CGO_ENABLED", "0");
@@ -65,13 +70,18 @@ fn check(workspace: &Workspace, module: &Path, staticcheck: &Path) -> Result<()>
     let go = Path::new("go");
     let unformatted = workspace::run_quietly(native(Path::new("gofmt")).args(["-l", "."]), "gofmt")?;
     ensure!(unformatted.is_empty(), "run `gofmt -w .`; these files are not formatted:\n{unformatted}");
-    // Build tags select other files for plugins than for their tests, so both targets are linted.
     workspace::run(native(go).args(["vet", "./..."]), "go vet")?;
+    workspace::run(native(staticcheck).arg("./..."), "staticcheck")?;
+    workspace::run_quietly(native(go).args(["test", "./..."]), "go test").map(drop)
+}
+
+/// Build tags select other files for plugins than for their tests, so both targets are linted.
+fn lint_wasip1(workspace: &Workspace, module: &Path, staticcheck: &Path) -> Result<()> {
+    let native = |program: &Path| command(workspace, program, module);
+    let go = Path::new("go");
     // The generated bindings convert addresses of the canonical ABI to pointers.
     workspace::run(native(go).envs(TARGET_ENV).args(["vet", "-unsafeptr=false", "./..."]), "go vet for wasip1")?;
-    workspace::run(native(staticcheck).arg("./..."), "staticcheck")?;
-    workspace::run(native(staticcheck).envs(TARGET_ENV).arg("./..."), "staticcheck for wasip1")?;
-    workspace::run_quietly(native(go).args(["test", "./..."]), "go test").map(drop)
+    workspace::run(native(staticcheck).envs(TARGET_ENV).arg("./..."), "staticcheck for wasip1")
 }
 
 #[cfg(test)]

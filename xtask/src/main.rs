@@ -9,7 +9,7 @@
 //! - `chaos`: runs real nodes in network namespaces, with faults.
 //! - `contracts`: compiles the Solidity contracts.
 //! - `bench`: runs the benchmarks. `node` measures a node alone, `mcl` the library that the curve arithmetic is compared with, and `scale`
-//!   draws how costs grow with the number of operators.
+//!   draws how costs grow with the number of operators. `peers` compares EigenShift with etcd.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
 //! - `shipping`: runs the tests that need a real OCI registry.
@@ -40,6 +40,7 @@ mod package;
 mod packaged;
 mod page;
 mod parallel;
+mod peers;
 mod releases;
 mod scale;
 mod shipping;
@@ -112,6 +113,11 @@ enum Command {
     Page,
     /// Run `bench scale`, and draw its figures for docs/benchmarks.md
     Scale,
+    /// Run `bench peers`, and draw its figures for docs/benchmarks.md; needs Go 1.26. `cargo xtask peers -- -help` lists its flags
+    Peers {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        flags: Vec<String>,
+    },
     /// Build the plugins into plugins/target/components
     Guests {
         /// Also those in Go, TypeScript and Python; needs Go 1.25, Node.js 20 and Python 3.10 with venv
@@ -194,6 +200,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Packaged => packaged::check(workspace),
         Command::Page => page::command(workspace),
         Command::Scale => scale::command(workspace),
+        Command::Peers { flags } => peers::command(workspace, &flags),
         Command::Guests { all_languages } => {
             guests::build(workspace)?;
             if all_languages { languages::build(workspace) } else { Ok(()) }

@@ -1,0 +1,224 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// maxVerified limits the certificates that are verified after each turn.
+	maxVerified  = 200
+	blockSeconds = 1
+	avsPath      = "/v1/avs/squaring"
+	// `eigenshift devnet` deploys the contracts to these addresses on a new chain.
+	registryAddress       = "0x5FbDB2315678afecb367f032d93F642f64180aa3"
+	serviceManagerAddress = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"
+)
+
+// nodeConfig sets only addresses and files. Everything that affects speed has its default.
+const nodeConfig = `[node]
+data-dir = %q
+raft = %q
+http = %q
+admin = %q
+
+[[avs]]
+id = "squaring"
+rpc = %q
+chain-id = 31337
+service-manager = %q
+registry = %q
+component = %q
+manifest = %q
+grants = ["log"]
+operator-key = %q
+bls-key = %q
+%s
+`
+
+// eigenShiftCluster is four `eigenshift run` processes. Their chain serves the operator set and blocks; results stay off chain.
+type eigenShiftCluster struct {
+	// members are the running nodes, the leader first. Tasks are requested from the first one.
+	members    []*member
+	operators  []operator
+	inFlight   atomic.Int64
+	pollNotice sync.Once
+
+	// mutex guards results.
+	mutex   sync.Mutex
+	results []result
+}
+
+type member struct {
+	process             *process
+	publicURL, adminURL string
+	dataDir             string
+	token               string
+}
+
+func startEigenShift(ctx context.Context, o *options, g *group) (cluster, error) {
+	for _, path := range []*string{&o.eigenshift, &o.plugin, &o.anvil, &o.keys} {
+		if *path == "" {
+			return nil, errors.New("-eigenshift, -plugin, -anvil and -keys are required")
+		}
+		// A node resolves relative paths against the folder of its configuration.
+		absolute, err := filepath.Abs(*path)
+		if err != nil {
+			return nil, err
+		}
+		*path = absolute
+	}
+	addresses, err := freeAddresses(1 + 3*clusterSize)
+	if err != nil {
+		return nil, err
+	}
+	rpcURL := "http://" + addresses[0]
+	c := &eigenShiftCluster{}
+	if c.operators, err = startChain(ctx, o, g, addresses[0]); err != nil {
+		return nil, err
+	}
+	for listeners := range slices.Chunk(addresses[1:], 3) {
+		if err := c.startMember(o, g, rpcURL, listeners); err != nil {
+			return nil, err
+		}
+		// Waiting for each node avoids the backoff of a join that comes too early.
+		if err := g.await(ctx, "the nodes to become ready", c.findLeader); err != nil {
+			return nil, err
+		}
+	}
+	for _, m := range c.members {
+		token, err := os.ReadFile(filepath.Join(m.dataDir, "admin.token"))
+		if err != nil {
+			return nil, err
+		}
+		m.token = strings.TrimSpace(string(token))
+	}
+	return c, nil
+}
+
+// startChain starts anvil, registers four operators, and returns them as the registry lists them.
+func startChain(ctx context.Context, o *options, g *group, address string) ([]operator, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := g.start("anvil", o.anvil, "--host", host, "--port", port, "--hardfork", "prague"); err != nil {
+		return nil, err
+	}
+	rpcURL := "http://" + address
+	err = g.await(ctx, "anvil", func(ctx context.Context) error { return rpc(ctx, rpcURL, nil, "eth_chainId") })
+	if err != nil {
+		return nil, err
+	}
+	devnet, err := g.start("devnet", o.eigenshift, "devnet", "--rpc", rpcURL, "--keys", o.keys)
+	if err != nil {
+		return nil, err
+	}
+	err = g.await(ctx, "the contracts", func(context.Context) error {
+		if !devnet.hasExited() || !devnet.command.ProcessState.Success() {
+			return errors.New("`eigenshift devnet` has not finished")
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	// Until now each transaction was mined at once, which shortens the deployment. Tasks refer to the block before the newest.
+	if err := rpc(ctx, rpcURL, nil, "evm_mine"); err != nil {
+		return nil, err
+	}
+	if err := rpc(ctx, rpcURL, nil, "evm_setIntervalMining", blockSeconds); err != nil {
+		return nil, err
+	}
+	return readOperators(ctx, rpcURL)
+}
+
+// startMember starts the next node, with the addresses of its Raft, public and admin listeners. The first node bootstraps the cluster.
+func (c *eigenShiftCluster) startMember(o *options, g *group, rpcURL string, listeners []string) error {
+	name := fmt.Sprintf("operator-%d", len(c.members)+1)
+	m := &member{publicURL: "http://" + listeners[1], adminURL: "http://" + listeners[2], dataDir: filepath.Join(g.dir, name)}
+	file := m.dataDir + ".toml"
+	arguments := []string{"run", "--config", file}
+	membership := "[avs.cluster]"
+	if len(c.members) == 0 {
+		arguments = append(arguments, "--bootstrap", "squaring")
+	} else {
+		membership = fmt.Sprintf("join = [%q]", c.members[0].publicURL)
+	}
+	manifest := strings.TrimSuffix(o.plugin, ".wasm") + ".avs.toml"
+	key := filepath.Join(o.keys, name)
+	config := fmt.Sprintf(nodeConfig, m.dataDir, listeners[0], listeners[1], listeners[2], rpcURL,
+		serviceManagerAddress, registryAddress, o.plugin, manifest, key+".key", key+".bls", membership)
+	err := os.WriteFile(file, []byte(config), 0o600)
+	if err != nil {
+		return err
+	}
+	m.process, err = g.start(name, o.eigenshift, arguments...)
+	c.members = append(c.members, m)
+	return err
+}
+
+// findLeader succeeds once every node sees all nodes as healthy voters and one of them leads.
+func (c *eigenShiftCluster) findLeader(ctx context.Context) error {
+	leader := -1
+	for i, m := range c.members {
+		var status struct {
+			Leads   bool
+			Members []struct{ Voter, Fit bool }
+		}
+		if err := call(ctx, m.publicURL+avsPath+"/status", nil, nil, &status); err != nil {
+			return err
+		}
+		voters := 0
+		for _, other := range status.Members {
+			if other.Voter && other.Fit {
+				voters++
+			}
+		}
+		if voters != len(c.members) {
+			return fmt.Errorf("%s sees %d of %d healthy voters", m.publicURL, voters, len(c.members))
+		}
+		if status.Leads {
+			leader = i
+		}
+	}
+	if leader < 0 {
+		return errors.New("no node leads")
+	}
+	c.members[0], c.members[leader] = c.members[leader], c.members[0]
+	return nil
+}
+
+func (c *eigenShiftCluster) nodes() []*process {
+	var processes []*process
+	for _, m := range c.members {
+		processes = append(processes, m.process)
+	}
+	return processes
+}
+
+func (c *eigenShiftCluster) killLeader() {
+	c.members[0].process.kill()
+	c.members = c.members[1:]
+}
+
+// finish verifies a sample of the certificates. Doing so while tasks run would take CPU time from the nodes.
+func (c *eigenShiftCluster) finish(s *samples) error {
+	httpClient.CloseIdleConnections()
+	// Counting from the end includes the certificate that followed the leader's death.
+	for i := len(c.results) - 1; i >= 0; i -= 1 + len(c.results)/maxVerified {
+		if err := c.results[i].verify(c.operators); err != nil {
+			return fmt.Errorf("invalid certificate %+v: %w", c.results[i], err)
+		}
+		s.verified++
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+)
+
+// httpClient keeps a connection for each concurrent client, and ignores proxy variables.
+var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}
+
+type statusError struct {
+	status int
+	body   string
+}
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("HTTP %d: %s", e.status, e.body)
+}
+
+func hasStatus(err error, status int) bool {
+	var failure statusError
+	return errors.As(err, &failure) && failure.status == status
+}
+
+// call sends a GET request, or a POST request with JSON if body is not nil, and decodes the JSON reply.
+func call(ctx context.Context, url string, header http.Header, body, reply any) error {
+	method := http.MethodGet
+	var content bytes.Buffer
+	if body != nil {
+		method = http.MethodPost
+		if err := json.NewEncoder(&content).Encode(body); err != nil {
+			return err
+		}
+	}
+	request, err := http.NewRequestWithContext(ctx, method, url, &content)
+	if err != nil {
+		return err
+	}
+	maps.Copy(request.Header, header)
+	request.Header.Set("Content-Type", "application/json")
+	response, err := httpClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusOK {
+		return statusError{status: response.StatusCode, body: string(text)}
+	}
+	return json.Unmarshal(text, reply)
+}
+
+// rpc calls a JSON-RPC method.
+func rpc(ctx context.Context, url string, result any, method string, params ...any) error {
+	reply := struct {
+		Result any
+		Error  *struct{ Message string }
+	}{Result: result}
+	request := map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": append([]any{}, params...)}
+	if err := call(ctx, url, nil, request, &reply); err != nil {
+		return err
+	}
+	if reply.Error != nil {
+		return fmt.Errorf("%s: %s", method, reply.Error.Message)
+	}
+	return nil
+}
+
+// hexBytes is a 0x-prefixed hexadecimal string in JSON.
+type hexBytes []byte
+
+func (h hexBytes) MarshalText() ([]byte, error) {
+	return hex.AppendEncode([]byte("0x"), h), nil
+}
+
+func (h *hexBytes) UnmarshalText(text []byte) (err error) {
+	*h, err = hex.AppendDecode(nil, bytes.TrimPrefix(text, []byte("0x")))
+	return err
+}

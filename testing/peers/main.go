@@ -1,0 +1,167 @@
+// Command peers measures EigenShift and etcd in turns, each as four processes with durable storage, and prints one figure per line.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// clusterSize is the smallest number of operators that tolerates one failure with equal stakes and a threshold of 67 %.
+const clusterSize = 4
+
+// A cluster is a running instance of a system.
+type cluster interface {
+	// task runs one task, and returns when the client has its result. It is safe for concurrent use.
+	task(ctx context.Context, number uint64) error
+	// findLeader fails unless all nodes are up and one leads. It directs later tasks to the leader. No task may be running.
+	findLeader(context.Context) error
+	// nodes returns the processes whose CPU time and memory count, the leader first.
+	nodes() []*process
+	// killLeader sends SIGKILL to the leader, and directs later tasks to a surviving node. No task may be running.
+	killLeader()
+	// finish checks the results that the cluster has returned, and releases the client's connections.
+	finish(*samples) error
+}
+
+// A system is one row of the comparison.
+type system struct {
+	name    string
+	clients int
+	start   func(context.Context, *options, *group) (cluster, error)
+	samples samples
+}
+
+type options struct {
+	eigenshift, plugin, anvil, keys string
+
+	dir       string
+	keep      bool
+	pids      bool
+	phases    []string
+	rounds    int
+	idleTasks int
+	loadTime  time.Duration
+	timeout   time.Duration
+}
+
+func main() {
+	log.SetFlags(0)
+	log.SetPrefix("peers: ")
+	var err error
+	if len(os.Args) > 1 && os.Args[1] == etcdNodeCommand {
+		err = runEtcdNode(os.Args[2:])
+	} else {
+		err = run()
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run() error {
+	o, systems, err := parseFlags()
+	if err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	for round := 1; round <= o.rounds; round++ {
+		for _, s := range systems {
+			log.Printf("round %d of %d: %s", round, o.rounds, s.name)
+			err := turn(ctx, o, s)
+			if ctx.Err() != nil {
+				return errors.New("interrupted")
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
+			}
+		}
+	}
+	for _, s := range systems {
+		s.samples.print(os.Stdout, s.name, s.clients)
+	}
+	return nil
+}
+
+// turn starts a fresh cluster, measures it, and stops it, so that only one system runs at a time.
+func turn(ctx context.Context, o *options, s *system) (err error) {
+	g, err := newGroup(o.dir)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			g.printLogs()
+		}
+		g.close(o.keep)
+	}()
+	c, err := s.start(ctx, o, g)
+	if err != nil {
+		return err
+	}
+	if o.pids {
+		var pids []string
+		for _, node := range c.nodes() {
+			pids = append(pids, fmt.Sprint(node.pid()))
+		}
+		log.Printf("pids of %s, the leader first: %s", s.name, strings.Join(pids, ","))
+	}
+	m := measurement{options: o, group: g, cluster: c, clients: s.clients, samples: &s.samples}
+	return errors.Join(m.run(ctx), c.finish(&s.samples))
+}
+
+func parseFlags() (*options, []*system, error) {
+	o := &options{}
+	systems := []*system{{name: "eigenshift", start: startEigenShift}, {name: "etcd", start: startEtcd}}
+	flag.StringVar(&o.eigenshift, "eigenshift", "", "`path` of a release build of eigenshift")
+	flag.StringVar(&o.plugin, "plugin", "", "`path` of incredible-squaring.wasm, with its manifest beside it")
+	flag.StringVar(&o.anvil, "anvil", "", "`path` of anvil")
+	flag.StringVar(&o.keys, "keys", "", "`folder` with the operators' keys: examples/price-oracle/keys")
+	flag.StringVar(&o.dir, "dir", os.TempDir(), "`folder` for temporary data, on the disk to measure")
+	flag.BoolVar(&o.keep, "keep", false, "keep the nodes' data and logs")
+	flag.BoolVar(&o.pids, "pids", false, "print the nodes' process ids, to attach a profiler")
+	flag.IntVar(&o.rounds, "rounds", 3, "number of turns of each system")
+	flag.IntVar(&o.idleTasks, "idle-tasks", 150, "tasks in the idle phase of each turn")
+	flag.DurationVar(&o.loadTime, "load-time", 10*time.Second, "duration of the load phase of each turn")
+	flag.DurationVar(&o.timeout, "timeout", 10*time.Second, "time after which a task without a result is lost")
+	// Both systems batch, so more clients raise their throughput. EigenShift allows 256 open tasks, and 256 connections per listener.
+	flag.IntVar(&systems[0].clients, "eigenshift-clients", 200, "concurrent clients of EigenShift under load")
+	flag.IntVar(&systems[1].clients, "etcd-clients", 800, "concurrent clients of etcd under load")
+	systemList := flag.String("systems", "eigenshift,etcd", "systems to measure")
+	phaseList := flag.String("phases", "idle,load,failover", "phases to run")
+	flag.Parse()
+
+	if flag.NArg() > 0 {
+		return nil, nil, fmt.Errorf("unexpected argument %q", flag.Arg(0))
+	}
+	if min(o.rounds, o.idleTasks, systems[0].clients, systems[1].clients) < 1 || min(o.loadTime, o.timeout) <= 0 {
+		return nil, nil, errors.New("counts and durations must be positive")
+	}
+	names, err := selection("systems", *systemList)
+	if err != nil {
+		return nil, nil, err
+	}
+	o.phases, err = selection("phases", *phaseList)
+	return o, slices.DeleteFunc(systems, func(s *system) bool { return !slices.Contains(names, s.name) }), err
+}
+
+// selection splits the value of a flag whose default lists all valid names.
+func selection(name, value string) ([]string, error) {
+	valid := flag.Lookup(name).DefValue
+	selected := strings.Split(value, ",")
+	for _, item := range selected {
+		if !slices.Contains(strings.Split(valid, ","), item) {
+			return nil, fmt.Errorf("invalid -%s %q: expected any of %s", name, item, valid)
+		}
+	}
+	return selected, nil
+}
