@@ -14,6 +14,8 @@ abstract contract Batches {
     /// @notice The call at this position of a batch reverted, and was skipped.
     event BatchCallFailed(uint256 position);
 
+    /// @notice Every call of the batch reverted. A sender that simulates the batch thus never pays for a useless one.
+    error AllCallsFailed();
     /// @notice A call of a batch started another batch.
     error NestedBatch();
     /// @notice A call of the batch ran out of gas.
@@ -47,7 +49,7 @@ abstract contract Batches {
     /// @param quorumNumbers the quorums of all tasks in the batch
     /// @param digests the digests of the responses that the calls carry
     /// @param proof the signature over `batchDigest`, in the registry's encoding
-    /// @param calls calldata of the answers, with empty proofs. A call that reverts is skipped.
+    /// @param calls calldata of the answers, with empty proofs. A call that reverts is skipped, unless all do.
     function submitBatch(
         uint32 referenceBlock,
         bytes calldata quorumNumbers,
@@ -57,9 +59,11 @@ abstract contract Batches {
     ) external {
         if (_batch != 0) revert NestedBatch();
         _open(referenceBlock, quorumNumbers, digests, proof);
+        bool anySucceeded;
         for (uint256 i = 0; i < calls.length; i++) {
-            _run(i, calls[i]);
+            if (_run(i, calls[i])) anySucceeded = true;
         }
+        if (!anySucceeded) revert AllCallsFailed();
         _batch = 0;
     }
 
@@ -111,15 +115,14 @@ abstract contract Batches {
         _batchBlock = referenceBlock;
     }
 
-    function _run(uint256 position, bytes calldata data) private {
+    function _run(uint256 position, bytes calldata data) private returns (bool succeeded) {
         uint256 before = gasleft();
-        bool succeeded;
         assembly ("memory-safe") {
             let buffer := mload(0x40)
             calldatacopy(buffer, data.offset, data.length)
             succeeded := delegatecall(gas(), address(), buffer, data.length, 0, 0)
         }
-        if (succeeded) return;
+        if (succeeded) return true;
         // Otherwise a gas estimate would settle on a limit that starves the last calls. Each level of calls keeps 1/64.
         if (gasleft() < before / 16) revert BatchOutOfGas(position);
         emit BatchCallFailed(position);

@@ -3,12 +3,14 @@
 use alloy::consensus::{Transaction, TxEnvelope};
 use alloy::eips::eip2718::Decodable2718;
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
-use alloy_sol_types::{SolCall, SolValue, sol};
+use alloy_sol_types::{SolCall, SolError, SolValue, sol};
 
 use crate::fees::GAS_CAP;
 use crate::{Chain, Error, SignedTransaction};
 
 sol! {
+    error AllCallsFailed();
+
     function maxSpan() returns (uint32);
     function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
 }
@@ -56,6 +58,12 @@ pub async fn max_span(chain: &dyn Chain, service_manager: Address, at: B256) -> 
         Err(Error::Reverted(_)) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether `submitBatch` reverted with this data because none of its calls succeeded.
+#[must_use]
+pub fn have_all_calls_failed(revert: &[u8]) -> bool {
+    revert == AllCallsFailed::SELECTOR
 }
 
 /// Returns a transaction's gas limit if it is above the cap of EIP-7825. Endpoints estimate such transactions, but chains refuse them.

@@ -83,7 +83,7 @@ const OWN_ERRORS: &str = "
     InvalidThreshold(uint8) InvalidTimestamp(uint256) InvalidWindow() LengthMismatch(uint256,uint256) ModExpFailed()
     NamedByAnother(address,address) NoData(uint80) NoPrice(bytes32) NoQuorums() NoSigners() NonSignersNotAscending()
     NotAllowed(address) NotAnOperator(address) NotOnCurve() NotOwner(address) NotRegistered(address) NotTaskCreator(address)
-    BatchBlockOutOfRange(uint32,uint32) BatchOutOfGas(uint256) NestedBatch() NotInBatch(bytes32)
+    AllCallsFailed() BatchBlockOutOfRange(uint32,uint32) BatchOutOfGas(uint256) NestedBatch() NotInBatch(bytes32)
     OtherBlock(uint32) OtherQuorums() SignatureRefused()
     OtherDigest(bytes32) PairingFailed() PointOperationFailed() PubkeyTaken(bytes32,address) QuorumsNotAscending()
     ResponseWindowClosed(uint32,uint256) StalePrice(uint64,uint64) TaskMismatch(uint32)

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::Settings;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::settings::LEDGER_VERSION;
-use crate::state::{State, TaskId, TriggerId, is_zero};
+use crate::state::{State, TaskId, TriggerId};
 
 /// A change to the ledger, proposed by a member. [`crate::apply`] decides whether to accept it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,6 +185,13 @@ pub enum Command {
     },
     /// Like [`Command::Intent`], for a transaction that submits the results of several tasks. It is recorded for all of them, or for none.
     Intents(Intents),
+    /// Like [`Command::CreateTask`], for a task whose result may share a transaction with others. It is a command of its own, because
+    /// release 0.2 would ignore a new field.
+    CreateBatchedTask {
+        create: Box<CreateTask>,
+        /// See [`Task::batch_size`](crate::Task::batch_size).
+        batch_size: u32,
+    },
 }
 
 impl Command {
@@ -198,6 +205,13 @@ impl Command {
         }
     }
 
+    /// Returns the command that creates a task. `batch_size` is 0 without batches.
+    #[must_use]
+    pub fn creating(create: CreateTask, batch_size: u32) -> Self {
+        let create = Box::new(create);
+        if batch_size == 0 { Self::CreateTask(create) } else { Self::CreateBatchedTask { create, batch_size } }
+    }
+
     /// The first ledger version that has this command. If the cluster runs a lower version, every node refuses the command, because older
     /// nodes cannot decode it.
     #[must_use]
@@ -206,7 +220,6 @@ impl Command {
         match self {
             Self::ClusterSettings { settings, .. } => settings.since(),
             Self::Bootstrap(bootstrap) => bootstrap.settings.since(),
-            Self::CreateTask(create) if create.batch_size != 0 => 4,
             Self::AddOperator { .. }
             | Self::ChangeUrls { .. }
             | Self::RemoveOperator { .. }
@@ -263,6 +276,7 @@ impl Command {
             | Self::SettingsWithDeadline { .. }
             | Self::BundleWaiting { .. }
             | Self::Intents(_)
+            | Self::CreateBatchedTask { .. }
             | Self::Fitness {
                 obstacle:
                     Some(
@@ -475,9 +489,6 @@ pub struct CreateTask {
     pub spec: TaskSpec,
     /// Whether the result is submitted on chain, because the bundle exports `task-submission`.
     pub submits: bool,
-    /// From version 4: see [`Task::batch_size`](crate::Task::batch_size).
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub batch_size: u32,
 }
 
 /// A transaction intent: the record of a transaction that submits a task's result, committed after the transaction is signed and before it

@@ -126,7 +126,7 @@ pub struct Task {
     pub batch_size: u32,
 }
 
-pub(crate) const fn is_zero(number: &u32) -> bool {
+const fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 

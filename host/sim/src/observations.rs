@@ -120,10 +120,7 @@ impl ByzantineLeader {
         let request = Observed { request: rounds::task(0), entries }.encode();
         let trigger = TriggerId::Request { key: key.to_owned() };
         let spec = TaskSpec { index, request, ..self.spec.clone() };
-        self.avs
-            .propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true, batch_size: 0 })))
-            .await
-            .ok()?;
+        self.avs.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))).await.ok()?;
         self.avs.task(index).map(|_| index)
     }
 }

@@ -273,13 +273,13 @@ impl Sim {
     /// Returns the command that creates a task. With `submits`, the result is submitted on chain.
     pub fn create(&self, index: TaskIndex, submits: bool) -> Command {
         let trigger = TriggerId::Request { key: format!("task-{index}") };
-        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits, batch_size: 0 }))
+        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits }))
     }
 
     /// Returns the command that creates a task whose result may share a transaction with others.
     pub fn create_batched(&self, index: TaskIndex, batch_size: u32) -> Command {
         let trigger = TriggerId::Request { key: format!("task-{index}") };
-        Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits: true, batch_size }))
+        Command::creating(CreateTask { trigger, spec: self.spec(index), submits: true }, batch_size)
     }
 
     /// A certificate for a response that the operators at these positions of the set (ascending) signed.

@@ -176,7 +176,8 @@ async fn a_batch_stores_all_answers_except_those_that_revert() {
     // Blocks come on a timer, so on a slow machine the tasks may span more than `maxSpan` blocks.
     for part in questions.chunk_by(|a, b| a.task.createdBlock / 64 == b.task.createdBlock / 64) {
         let batch = avs.batch(&Vec::from_iter(part), 3, part.last().unwrap().task.createdBlock);
-        avs.send(batch.calldata()).await.unwrap();
+        let is_useless = part.iter().all(|question| [0, 7].contains(&question.task.index));
+        assert_eq!(avs.send(batch.calldata()).await.is_err(), is_useless);
     }
     for question in &questions {
         assert_eq!(avs.is_answered(question).await, question.task.index != 0, "task {}", question.task.index);
@@ -204,8 +205,8 @@ async fn a_batch_counts_only_for_its_digests_its_stake_its_blocks_and_its_contra
         ("a block beyond the span", avs.batch(&[&question], 3, too_late)),
         ("a batch in a batch", nested),
     ] {
-        avs.send(batch.calldata()).await.unwrap();
-        assert!(!avs.is_answered(&question).await, "{name}");
+        let refusal = avs.send(batch.calldata()).await.expect_err(name);
+        assert_reverted(Err(refusal), "AllCallsFailed");
     }
     let extended = Batch { proof: valid.proof.clone(), ..avs.batch(&[&question, &unlisted], 3, block) };
     assert_reverted(avs.send(extended.calldata()).await, "InvalidSignature");

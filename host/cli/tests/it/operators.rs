@@ -270,7 +270,7 @@ async fn doctor_says_once_why_answers_go_alone_with_or_without_a_running_node() 
 
     // This server stands in for a running node. The doctor finds the cause of its first warning too.
     let manager = owner.deploy(BATCHED, &contract.abi_encode()).await.unwrap();
-    let known = "batches need the cluster setting rotation-mode = \"assignment\"";
+    let known = "batches need rotation-mode = \"assignment\", which only a new cluster can choose";
     let warnings = [known, "a batch needs too much gas"].map(|why| format!("answers go on chain alone: {why}"));
     let ready = json!({ "ready": true, "problems": {}, "warnings": { "squares": warnings } }).to_string();
     let running = serve(move |request, _| match request {

@@ -1,6 +1,8 @@
-//! Decides which blocks of the AVS's chain count as confirmed or final.
+//! Decides which blocks of the AVS's chain count as newest, confirmed or final.
 
-use eigenshift_chain::{Chain, Error};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use eigenshift_chain::{Chain, Error, Header};
 use eigenshift_types::BlockRef;
 
 use crate::context::AvsContext;
@@ -59,6 +61,29 @@ async fn newest_confirmed(
         },
     };
     Ok(head.await?.checked_sub(depth))
+}
+
+/// Reads the newest block for concurrent callers with one request. A caller never gets the reply to a request that began before its call.
+#[derive(Default)]
+pub(crate) struct FreshHead {
+    /// The number of requests that have begun.
+    requests: AtomicU64,
+    /// The reply to the last request.
+    last: tokio::sync::Mutex<Option<Result<Header, Error>>>,
+}
+
+impl FreshHead {
+    pub async fn read(&self, ctx: &AvsContext) -> Result<Header, Error> {
+        let requests_before = self.requests.load(Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if let Some(reply) = last.as_ref().filter(|_| self.requests.load(Ordering::SeqCst) > requests_before) {
+            return reply.clone();
+        }
+        // If this call is cancelled, the next one must not take the old reply for the new one.
+        *last = None;
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        last.insert(ctx.chain.head().await).clone()
+    }
 }
 
 #[cfg(test)]

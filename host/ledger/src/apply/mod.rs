@@ -41,7 +41,11 @@ const SMALL_COMMAND_BYTES: usize = 4096;
 const fn starts_new_work(command: &Command) -> bool {
     matches!(
         command,
-        Command::CreateTask(_) | Command::PlanTask(_) | Command::OperatorSet(_) | Command::ProposeBundle(_)
+        Command::CreateTask(_)
+            | Command::CreateBatchedTask { .. }
+            | Command::PlanTask(_)
+            | Command::OperatorSet(_)
+            | Command::ProposeBundle(_)
     )
 }
 
@@ -171,7 +175,8 @@ fn apply(
         Command::PlanTask(plan) => tasks::plan(state, context, *plan),
         Command::ClosePlan { trigger, approvals } => tasks::close_plan(state, context, trigger, &approvals),
         Command::FreeTimers { after } => tasks::free_timers(state, context, after),
-        Command::CreateTask(create) => tasks::create(state, context, *create),
+        Command::CreateTask(create) => tasks::create(state, context, *create, 0),
+        Command::CreateBatchedTask { create, batch_size } => tasks::create(state, context, *create, batch_size),
         Command::Assign { task, aggregator, assignment_epoch, idle } => {
             tasks::assign(state, context, task, aggregator, assignment_epoch, idle)
         }

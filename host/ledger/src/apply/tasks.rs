@@ -173,10 +173,15 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
     Ok(())
 }
 
-pub(super) fn create(state: &mut State, context: Context, create: CreateTask) -> Result<Reply, Refusal> {
+pub(super) fn create(
+    state: &mut State,
+    context: Context,
+    create: CreateTask,
+    batch_size: u32,
+) -> Result<Reply, Refusal> {
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
-    let CreateTask { trigger, spec, submits, batch_size } = create;
+    let CreateTask { trigger, spec, submits } = create;
     if state.rotation.is_moving() {
         return Err(Refusal::HandOverDue);
     }

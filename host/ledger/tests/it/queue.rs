@@ -36,8 +36,7 @@ fn question(log_index: u32) -> QuestionId {
 
 fn create(sim: &mut Sim, index: TaskIndex) -> String {
     let spec = TaskSpec { reference_block: block(10), ..sim.spec(index) };
-    let create =
-        CreateTask { trigger: question(index).trigger(service().chain_id), spec, submits: true, batch_size: 0 };
+    let create = CreateTask { trigger: question(index).trigger(service().chain_id), spec, submits: true };
     outcome(&sim.log_as(0, &Command::CreateTask(Box::new(create)))).to_owned()
 }
 

@@ -17,7 +17,7 @@ fn create(sim: &Sim, block_hash: B256) -> Command {
     let trigger = TriggerId::Event { chain_id: 31_337, block_hash, tx: B256::repeat_byte(1), log_index: 0 };
     let mut spec = sim.spec(0);
     spec.reference_block = BlockRef { number: 20, hash: block_hash };
-    Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true, batch_size: 0 }))
+    Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))
 }
 
 /// A task of the first block whose result transaction `0xaa` has submitted.

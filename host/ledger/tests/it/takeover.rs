@@ -77,7 +77,7 @@ fn command(sim: &Sim, attack: Attack) -> Command {
             let mut spec = sim.spec(index as u32);
             spec.reference_block = block(number);
             spec.set_digest = sim.state().latest_set.unwrap();
-            Command::CreateTask(Box::new(CreateTask { trigger: trigger(kind, position), spec, submits, batch_size: 0 }))
+            Command::CreateTask(Box::new(CreateTask { trigger: trigger(kind, position), spec, submits }))
         }
         Attack::Plan { kind, position, nonce } => Command::PlanTask(Box::new(PlanTask {
             cause: Cause {
@@ -158,8 +158,7 @@ fn finish_a_task(sim: &mut Sim) -> Result<(), TestCaseError> {
     // A timer and an event of today, and a request.
     for (kind, position) in [(0, 1_800_000_000_000), (1, 123_456), (2, 777)] {
         let index = if kind == 1 { 100 } else { sim.state().free_index(0) };
-        let create =
-            CreateTask { trigger: trigger(kind, position), spec: sim.spec(index), submits: false, batch_size: 0 };
+        let create = CreateTask { trigger: trigger(kind, position), spec: sim.spec(index), submits: false };
         let leader = sim.leader_operator();
         accept(sim, leader, &Command::CreateTask(Box::new(create)))?;
         let aggregator = sim.state().tasks[&index].aggregator;

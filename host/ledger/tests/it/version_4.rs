@@ -46,7 +46,7 @@ fn majority_complains(sim: &mut Sim, kind: ComplaintKind) {
 /// Task 0 for an event in block 10.
 fn event(sim: &Sim, block_hash: B256, log_index: u32) -> Command {
     let trigger = TriggerId::Event { chain_id: 31_337, block_hash, tx: B256::ZERO, log_index };
-    Command::CreateTask(Box::new(CreateTask { trigger, spec: sim.spec(0), submits: true, batch_size: 0 }))
+    Command::CreateTask(Box::new(CreateTask { trigger, spec: sim.spec(0), submits: true }))
 }
 
 #[test]

@@ -60,7 +60,11 @@ async fn prepare(registry: RegistryKind, operators: usize) -> (Cluster, Address)
         settings.max_open_tasks = 64;
     };
     // A reassignment would split a batch.
-    let timeouts = |timeouts: &mut Timeouts| timeouts.idle_after = EXPIRY;
+    let timeouts = |timeouts: &mut Timeouts| {
+        timeouts.idle_after = EXPIRY;
+        // Operators get a fifth of this to sign a batch.
+        timeouts.request = Duration::from_secs(30);
+    };
     let mut cluster = Cluster::prepare(&Plan { settings, timeouts, ..Plan::of(operators) }).await;
     let checker = register(&mut cluster, registry).await;
     (cluster, checker)

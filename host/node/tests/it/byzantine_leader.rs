@@ -103,12 +103,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
     spec.reference_block = BlockRef { number: u64::MAX, hash: B256::ZERO };
     let trigger = TriggerId::Request { key: "far".to_owned() };
     let leader = cluster.leader().await;
-    append_forged(
-        &cluster,
-        leader,
-        Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false, batch_size: 0 })),
-    )
-    .await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     let index = cluster.request("after", *b"x").await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
@@ -133,12 +128,7 @@ async fn no_operator_responds_to_a_task_with_a_forged_event() {
     let block_hash = spec.reference_block.hash;
     let trigger = TriggerId::Event { chain_id, block_hash, tx: B256::ZERO, log_index: 0 };
     let leader = cluster.leader().await;
-    append_forged(
-        &cluster,
-        leader,
-        Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false, batch_size: 0 })),
-    )
-    .await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     cluster.end().await;
 }
@@ -162,12 +152,7 @@ async fn a_task_with_forged_stakes_gets_no_response_and_the_leader_is_accused() 
     append_forged(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
     let asked: Vec<u32> = cluster.operators.iter().map(|operator| operator.probe.calls()).collect();
     let trigger = TriggerId::Request { key: "alone".to_owned() };
-    append_forged(
-        &cluster,
-        leader,
-        Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false, batch_size: 0 })),
-    )
-    .await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     let accused = |state: &State| {
         let accusers = state.complaints.iter().filter(|known| known.kind == ComplaintKind::OperatorSet);
         accusers.flat_map(|known| known.by.keys()).count()
@@ -194,7 +179,7 @@ async fn the_next_leader_frees_timer_slots_used_up_by_a_byzantine_leader() {
     let tomorrow = cluster.env.clock.unix_ms() + 86_400_000;
     let slot = TriggerId::Timer { name: "daily".to_owned(), start: tomorrow };
     let leader = cluster.leader().await;
-    let create = CreateTask { trigger: slot.clone(), spec, submits: false, batch_size: 0 };
+    let create = CreateTask { trigger: slot.clone(), spec, submits: false };
     append_forged(&cluster, leader, Command::CreateTask(Box::new(create))).await;
     cluster.handle(leader).rotate().await.unwrap();
     wait(cluster.handle(leader), "the time is free again", |state| (!state.is_used(&slot)).then_some(())).await;

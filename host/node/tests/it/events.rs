@@ -173,10 +173,7 @@ async fn the_signatures_for_a_task_do_not_count_when_it_restarts_with_another_re
     let (mut trigger, mut spec) = handle.read(|state| (state.tasks[&0].trigger.clone(), state.tasks[&0].spec.clone()));
     let TriggerId::Event { block_hash, .. } = &mut trigger else { panic!("{trigger:?}") };
     (*block_hash, spec.reference_block.hash, spec.request) = (B256::ZERO, B256::ZERO, Bytes::new());
-    handle
-        .propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false, batch_size: 0 })))
-        .await
-        .unwrap();
+    handle.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.unwrap();
     cluster.blocks(10).await;
     handle.read(|state| assert!(state.tasks[&0].certificates.is_empty()));
     cluster.end().await;

@@ -37,8 +37,7 @@ async fn invented(cluster: &Cluster) -> Outcome {
     assert_eq!(outcome, Outcome::Done);
     cluster.blocks(3).await;
     let spec = TaskSpec { index: index + 1, request: Bytes::from_static(b"invented"), ..honest.spec };
-    let create =
-        CreateTask { trigger: TriggerId::Request { key: "invented".to_owned() }, spec, submits: false, batch_size: 0 };
+    let create = CreateTask { trigger: TriggerId::Request { key: "invented".to_owned() }, spec, submits: false };
     cluster.handle(cluster.leader().await).propose(&Command::CreateTask(Box::new(create))).await.unwrap();
     cluster.ended(index + 1).await.1
 }

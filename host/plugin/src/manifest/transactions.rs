@@ -139,8 +139,8 @@ pub struct TransactionRule {
     #[serde(rename = "contract", with = "One::<Receiver>")]
     pub receiver: Receiver,
     /// The functions to call, with the types of their arguments: `respond(uint32,bytes)`. Without this key, all
-    /// functions except those that delegate the account's privileges: `nameSubmitter(address,bool)` and
-    /// `transferOwnership(address)`.
+    /// functions except those that delegate the account's privileges: `nameSubmitter(address,bool)`,
+    /// `transferOwnership(address)`, and `submitBatch`, which can call them.
     #[serde(default, deserialize_with = "functions")]
     #[schemars(with = "List::<Function, 64>")]
     pub functions: Option<Vec<Function>>,

@@ -77,6 +77,8 @@ generators! {
     },
     Certificate: 10 => certificate,
     Intent: 8 => intent,
+    // `create_task` returns this command in clusters with batches.
+    CreateBatchedTask: 0 => create_task,
     Intents: 8 => intents,
     Close: 4 => |view| {
         let task = view.own_task()?;
@@ -381,7 +383,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         }
         Some(batch) => batch.size,
     };
-    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits, batch_size })))
+    Some(Command::creating(CreateTask { trigger, spec, submits }, batch_size))
 }
 
 /// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It

@@ -296,7 +296,7 @@ impl Log {
             43 => ("ECDSA", leader, self.with_ecdsa()),
             // Releases before ledger version 4 know no batches.
             44 => ("Intents", aggregator, self.sim.intents(&[task], 5, self.dice.random_range(0..4))),
-            45 => ("CreateTask", leader, self.create_batched()),
+            45 => ("CreateBatchedTask", leader, self.create_batched()),
             _ => ("Bootstrap", leader, self.sim.bootstrap(self.settings_now())),
         };
         (name, if self.once_in(10) { anyone } else { author }, command)
@@ -315,11 +315,10 @@ impl Log {
     }
 
     fn create_batched(&mut self) -> Command {
-        let mut command = self.create();
-        if let Command::CreateTask(create) = &mut command {
-            create.batch_size = 16;
+        match self.create() {
+            Command::CreateTask(create) => Command::CreateBatchedTask { create, batch_size: 16 },
+            other => other,
         }
-        command
     }
 
     fn plan(&mut self) -> Command {

@@ -26,6 +26,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::chain::operator_sets::{self, TaskOperators};
 use crate::context::AvsContext;
+use crate::context::blocks::FreshHead;
 use crate::health::{ChainRead, Health};
 use crate::logic::{Callbacks, catch_panic};
 use crate::outbox::{IntentError, Outbox};
@@ -178,6 +179,7 @@ pub(crate) struct TaskCreator {
     next_index: Arc<Mutex<TaskIndex>>,
     /// Held while proposing an operator set.
     set_proposal_lock: Arc<tokio::sync::Mutex<()>>,
+    fresh_head: Arc<FreshHead>,
     pub causes: Arc<RecentTriggers>,
     /// The term in which this node leads, provided that no event or timer is waiting for capacity. Otherwise none.
     idle_term: watch::Sender<Option<u64>>,
@@ -250,6 +252,7 @@ impl TaskCreator {
             request_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             next_index: Arc::default(),
             set_proposal_lock: Arc::default(),
+            fresh_head: Arc::default(),
             causes: Arc::default(),
             idle_term: watch::Sender::new(None),
             last_was_request: Arc::default(),
@@ -461,12 +464,15 @@ impl TaskCreator {
     /// The block whose state new tasks read: `reference-lag` blocks behind the head.
     async fn reference_block(&self) -> Result<BlockRef, TriggerError> {
         let chain = &self.ctx.chain;
-        let head = chain.head().await.map_err(TriggerError::chain)?;
+        let head = self.fresh_head.read(&self.ctx).await.map_err(TriggerError::chain)?;
         let lag = self.ctx.setting(|settings| settings.reference_lag);
         if lag == 0 {
             return Ok(head.block);
         }
         let number = head.block.number.saturating_sub(lag);
+        if head.block.number - number == 1 {
+            return Ok(BlockRef { number, hash: head.parent });
+        }
         let header = chain.header_by_number(number).await.map_err(TriggerError::chain)?;
         header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
     }
@@ -569,8 +575,8 @@ impl TaskCreator {
         }
         let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(&settings).is_none());
         let batch_size = batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE));
-        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits(), batch_size };
-        let proposed = ctx.ledger.propose(&Command::CreateTask(Box::new(create))).await;
+        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
+        let proposed = ctx.ledger.propose(&Command::creating(create, batch_size)).await;
         if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
             return Ok(Triggered::Task { index });

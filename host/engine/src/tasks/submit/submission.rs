@@ -157,6 +157,7 @@ pub(crate) fn step_after_offer(task: &Task, outcome: Batched, state: &mut Submis
             state.not_yet_inputs = Some(NotYetInputs { certificates: task.certificates.len(), is_final: false });
             Step::Wait(WakeUp::Tick)
         }
+        Batched::Later => Step::Wait(WakeUp::Retry),
         Batched::Alone => {
             state.goes_alone = true;
             // The task may have changed during the wait.

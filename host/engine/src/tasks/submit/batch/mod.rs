@@ -18,7 +18,7 @@ use eigenshift_aggregation::contract_parts;
 use eigenshift_chain::{Error, batch, revert};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Phase, Settings, State, Task};
-use eigenshift_types::logic::{BatchSettings, SubmissionDecision};
+use eigenshift_types::logic::{BatchSettings, ProcessError, SubmissionDecision};
 use eigenshift_types::{Bytes, Certificate};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -43,7 +43,7 @@ pub(crate) enum Fallback {
     #[error("the service manager has no batch function: it must inherit Batches.sol")]
     NoBatchFunction,
     #[error(
-        "with empty proofs, the plugin returns no call to the service manager without value: it must pass proofs on as bytes"
+        "with empty proofs, the plugin returns no allowed call to the service manager without value: it must pass proofs on as bytes"
     )]
     UnsuitableCall,
     #[error("operators with enough stake did not sign a batch: they are slow, down, or disagree")]
@@ -52,8 +52,13 @@ pub(crate) enum Fallback {
     TooMuchGas(u64),
     #[error("the chain refused a batch: {0}; if it needs too much gas, lower batch.size in avs.toml")]
     Refused(String),
-    #[error("a call reverted inside a batch: if all do, the contract does not use _checkCertificate of Batches.sol")]
+    #[error("a call reverted inside a batch")]
     CallFailed,
+    #[error(
+        "all calls of a batch revert: they are answered or too late, or the contract does not use _checkCertificate of Batches.sol"
+    )]
+    AllCallsFailed,
+    /// The cause may be transient.
     #[error("a batch was not sent: {0}")]
     Failed(String),
 }
@@ -67,6 +72,7 @@ impl Fallback {
             Self::TooMuchGas(_) => "too-much-gas",
             Self::Refused(_) => "refused",
             Self::CallFailed => "call-failed",
+            Self::AllCallsFailed => "all-calls-failed",
             Self::Failed(_) => "failed",
         }
     }
@@ -80,6 +86,7 @@ impl From<IntentError> for Fallback {
     fn from(error: IntentError) -> Self {
         match error {
             IntentError::TooMuchGas(gas) => Self::TooMuchGas(gas),
+            IntentError::Chain(Error::Reverted(data)) if batch::have_all_calls_failed(&data) => Self::AllCallsFailed,
             IntentError::Chain(Error::Reverted(data)) => Self::Refused(revert::explain(&data)),
             IntentError::Chain(Error::Refused { message, .. }) => Self::Refused(message),
             error => Self::failed(error),
@@ -93,7 +100,7 @@ pub fn blocker(settings: &Settings) -> Option<&'static str> {
     if settings.ledger_version < 4 {
         Some("batches need ledger version 4: run `eigenshift cluster upgrade`")
     } else if settings.rotation.mode != Mode::Assignment {
-        Some("batches need the cluster setting rotation-mode = \"assignment\"")
+        Some("batches need rotation-mode = \"assignment\", which only a new cluster can choose")
     } else if settings.max_open_tasks < 2 {
         Some("batches need a cluster setting max-open-tasks of at least batch.size")
     } else {
@@ -108,6 +115,8 @@ pub(crate) enum Batched {
     Sent,
     /// The plugin waits for more certificates.
     NotYet,
+    /// The endpoint or the plugin failed, which may be transient.
+    Later,
     Alone,
 }
 
@@ -178,6 +187,10 @@ impl Batcher {
                 span
             }
             Ok((_, None)) => return Batched::NotYet,
+            Err(Fallback::Failed(why)) if ctx.age(task.id()) < settings.wait.min(ctx.timeouts.final_call) => {
+                tracing::debug!("the answer is not ready for a batch yet: {why}");
+                return Batched::Later;
+            }
             Err(why) => {
                 self.note_fallback(why);
                 return Batched::Alone;
@@ -231,10 +244,13 @@ impl Batcher {
             Err(error) if error.is_transient() => return Err(Fallback::failed(error)),
             _ => return Err(Fallback::UnsuitableCall),
         };
-        let call = self.outbox.allow(logic.as_ref(), transaction).map_err(Fallback::failed)?;
+        let call = self.outbox.allow(logic.as_ref(), transaction).map_err(|_| Fallback::UnsuitableCall)?;
         let mut digests = Vec::with_capacity(certificates.len());
         for certificate in task.certificates.values() {
-            digests.push(logic_digest(ctx, task, certificate).await.map_err(Fallback::failed)?);
+            digests.push(logic_digest(ctx, task, certificate).await.map_err(|error| match error {
+                StepError::Payload(ProcessError::Rejected { .. }) => Fallback::UnsuitableCall,
+                error => Fallback::failed(error),
+            })?);
         }
         let entry = BatchEntry { task: task.id(), digests };
         Ok(Some(Answer { task: task.clone(), entry, call, waits_until: ctx.now() + settings.wait, sent }))

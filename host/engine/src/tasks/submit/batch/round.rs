@@ -16,8 +16,6 @@ use crate::rpc::requests;
 use crate::tasks::common::batch_signer::{BatchEntry, BatchReply, BatchSigner};
 use crate::tasks::common::errors::StepError;
 
-/// How long operators have to sign. An operator that lacks a response is asked again, because it may just be slower than the others.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for further BLS signatures once the thresholds are met. Each non-signer costs gas.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -55,6 +53,12 @@ impl<'a> Round<'a> {
         Ok(Self { signer, operators, quorums })
     }
 
+    /// How long operators have to sign: 2 s by default. One that lacks a response is asked again, because it may just be slower than the
+    /// others.
+    fn timeout(&self) -> Duration {
+        self.signer.ctx.timeouts.request / 5
+    }
+
     /// Collects signatures over `digest`.
     pub async fn run(&self, entries: &[BatchEntry], digest: B256) -> RoundResult {
         let ctx = &self.signer.ctx;
@@ -64,7 +68,7 @@ impl<'a> Round<'a> {
         };
         let members = ctx.ledger.read(|state| self.members(state));
         let mut pending: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, Duration::ZERO)).collect();
-        let mut deadline = ctx.now() + ROUND_TIMEOUT;
+        let mut deadline = ctx.now() + self.timeout();
         let mut signatures = BTreeMap::new();
         let mut lacks = BTreeMap::new();
         while let Some(Some((node, position, vote))) =
@@ -115,7 +119,7 @@ impl<'a> Round<'a> {
             self.signer.sign(node, entries).await.ok()
         } else {
             let body = requests::json(&entries).unwrap_or_default();
-            let reply = ctx.group.ask(node, requests::SIGN_BATCH, body, ROUND_TIMEOUT).await;
+            let reply = ctx.group.ask(node, requests::SIGN_BATCH, body, self.timeout()).await;
             reply.ok().and_then(|reply| serde_json::from_slice(&reply).ok())
         };
         match reply {
