@@ -20,6 +20,7 @@ use eigenshift_engine::status::TaskStatus;
 use eigenshift_engine::{AvsHandle, Publication, RequestError, Shadow, Triggered};
 use eigenshift_env::Env;
 use eigenshift_types::{B256, Bytes, NodeId};
+use futures::future::OptionFuture;
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
@@ -239,10 +240,12 @@ async fn create_task(
         return Err(refusal);
     }
     let triggered = avs.request_task(key.clone(), payload).await?;
-    let task = match (wait, &triggered) {
-        (Some(wait), Triggered::Task { .. } | Triggered::Used) => avs.certified_task(key, wait).await,
-        _ => None,
+    let index = match triggered {
+        Triggered::Task { index } => Some(index),
+        Triggered::Used => avs.requested_task(key),
+        Triggered::Planned { .. } | Triggered::Ignored { .. } => None,
     };
+    let task = OptionFuture::from(index.zip(wait).map(|(index, wait)| avs.certified_task(index, wait))).await.flatten();
     Ok(Json(TaskReply { triggered, task }))
 }
 

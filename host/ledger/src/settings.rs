@@ -1,6 +1,7 @@
 //! The cluster settings: the only configuration that `apply` reads.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use alloy_primitives::{Address, B256};
 use eigenshift_bls::{Curve, Scheme};
@@ -59,6 +60,17 @@ pub enum Expiry {
     Blocks(u64),
     /// This number of milliseconds, measured by the leader from when it applied the task or became leader.
     Ms(u64),
+}
+
+impl Expiry {
+    /// Whether half of the lifetime of a task with this reference block and age is over at the block `head`.
+    #[must_use]
+    pub fn is_half_over(self, reference_block: u64, age: Duration, head: u64) -> bool {
+        match self {
+            Self::Ms(ms) => age >= Duration::from_millis(ms) / 2,
+            Self::Blocks(blocks) => head >= reference_block.saturating_add(blocks / 2),
+        }
+    }
 }
 
 /// The trial period of a newly activated plugin bundle. If members' responses differ too often during it, the cluster rolls back to the

@@ -28,6 +28,8 @@ use crate::settings;
 
 /// How long everything may take to recover once the faults have stopped. A task expires after 30 seconds.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
+/// How long voters suspend a leader for its first offence.
+const SUSPENSION: Duration = Duration::from_secs(300);
 /// A healthy cluster finishes a task in this time.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for each operator's disk.
@@ -374,7 +376,13 @@ pub async fn recover(cluster: &Cluster) {
     cluster.calm.store(true, Ordering::Relaxed);
     cluster.world.note("calm");
     tracing::info!("the faults have stopped");
-    until("everybody recovers", RECOVERY_TIMEOUT, || cluster.problem()).await;
+    // A leader with broken links can miss the voters' demand to step down, which looks like defiance. Its suspension takes minutes to end.
+    let is_suspended = |state: &State| {
+        state.members.values().any(|member| member.obstacles.values().any(|issue| *issue == HealthIssue::Obstructive))
+    };
+    let has_suspension = cluster.operators.iter().filter_map(Operator::handle).any(|handle| handle.read(is_suspended));
+    let timeout = RECOVERY_TIMEOUT + if has_suspension { SUSPENSION } else { Duration::ZERO };
+    until("everybody recovers", timeout, || cluster.problem()).await;
     until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
 }
 

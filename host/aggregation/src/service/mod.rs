@@ -117,8 +117,8 @@ impl AggregatorState {
     }
 }
 
-/// [`Options::batch_delay`] applies only below this queue length. A longer queue yields large batches anyway.
-const DEFER_BELOW_QUEUE_LEN: usize = 64;
+/// [`Options::batch_delay`] applies only while a task has fewer pending responses. More yield large batches anyway.
+const MAX_DEFERRED_PER_TASK: usize = 64;
 
 /// Ends the driver when the last handle is dropped.
 struct CloseOnDrop(Arc<Aggregator>);
@@ -201,10 +201,12 @@ impl Handle {
                 Admission::Known(accepted) => return Ok(accepted),
                 Admission::Verify(response) => {
                     let lane = if state.core.is_suspect(response.operator) { Lane::Suspect } else { Lane::Trusted };
+                    let trusted =
+                        || state.queue.of_task(response.task).filter(|other| !state.core.is_suspect(other.operator));
                     let defer = lane == Lane::Trusted
                         && !self.aggregator().batch_delay.is_zero()
-                        && state.queue.len() < DEFER_BELOW_QUEUE_LEN
-                        && !state.core.could_reach_threshold(&response, state.queue.of_task(response.task));
+                        && state.queue.of_task(response.task).nth(MAX_DEFERRED_PER_TASK).is_none()
+                        && !state.core.could_reach_threshold(&response, trusted());
                     let until = || self.aggregator().env.clock.monotonic() + self.aggregator().batch_delay;
                     state.queue.push(*response, lane, defer.then(until))?
                 }
@@ -449,6 +451,7 @@ impl Driver {
         let mut state = self.aggregator.state.lock();
         let Some(Verdicts { aggregates, individual }) = verified.verdicts else {
             for response in verified.batch.responses() {
+                state.queue.release(response.task);
                 reply(state.queue.remove(response), Err(ResponseError::Closed));
             }
             return;
@@ -466,8 +469,10 @@ impl Driver {
             }
         }
         schedule.queue_individual_checks(&aggregates.unverified);
+        let mut tasks = Vec::new();
         for (response, verdict) in individual {
             let (outcome, events) = state.core.count(&response, verdict, now);
+            tasks.push(response.task);
             state.emit(events);
             reply(state.queue.remove(&response), outcome);
         }
@@ -475,6 +480,8 @@ impl Driver {
         for (waiters, digest) in queue.skip(|response| core.is_superfluous(response)) {
             reply(waiters, Ok(Accepted::AlreadyCertified { digest }));
         }
+        // Deferred responses may be needed in place of an invalid one, or may meet the thresholds with a valid one.
+        tasks.into_iter().for_each(|task| queue.release(task));
     }
 }
 

@@ -25,7 +25,8 @@ const MAX_PER_OPERATOR: usize = 32;
 struct Slot {
     task: TaskIndex,
     generation: u64,
-    key: ResponseKey,
+    /// `None` only as the lower bound of a task's slots.
+    key: Option<ResponseKey>,
     /// The operator's position in the set.
     operator: usize,
 }
@@ -35,7 +36,7 @@ impl Slot {
         Self {
             task: response.task,
             generation: response.generation,
-            key: response.key.clone(),
+            key: Some(response.key.clone()),
             operator: response.position,
         }
     }
@@ -165,7 +166,18 @@ impl Queue {
 
     /// Returns a task's responses that have no verdict yet.
     pub(super) fn of_task(&self, task: TaskIndex) -> impl Iterator<Item = &AdmittedResponse> {
-        self.waiting.values().map(|waiting| &waiting.response).filter(move |response| response.task == task)
+        let first = Slot { task, generation: 0, key: None, operator: 0 };
+        self.waiting
+            .range(first..)
+            .map(|(_, waiting)| &waiting.response)
+            .take_while(move |response| response.task == task)
+    }
+
+    /// Ends the deferral of a task.
+    pub(super) fn release(&mut self, task: TaskIndex) {
+        if self.trusted.deferred.remove(&task).is_some() {
+            self.trusted.turns.push_back(task);
+        }
     }
 
     /// Schedules the deferred tasks that are due. Returns the time at which the next one is due.
@@ -279,7 +291,7 @@ mod tests {
         let mut queue = FairQueue::default();
         let slot = |task: TaskIndex, operator: usize| {
             let key = ResponseKey::new(&b"k"[..]).unwrap();
-            Slot { task, generation: 1, key, operator }
+            Slot { task, generation: 1, key: Some(key), operator }
         };
         for operator in 0..10 {
             queue.push(slot(1, operator), None);

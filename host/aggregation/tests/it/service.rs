@@ -119,6 +119,39 @@ async fn batch_delay_defers_only_responses_below_the_threshold() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_response_beyond_the_threshold_is_verified_only_if_an_earlier_one_is_invalid() {
+    for is_third_valid in [true, false] {
+        let cluster = Cluster::equal(4);
+        let (pool, mut jobs) = held_pool();
+        let (handle, mut events, env) = start(Options { batch_delay: ms(50), ..Options::default() }, pool);
+        handle.open(cluster.task(1, &[67], ms(0))).unwrap();
+        let submit = |operator, signed_value| {
+            let handle = handle.clone();
+            let signature = cluster.response(1, "k", operator, signed_value).signature;
+            let response = Response { signature, ..cluster.response(1, "k", operator, 1) };
+            env.spawn(async move { handle.add(response).await })
+        };
+        let begin = env.clock.monotonic();
+        let _callers = [submit(0, 1), submit(1, 1), submit(2, if is_third_valid { 1 } else { 2 })];
+        let aggregate = jobs.recv().await.unwrap();
+        let last = submit(3, 1);
+        env.clock.sleep(ms(1)).await;
+        assert!(jobs.try_recv().is_err(), "the last response waits for the verdict");
+        aggregate();
+        if !is_third_valid {
+            // One check of the first three, and one of the last.
+            jobs.recv().await.unwrap()();
+            jobs.recv().await.unwrap()();
+        }
+        let signers = cluster.signers(&quorums(&[67]), &certified(&mut events).await);
+        assert_eq!(signers, [0, 1, if is_third_valid { 2 } else { 3 }]);
+        assert_eq!(last.await.unwrap() == Ok(Accepted::Counted), !is_third_valid);
+        assert!(jobs.try_recv().is_err());
+        assert_eq!(env.clock.monotonic() - begin, ms(1), "nobody waits for the delay");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn suspects_are_still_verified_with_a_batch_delay() {
     let cluster = Cluster::equal(4);
     let (handle, _events, _) = start(Options { batch_delay: ms(5), ..Options::default() }, Pool::inline());

@@ -59,8 +59,8 @@ use crate::telemetry::counters::Counters;
 use crate::util::json_file::JsonFile;
 
 /// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One aggregate signature
-/// check then covers all of them, which saves a small cluster a tenth of its CPU time.
-const VERIFY_DELAY: Duration = Duration::from_millis(5);
+/// check then covers all of them, which saves a small cluster a tenth of its CPU time. No certificate waits for this delay.
+const VERIFY_DELAY: Duration = Duration::from_millis(50);
 
 /// The inputs of [`start`].
 pub struct AvsOptions {
@@ -210,7 +210,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
     let keys = SigningKeys { registry: options.registry, bls: bls.clone(), guard };
-    let batch_signer = BatchSigner { ctx: ctx.clone(), keys: keys.clone(), account };
+    let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let handle = AvsHandle {
         batcher: batcher.clone(),

@@ -168,20 +168,23 @@ impl AvsHandle {
         })
     }
 
-    /// Waits until the task of the request with this idempotency key has all its certificates, or has ended. After `limit`, returns the task
-    /// as it is. `None` if this node does not know such a task by then.
-    pub async fn certified_task(&self, key: String, limit: Duration) -> Option<TaskStatus> {
+    /// The index of the newest task that the request with this idempotency key has created.
+    #[must_use]
+    pub fn requested_task(&self, key: String) -> Option<TaskIndex> {
         let trigger = TriggerId::Request { key };
+        self.read(|state| {
+            let tasks = state.tasks.values().filter(|task| task.trigger == trigger);
+            Some(tasks.max_by_key(|task| task.created_at)?.spec.index)
+        })
+    }
+
+    /// Waits until a task has all its certificates, or has ended. After `limit`, returns the task as it is. `None` if this node does not
+    /// know the task by then.
+    pub async fn certified_task(&self, index: TaskIndex, limit: Duration) -> Option<TaskStatus> {
         let mut changes = self.changes();
-        let mut index = None;
-        let is_ready = |_: &u64| {
-            self.read(|state| {
-                index = index.or_else(|| Some(state.tasks.values().rfind(|task| task.trigger == trigger)?.spec.index));
-                index.is_some_and(|index| state.tasks.get(&index).is_none_or(is_complete))
-            })
-        };
+        let is_ready = |_: &u64| self.read(|state| state.tasks.get(&index).is_some_and(is_complete));
         self.ctx.env.timeout(limit, changes.wait_for(is_ready).map(drop)).await;
-        self.task(index?)
+        self.task(index)
     }
 
     /// Each operator's observation for a task. Empty for a task without observations.

@@ -150,7 +150,8 @@ fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, time
     let is_idle = |task: &&Task| {
         if is_open(task) {
             let awaits_batch = task.batch_size > 1 && !task.certificates.is_empty();
-            let limit = timeouts.idle_after + if awaits_batch { view.batch_wait } else { Duration::ZERO };
+            let may_wait = awaits_batch && !is_batch_overdue(state, view, task, timeouts);
+            let limit = timeouts.idle_after + if may_wait { view.batch_wait } else { Duration::ZERO };
             task.aggregator != view.node && local.progress.age(&progress_key(task), view.now) >= limit
         } else {
             local.submitting.age(&progress_key(task), view.now)
@@ -162,6 +163,16 @@ fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, time
         (next != task.aggregator && state.is_healthy(next)).then(|| assign(task, next, true))
     });
     moves.collect()
+}
+
+/// Whether an honest aggregator would have sent the task's batch by now, whatever the bundle's `wait`. It does so at half of the task's
+/// lifetime, which leaves time for another aggregator.
+fn is_batch_overdue(state: &State, view: &LeaderView, task: &Task, timeouts: &Timeouts) -> bool {
+    let age = view.first_seen.age(&task.id(), view.now).saturating_sub(timeouts.final_call);
+    state.settings.as_ref().is_some_and(|settings| {
+        let head = view.head.number.saturating_sub(settings.reassign_grace);
+        settings.expiry.is_half_over(task.spec.reference_block.number, age, head)
+    })
 }
 
 /// Closes open tasks that have expired.

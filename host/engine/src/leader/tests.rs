@@ -214,10 +214,13 @@ fn a_task_without_progress_is_reassigned_after_a_timeout() {
 
 #[test]
 fn only_a_certified_answer_that_may_join_a_batch_gets_the_batchs_wait_before_it_is_reassigned() {
-    for (batch_size, is_certified, seconds) in [(16, true, 25), (16, false, 15), (0, true, 15)] {
+    // With a short lifetime, the wait ends at half of it, plus the time for the last call.
+    for (batch_size, is_certified, lifetime, seconds) in
+        [(16, true, 600, 25), (16, false, 600, 15), (0, true, 600, 15), (16, true, 30, 20)]
+    {
         let mut leader = Leader::with(|settings| {
             settings.ledger_version = 4;
-            settings.expiry = Expiry::Ms(600_000);
+            settings.expiry = Expiry::Ms(lifetime * 1000);
         });
         leader.view.batch_wait = Duration::from_secs(10);
         let (index, operator) = leader.create_for_another();
@@ -227,6 +230,7 @@ fn only_a_certified_answer_that_may_join_a_batch_gets_the_batchs_wait_before_it_
         }
         let mut state = leader.sim.state().clone();
         state.tasks.get_mut(&index).unwrap().batch_size = batch_size;
+        leader.view.first_seen.see([state.tasks[&index].id()], leader.view.now);
         let is_moved_after = |seconds| {
             leader.view.now += Duration::from_secs(seconds);
             let commands = next(&state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false);

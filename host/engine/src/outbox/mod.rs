@@ -88,6 +88,17 @@ pub(crate) enum IntentError {
     TooMuchGas(u64),
 }
 
+impl IntentError {
+    /// Whether the same call may succeed soon.
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::Chain(error) => error.is_transient(),
+            Self::Ledger(error) => !matches!(error, CommandError::Refused { .. }),
+            Self::Payment(_) | Self::TooMuchGas(_) => false,
+        }
+    }
+}
+
 /// Status of a transaction that has an intent in the ledger but no receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TxStatus {
@@ -204,7 +215,8 @@ impl Outbox {
             }
             Err(error) => (PaymentError::of(&error), error.into()),
         };
-        if let Some(why) = payment_error {
+        // The node may still afford single answers, which will report a real shortage.
+        if let Some(why) = payment_error.filter(|_| !call.is_batch) {
             self.decline_payment(why);
         }
         Err(error)

@@ -323,3 +323,30 @@ fn pruning_persists_a_signing_floor_and_keeps_newer_records() {
         guard.record(task, &[signed("a", 1)], &[]).unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_conflict_among_grouped_writes_refuses_only_the_later_response() {
+    for (last_task, is_accepted) in [(3, true), (1, false)] {
+        let fixture = Fixture::new();
+        let guard = fixture.open(true);
+        let (queue, mut jobs) = tokio::sync::mpsc::channel(8);
+        let pool = eigenshift_env::Pool::over(queue);
+        let record =
+            |task: u32, digest| guard.record_grouped(&pool, task.into(), vec![signed("k", digest)], Vec::new());
+        // The jobs run only after all three writes are queued.
+        let run_jobs = async {
+            for _ in 0..3 {
+                jobs.recv().await.unwrap()();
+            }
+        };
+        let (first, second, third, ()) = futures::join!(record(1, 1), record(2, 2), record(last_task, 3), run_jobs);
+        assert_eq!([first.is_ok(), second.is_ok(), third.is_ok()], [true, true, is_accepted]);
+        guard.close();
+        let guard = fixture.open(false);
+        let stored = [1, 2, 3].map(|task: u32| guard.signed(task).unwrap());
+        assert_eq!(
+            stored,
+            [vec![signed("k", 1)], vec![signed("k", 2)], Vec::from_iter(is_accepted.then(|| signed("k", 3)))]
+        );
+    }
+}

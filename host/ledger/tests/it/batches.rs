@@ -185,3 +185,15 @@ fn a_requested_rotation_does_not_wait_for_a_full_batch() {
     must(&mut sim, 0, &Command::Rotate);
     assert_eq!([create(&mut sim, 16), create(&mut sim, 16)], [1, 1]);
 }
+
+#[test]
+fn half_of_a_lifetime_is_measured_in_the_unit_of_the_expiry() {
+    use eigenshift_ledger::settings::Expiry;
+    use std::time::Duration;
+
+    assert_eq!(
+        [29, 30].map(|seconds| Expiry::Ms(60_000).is_half_over(10, Duration::from_secs(seconds), 99)),
+        [false, true]
+    );
+    assert_eq!([13, 14].map(|head| Expiry::Blocks(8).is_half_over(10, Duration::MAX, head)), [false, true]);
+}

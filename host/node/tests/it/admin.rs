@@ -126,6 +126,22 @@ async fn one_idempotency_key_makes_one_task() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_waits_returns_its_certificate_also_when_it_is_repeated() {
+    let (cluster, admin, token) = alone().await;
+    let authorized = format!("Bearer {token}");
+    let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];
+    let create =
+        async |path| ask(&cluster.env, &admin, "POST", &cluster.path(path), &headers, br#"{"payload":"0x01"}"#).await;
+    assert_eq!(create("tasks?wait=soon").await.refusal(), (400, "malformed".to_owned()));
+    let first = create("tasks?wait=18446744073709551615").await.body;
+    assert_eq!((&first["task"]["index"], &first["task"]["phase"]), (&first["index"], &json!("done")), "{first}");
+    let again = create("tasks?wait=20").await.body;
+    assert_eq!((&again["outcome"], &again["task"]["certificates"]), (&json!("used"), &first["task"]["certificates"]));
+    assert_eq!(create("tasks").await.body, json!({ "outcome": "used" }));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_the_plugin_cannot_read_becomes_no_task() {
     let mut cluster = Cluster::prepare(&Plan { admin: true, ..Plan::of(1) }).await;
     cluster.plugins = shared_plugins(&cluster.env);

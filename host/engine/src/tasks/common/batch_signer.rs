@@ -2,13 +2,16 @@
 //!
 //! The signature commits the operator to nothing new, so it is not stored in the signing guard.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::batch::Statement;
 use eigenshift_ledger::state::{MAX_BATCH_SIZE, TaskId};
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::{Address, B256, Bytes, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::context::AvsContext;
@@ -19,6 +22,10 @@ use crate::tasks::common::keys::SigningKeys;
 
 /// Maximum number of digests in a batch. A task has one for each of its certificates.
 pub(crate) const MAX_DIGESTS: usize = 256;
+/// Minimum time between two requests of one member. Each reads the signing guard on threads that all AVSs share.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
+/// A request that would have to wait longer is refused.
+const MAX_REQUEST_DELAY: Duration = Duration::from_secs(1);
 
 /// One task of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,24 +66,44 @@ fn newest(tasks: &[Task]) -> Option<&Task> {
 
 fn is_within_limits(entries: &[BatchEntry]) -> bool {
     (1..=MAX_BATCH_SIZE as usize).contains(&entries.len())
+        && entries.iter().map(|entry| entry.task.0).collect::<BTreeSet<_>>().len() == entries.len()
         && entries.iter().all(|entry| !entry.digests.is_empty())
         && entries.iter().map(|entry| entry.digests.len()).sum::<usize>() <= MAX_DIGESTS
 }
 
 pub(crate) struct BatchSigner {
     pub ctx: Arc<AvsContext>,
-    pub keys: SigningKeys,
+    keys: SigningKeys,
     /// The operator's account.
-    pub account: Address,
+    account: Address,
+    /// When each member's next request may begin (monotonic).
+    turns: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl BatchSigner {
+    pub fn new(ctx: Arc<AvsContext>, keys: SigningKeys, account: Address) -> Self {
+        Self { ctx, keys, account, turns: Mutex::default() }
+    }
+
+    /// Returns how long a member's request must wait. `None` if too many of its requests wait.
+    fn take_turn(&self, from: NodeId) -> Option<Duration> {
+        let now = self.ctx.now();
+        let mut turns = self.turns.lock();
+        turns.retain(|_, turn| *turn > now);
+        let turn = turns.entry(from).or_insert(now);
+        let delay = Some(turn.saturating_sub(now)).filter(|delay| *delay <= MAX_REQUEST_DELAY)?;
+        *turn += REQUEST_INTERVAL;
+        Some(delay)
+    }
+
     /// Signs a batch for `from`, which must be the aggregator of its tasks.
     pub(crate) async fn sign(&self, from: NodeId, entries: &[BatchEntry]) -> Result<BatchReply, RequestError> {
         let ctx = &self.ctx;
         if !is_within_limits(entries) {
-            return Err(RequestCode::Malformed.error("a batch has 1 to 64 tasks, and 1 to 256 digests"));
+            return Err(RequestCode::Malformed.error("a batch has 1 to 64 different tasks, and 1 to 256 digests"));
         }
+        let delay = self.take_turn(from).ok_or_else(|| RequestError::not_now("too many batches at once"))?;
+        ctx.env.clock.sleep(delay).await;
         let find = |state: &State, entry: &BatchEntry| {
             state.unsettled_task(entry.task).filter(|task| task.aggregator == from && task.batch_size > 1).cloned()
         };
@@ -88,9 +115,12 @@ impl BatchSigner {
         }
         let tasks: Vec<Task> = tasks.into_iter().flatten().collect();
         let newest = newest(&tasks).ok_or_else(|| RequestCode::Malformed.error("the tasks' operators differ"))?;
-        // A leader can create a signed task again, with another block. The batch's signature names the block, unlike a response's.
-        if check_against_chain(ctx, newest, self.keys.bls.scheme(), self.account).await.is_err() {
-            return Ok(BatchReply::Lacks(vec![newest.spec.index]));
+        // The batch's signature names a block and its stakes, unlike a response's. A leader can create a task again with other ones, after
+        // this operator has checked and signed it.
+        for task in tasks.iter().filter(|task| task.created_at != task.first_created_at).chain([newest]) {
+            if check_against_chain(ctx, task, self.keys.bls.scheme(), self.account).await.is_err() {
+                return Ok(BatchReply::Lacks(vec![task.spec.index]));
+            }
         }
         let statement = statement(ctx, &newest.spec, entries);
         let message = statement.ok_or_else(|| RequestCode::Malformed.error("the block number is too high"))?.digest();
@@ -155,9 +185,11 @@ mod tests {
     #[test]
     fn a_request_is_limited_in_tasks_and_digests() {
         let fits = |(tasks, digests)| {
-            is_within_limits(&vec![BatchEntry { task: (0, 0), digests: vec![B256::ZERO; digests] }; tasks])
+            let entry = |index| BatchEntry { task: (index, 0), digests: vec![B256::ZERO; digests] };
+            is_within_limits(&(0..tasks).map(entry).collect::<Vec<_>>())
         };
         assert_eq!([(1, 1), (64, 4), (1, 256)].map(fits), [true; 3]);
         assert_eq!([(0, 1), (1, 0), (65, 1), (64, 5)].map(fits), [false; 4]);
+        assert!(!is_within_limits(&vec![BatchEntry { task: (0, 0), digests: vec![B256::ZERO] }; 2]), "one task twice");
     }
 }

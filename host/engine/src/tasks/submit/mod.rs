@@ -17,7 +17,7 @@ use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
 use eigenshift_types::logic::SubmissionDecision;
-use eigenshift_types::{BlockRef, Outcome, TaskIndex};
+use eigenshift_types::{B256, BlockRef, Outcome, TaskIndex};
 use tokio::sync::watch;
 
 use crate::context::blocks::is_confirmed;
@@ -63,6 +63,7 @@ impl Submitter {
             state,
             call: None,
             has_failed_in_batch: false,
+            irreplaceable_batch: None,
         }
         .work(progress)
         .await;
@@ -82,6 +83,8 @@ struct Submission<'a> {
     /// The contract call that the plugin last returned.
     call: Option<AllowedCall>,
     has_failed_in_batch: bool,
+    /// A stuck batch that reverts now, or that this node cannot afford with a higher fee.
+    irreplaceable_batch: Option<B256>,
 }
 
 impl Submission<'_> {
@@ -188,7 +191,9 @@ impl Submission<'_> {
         let own = (self.index, task.assignment_epoch);
         let Some(nonce) = own_nonce(task).filter(|_| task.batch_size > 1) else { return vec![own] };
         let mut tasks: Vec<(TaskIndex, u64)> = self.ctx.ledger.read(|state| {
-            let others = state.unsettled_tasks().filter(|other| other.spec.index != self.index);
+            // A task that a reorg has restarted is open again. It keeps its intents, but its worker does not follow them.
+            let others =
+                state.unsettled_tasks().filter(|other| other.spec.index != self.index && other.phase != Phase::Open);
             let sharing = others.filter(|other| other.aggregator == task.aggregator && own_nonce(other) == Some(nonce));
             sharing.map(|other| (other.spec.index, other.assignment_epoch)).chain([own]).collect()
         });
@@ -205,7 +210,12 @@ impl Submission<'_> {
             expiry: ctx.setting(|settings| Some(settings.expiry)),
             final_attempt_lead_time: ctx.timeouts.final_call,
             grace: ctx.setting(|settings| settings.reassign_grace),
-            pending: task.intents.last().and_then(|latest| self.outbox.pending_tx(latest.tx)),
+            // Without the pending transaction, the rules replace it with the task's own call, as they do after a restart.
+            pending: task.intents.last().and_then(|latest| {
+                self.outbox
+                    .pending_tx(latest.tx)
+                    .filter(|pending| !(pending.is_stuck && self.irreplaceable_batch == Some(latest.tx)))
+            }),
             evicts_former_intents: ctx.setting(|settings| settings.ledger_version >= 4),
             shares_nonce_with_lower_task: self.tasks_with_same_nonce(task).iter().any(|(index, _)| *index < self.index),
         }
@@ -279,13 +289,17 @@ impl Submission<'_> {
         let previous_call = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
         let call = previous_call.or(self.call.take()).ok_or(SubmitError::NoCall)?;
         let index = self.index;
-        let tasks =
-            if call.is_batch() { self.tasks_with_same_nonce(task) } else { vec![(index, task.assignment_epoch)] };
+        let is_batch = call.is_batch();
+        let tasks = if is_batch { self.tasks_with_same_nonce(task) } else { vec![(index, task.assignment_epoch)] };
         match self.outbox.record_and_send(call, replaced, intent_for(tasks)).await {
             Ok(_) => {
                 self.state.reverted_since = None;
                 self.answers.submitted(index, None);
                 Ok(Step::Wait(WakeUp::Block))
+            }
+            Err(error) if is_batch && !error.is_transient() => {
+                self.irreplaceable_batch = task.intents.last().map(|latest| latest.tx);
+                Ok(Step::Wait(WakeUp::Retry))
             }
             Err(IntentError::Chain(Error::Reverted(data))) => {
                 let why = revert::explain(&data);
@@ -309,7 +323,8 @@ impl Submission<'_> {
             let is_own = self.is_own(task, intent);
             if receipt.success {
                 let is_unconfirmed = !is_confirmed(self.ctx, receipt.block).await?;
-                if is_unconfirmed && is_own {
+                // A batch succeeds even if the call of this task reverts.
+                if is_unconfirmed && is_own && task.batch_size <= 1 {
                     return Ok(Receipts::Unconfirmed);
                 }
                 // A malicious aggregator may have recorded a transaction that does something else.

@@ -16,24 +16,28 @@ use std::time::Duration;
 
 use eigenshift_aggregation::contract_parts;
 use eigenshift_chain::{Error, batch, revert};
-use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{BatchSettings, ProcessError, SubmissionDecision};
 use eigenshift_types::{Bytes, Certificate};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::context::AvsContext;
 use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox};
 use crate::tasks::common::batch_signer::{BatchEntry, BatchSigner, statement};
 use crate::tasks::common::errors::StepError;
 use crate::tasks::common::proofs::{logic_digest, proof, with_proof};
 use crate::tasks::submit::intent_for;
-use plan::{Candidate, Limits, due_batches, is_half_expired};
+use crate::tasks::submit::submission::expires_soon;
+use plan::{Candidate, Limits, due_batches};
 use round::{Round, RoundResult};
 
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
+/// A batch leaves at least this long before one of its answers would have to go alone.
+const ROUND_MARGIN: Duration = Duration::from_secs(2);
 /// An answer stops waiting this long before its question's deadline, in seconds.
 const DEADLINE_MARGIN_SECONDS: u64 = 30;
 
@@ -106,6 +110,13 @@ pub fn blocker(settings: &Settings) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Whether the last moment for sending a task's answer alone comes within `margin`, or within the task's age if that is shorter.
+fn expires_within(ctx: &AvsContext, task: &Task, expiry: Option<Expiry>, margin: Duration) -> bool {
+    let age = ctx.age(task.id());
+    let head = ctx.chain.heads().borrow().block.number;
+    expiry.is_some_and(|expiry| expires_soon(task, expiry, age + margin.min(age), head, ctx.timeouts.final_call))
 }
 
 /// What became of an answer that was offered for a batch.
@@ -201,6 +212,11 @@ impl Batcher {
             for batch in self.take_due(Limits { size: size as usize, span }) {
                 ctx.spawn(Arc::clone(self).send(batch));
             }
+            if expires_within(ctx, task, ctx.setting(|settings| Some(settings.expiry)), Duration::ZERO)
+                && outcome.is_empty()
+            {
+                return Batched::Alone;
+            }
             if let Some(outcome) = ctx.env.timeout(ctx.timeouts.tick, &mut outcome).await {
                 return if outcome.is_ok() { Batched::Sent } else { Batched::Alone };
             }
@@ -269,7 +285,8 @@ impl Batcher {
                 now >= *waits_until
                     // This includes a node that shuts down.
                     || !state.is_healthy(ctx.identity.node)
-                    || expiry.is_some_and(|expiry| is_half_expired(&task.spec, expiry, ctx.age(task.id()), head.block.number))
+                    || expiry.is_some_and(|expiry| expiry.is_half_over(task.spec.reference_block.number, ctx.age(task.id()), head.block.number))
+                    || expires_within(ctx, task, expiry, ROUND_MARGIN)
                     || state.is_past_deadline(task.spec.reference_time, head.timestamp.saturating_add(DEADLINE_MARGIN_SECONDS))
             };
             let candidates = waiting.iter().map(|answer| Candidate {

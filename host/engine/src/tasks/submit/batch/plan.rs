@@ -1,9 +1,7 @@
 //! Decides which waiting answers form a batch, and when it leaves. The functions here do no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use eigenshift_ledger::settings::Expiry;
 use eigenshift_types::{TaskIndex, TaskSpec};
 
 use crate::tasks::common::batch_signer::{MAX_DIGESTS, committee};
@@ -67,14 +65,6 @@ pub(super) fn due_batches(waiting: &[Candidate<'_>], limits: Limits) -> Vec<Vec<
         drafts.push((first, draft));
     }
     drafts.into_iter().filter(|(_, draft)| draft.must_leave).map(|(_, draft)| draft.positions).collect()
-}
-
-/// Whether half of a task's lifetime is over. The other half is kept for sending its answer alone, in case the batch fails.
-pub(super) fn is_half_expired(spec: &TaskSpec, expiry: Expiry, age: Duration, head: u64) -> bool {
-    match expiry {
-        Expiry::Ms(ms) => age >= Duration::from_millis(ms) / 2,
-        Expiry::Blocks(blocks) => head >= spec.reference_block.number.saturating_add(blocks / 2),
-    }
 }
 
 /// Chooses the operators that lack the fewest tasks, until they are enough to sign. Returns the tasks that any of them lacks. `lacks` is
@@ -145,14 +135,6 @@ mod tests {
         waiting[2].digests = 1;
         waiting[2].calldata_bytes = MAX_CALLDATA_BYTES - 300;
         assert_eq!(due_batches(&waiting, LIMITS), [[0, 1]]);
-    }
-
-    #[test]
-    fn an_answer_waits_for_at_most_half_of_its_lifetime() {
-        let spec = &specs(&[10])[0];
-        let by_time = |seconds| is_half_expired(spec, Expiry::Ms(60_000), Duration::from_secs(seconds), 0);
-        assert_eq!([29, 30].map(by_time), [false, true]);
-        assert_eq!([13, 14].map(|head| is_half_expired(spec, Expiry::Blocks(8), Duration::ZERO, head)), [false, true]);
     }
 
     #[test]
