@@ -5,33 +5,27 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, SolEvent, sol};
+use alloy_sol_types::{SolCall, SolEvent};
 use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::Intents;
 use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_ledger::{Command, Task};
 use eigenshift_node::local::setup;
+use eigenshift_types::B256;
 use eigenshift_types::logic::BatchSettings;
-use eigenshift_types::{B256, EventLog};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::adversary::batches::{self, Batch, Forgery};
 use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, until};
-use crate::contract::TaskAnswered;
-use crate::endpoint::Health;
+use crate::contract::{TaskAnswered, is_failed_call};
+use crate::endpoint::{Health, REPLACED_ONCE};
 use crate::questions::{Answered, Asked, Style, answerCall, askManyCall};
 use crate::registry;
 use crate::report::{fail, untested};
 use crate::scenarios::wait_for;
-
-sol! {
-    event BatchCallFailed(uint256 position);
-
-    function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
-}
 
 /// Scenarios and scripts whose names begin like this run with batches, even without `--batch`.
 pub const SCENARIO_PREFIX: &str = "batch-";
@@ -50,10 +44,6 @@ pub fn draw(seed: u64) -> BatchSettings {
 /// Returns the number of questions that arrive together. Without batches it is 1, and `dice` is not used.
 pub fn burst(cluster: &Cluster, dice: &Dice, one_in: u64) -> u32 {
     cluster.batch.filter(|_| dice.once_in(one_in)).map_or(1, |batch| 2 + dice.below(batch.size.into()) as u32)
-}
-
-pub fn is_failed_call(event: &EventLog) -> bool {
-    event.topics.first() == Some(&BatchCallFailed::SIGNATURE_HASH)
 }
 
 /// What the events of the AVS's contract say.
@@ -206,7 +196,6 @@ pub const CASES: &[Case] = &[
 const STAYS: &str = "a waiting batch stays with its aggregator";
 const GOES_ALONE: &str = "an answer that misses its batch goes alone";
 const SURVIVES_BAD_REPLIES: &str = "one member cannot spoil a batch";
-pub const REPLACED_ONCE: &str = "a stuck batch has one replacement at a time";
 
 pub fn find(name: &str) -> Option<&'static Case> {
     CASES.iter().find(|case| case.name == name)

@@ -20,6 +20,13 @@ sol! {
     function isAnswered(uint32 index) view returns (bool);
 }
 
+// `Batches.sol`, which both of the simulator's contracts inherit.
+sol! {
+    event BatchCallFailed(uint256 position);
+
+    function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
+}
+
 const CODE: &str = include_str!("../../../examples/price-oracle/contracts/out/PriceOracle.json");
 
 pub const FEED: B256 = B256::repeat_byte(0xfe);
@@ -44,6 +51,10 @@ pub async fn deploy(owner: &Setup<'_>, registry: Address) -> Result<Address, Err
     };
     owner.send(contract, feed.abi_encode()).await?;
     Ok(contract)
+}
+
+pub fn is_failed_call(event: &EventLog) -> bool {
+    event.topics.first() == Some(&BatchCallFailed::SIGNATURE_HASH)
 }
 
 pub fn create_task() -> Bytes {

@@ -14,8 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::batches::{REPLACED_ONCE, is_failed_call, submitBatchCall};
+use crate::contract::{is_failed_call, submitBatchCall};
 use crate::report::fail;
+
+pub const REPLACED_ONCE: &str = "a stuck batch has one replacement at a time";
 
 /// A batch is not replaced within this time of its signing. Nodes count a transaction as stuck after 15 seconds.
 const MIN_REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);

@@ -139,13 +139,12 @@ async fn a_response_beyond_the_threshold_is_verified_only_if_an_earlier_one_is_i
         assert!(jobs.try_recv().is_err(), "the last response waits for the verdict");
         aggregate();
         if !is_third_valid {
-            // One check of the first three, and one of the last.
-            jobs.recv().await.unwrap()();
-            jobs.recv().await.unwrap()();
+            // That job has also found the invalid signature. The next one checks the last response.
+            in_time(jobs.recv()).await.unwrap()();
         }
         let signers = cluster.signers(&quorums(&[67]), &certified(&mut events).await);
         assert_eq!(signers, [0, 1, if is_third_valid { 2 } else { 3 }]);
-        assert_eq!(last.await.unwrap() == Ok(Accepted::Counted), !is_third_valid);
+        assert_eq!(in_time(last).await.unwrap() == Ok(Accepted::Counted), !is_third_valid);
         assert!(jobs.try_recv().is_err());
         assert_eq!(env.clock.monotonic() - begin, ms(1), "nobody waits for the delay");
     }

@@ -214,9 +214,9 @@ fn a_task_without_progress_is_reassigned_after_a_timeout() {
 
 #[test]
 fn only_a_certified_answer_that_may_join_a_batch_gets_the_batchs_wait_before_it_is_reassigned() {
-    // With a short lifetime, the wait ends at half of it, plus the time for the last call.
+    // With a short lifetime, the wait ends at half of it.
     for (batch_size, is_certified, lifetime, seconds) in
-        [(16, true, 600, 25), (16, false, 600, 15), (0, true, 600, 15), (16, true, 30, 20)]
+        [(16, true, 600, 25), (16, false, 600, 15), (0, true, 600, 15), (16, true, 40, 20)]
     {
         let mut leader = Leader::with(|settings| {
             settings.ledger_version = 4;
