@@ -17,15 +17,18 @@ pub mod wasm;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use eigenshift_chain::source::SourceChain;
+use eigenshift_config::Cron;
 use eigenshift_types::logic::{
-    AggregateKey, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
     ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
     Trigger, TriggerPlan, Usage,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId};
 use futures::FutureExt;
 
 use signer::Signer;
@@ -105,6 +108,16 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
+    /// Which tasks applications may request. None if they may request none.
+    fn applications(&self) -> Option<ApplicationSettings> {
+        None
+    }
+
+    /// The other chains that the logic reads, or whose events create tasks.
+    fn source_chains(&self) -> &[Arc<SourceChain>] {
+        &[]
+    }
+
     /// The part that chooses the next leader or aggregator, if the AVS has one.
     fn rotation(&self) -> Option<&dyn Rotation> {
         None
@@ -145,11 +158,26 @@ pub struct Timer {
     pub every: Duration,
 }
 
+/// A timer whose slots do not follow a fixed period.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Schedule {
+    /// Fires at the times of a cron expression, in UTC. The slot is the Unix time of the firing, in seconds.
+    Cron { name: String, schedule: Cron },
+    /// Fires at each block of the AVS's chain whose number is a multiple of `every`. The slot is that number, divided by `every`.
+    Blocks { name: String, every: u64 },
+}
+
 /// Creates tasks from triggers. The leader calls it, and every operator calls it again to check a task's origin.
 #[async_trait]
 pub trait TaskSource: Send + Sync {
     /// Timers that every node has. The leader's own configuration may add more.
     fn timers(&self) -> Vec<Timer> {
+        Vec::new()
+    }
+
+    /// Cron and block schedules. They reach [`TaskSource::on_trigger`] as timers.
+    fn schedules(&self) -> Vec<Schedule> {
         Vec::new()
     }
 
@@ -163,6 +191,22 @@ pub trait TaskSource: Send + Sync {
 
     /// Turns a trigger into a plan. Chain reads see the state after `block`.
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError>;
+
+    /// Events of one of the [source chains](Callbacks::source_chains) that create tasks.
+    fn chain_event_filters(&self, _chain_id: u64) -> Vec<EventFilter> {
+        Vec::new()
+    }
+
+    /// Turns an event of a source chain into a plan, which must be to ignore it, or to create a task without an index. `block` is the
+    /// first block of the AVS's chain whose anchor includes the event.
+    async fn on_chain_event(
+        &self,
+        _block: BlockRef,
+        _chain_id: u64,
+        _event: &EventLog,
+    ) -> Result<TriggerPlan, CallError> {
+        Err(CallError::Unsupported)
+    }
 }
 
 /// Submits results on chain. Called at a task's aggregator.

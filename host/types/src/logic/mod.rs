@@ -71,6 +71,19 @@ impl Default for ObserveSettings {
     }
 }
 
+/// Which tasks applications may request through the operators' application listeners.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplicationSettings {
+    /// Maximum rate of such tasks, for the whole cluster: 1 to 60,000. Default: 60.
+    pub tasks_per_minute: u32,
+}
+
+impl Default for ApplicationSettings {
+    fn default() -> Self {
+        Self { tasks_per_minute: 60 }
+    }
+}
+
 /// How an aggregator combines answers into one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSettings {

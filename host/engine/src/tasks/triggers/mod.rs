@@ -98,29 +98,6 @@ pub(crate) async fn run(sources: TriggerSources) {
     }
 }
 
-/// Frees the timer slots (periods) that were given a task long before their start time, so that they can get a task when they are due. Only
-/// a Byzantine leader uses a slot that early.
-async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
-    let Some(now) = unix_ms else { return };
-    let after = now.saturating_add(MAX_EARLY_MS);
-    let is_early = |trigger: &TriggerId| trigger.begins_after(after);
-    if !ctx.ledger.read(|state| state.triggers.iter().chain(state.plans.keys()).any(is_early)) {
-        return;
-    }
-    ctx.counters.count("timer", "used-early");
-    tracing::warn!("a former leader used timer slots before their start time; the timers will still fire");
-    if let Err(error) = ctx.ledger.propose(&Command::FreeTimers { after }).await {
-        tracing::debug!("timer slots not released yet: {error}");
-    }
-}
-
-/// The active logic's timers, followed by this node's own. If names collide, the logic's timer wins.
-fn all_timers(mut timers: Vec<Timer>, own: &[Timer]) -> Vec<Timer> {
-    let names: BTreeSet<String> = timers.iter().map(|timer| timer.name.clone()).collect();
-    timers.extend(own.iter().filter(|timer| !names.contains(&timer.name)).cloned());
-    timers
-}
-
 /// The ledger state that triggers depend on. After the active plugin bundle or the membership changes, a trigger that created no task may
 /// succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -153,92 +130,5 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
         // These two occur before any call to the plugin or the chain, so a retry is cheap.
         TriggerError::NoRoom(_) | TriggerError::NotLeader => Some(tick),
         _ => Some(backoff.next()),
-    }
-}
-
-/// The leader's in-memory state for timer slots.
-struct TimerSlots {
-    /// Each timer's last slot that needs no further attempt, whether or not it created a task.
-    last_handled: BTreeMap<String, u64>,
-    /// Monotonic time of the next attempt, for timers that failed.
-    retry_at: BTreeMap<String, Duration>,
-    /// Whether, at the last check, a slot's task could not be created for lack of task capacity.
-    is_waiting_for_capacity: bool,
-    backoff: Backoff,
-}
-
-impl TimerSlots {
-    /// Creates a task for the timer's current slot, unless it already has one. Returns the delay until the next check.
-    async fn fire(
-        &mut self,
-        ctx: &AvsContext,
-        creator: &ConcurrentCreator,
-        timer: &Timer,
-        unix_ms: Option<u64>,
-    ) -> Duration {
-        let Some(unix_ms) = unix_ms else { return CLOCK_CHECK_INTERVAL };
-        let (slot, start, next) = slot_at(timer.every, unix_ms);
-        let now = ctx.now();
-        let id = TriggerId::Timer { name: timer.name.clone(), start };
-        // Another leader's clock may be a little ahead. All slots up to the last one that it used count as handled.
-        let (used, can_create) =
-            ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
-        if used || self.last_handled.get(&timer.name) == Some(&slot) {
-            return next;
-        }
-        if !can_create {
-            self.is_waiting_for_capacity = true;
-            return ctx.timeouts.tick;
-        }
-        if let Some(left) =
-            self.retry_at.get(&timer.name).and_then(|at| at.checked_sub(now)).filter(|left| !left.is_zero())
-        {
-            return left;
-        }
-        let trigger = Trigger::Timer { name: timer.name.clone(), slot };
-        let Some(created) = creator.create(ctx, id, trigger, None).await else { return next.min(RESULT_POLL_INTERVAL) };
-        if let Err(error) = created {
-            ctx.counters.count("timer", error.code());
-            if let Some(delay) = retry_delay(&error, ctx.timeouts.tick, &mut self.backoff) {
-                tracing::debug!(timer = timer.name, "no task for the timer yet: {error}");
-                self.retry_at.insert(timer.name.clone(), now + delay);
-                return delay;
-            }
-            tracing::warn!(timer = timer.name, slot, "no task for the timer: {error}");
-        }
-        self.backoff = Backoff::new(&ctx.timeouts);
-        self.last_handled.insert(timer.name.clone(), slot);
-        next
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_plugin_timer_overrides_a_node_timer_with_the_same_name() {
-        let timer = |name: &str, seconds| Timer { name: name.to_owned(), every: Duration::from_secs(seconds) };
-        let all = all_timers(vec![timer("price", 5)], &[timer("price", 9), timer("own", 7)]);
-        assert_eq!(all, [timer("price", 5), timer("own", 7)]);
-    }
-
-    #[test]
-    fn a_trigger_is_retried_after_the_plugins_delay_a_tick_or_a_backoff() {
-        let tick = Duration::from_millis(100);
-        let second = Duration::from_secs(1);
-        let mut backoff = Backoff::up_to(4 * second, &crate::Timeouts { retry_first: second, ..Default::default() });
-        let mut delay = |error| retry_delay(&error, tick, &mut backoff);
-        let wanted = |delay| TriggerError::Plugin(CallError::RetryAfter(delay));
-        assert_eq!(delay(wanted(Duration::ZERO)), Some(tick));
-        assert_eq!(delay(wanted(30 * second)), Some(30 * second));
-        assert_eq!(delay(wanted(3600 * second)), Some(MAX_RETRY_DELAY));
-        assert_eq!([TriggerError::NoRoom(second), TriggerError::NotLeader].map(&mut delay), [Some(tick); 2]);
-        let busy = || TriggerError::NotNow("busy".to_owned());
-        assert_eq!(
-            [busy(), busy(), busy(), busy()].map(&mut delay),
-            [1, 2, 4, 4].map(|seconds| Some(second * seconds))
-        );
-        assert_eq!(delay(TriggerError::Invalid("the same would fail again")), None);
     }
 }
