@@ -132,3 +132,27 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
         _ => Some(backoff.next()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_trigger_is_retried_after_the_plugins_delay_a_tick_or_a_backoff() {
+        let tick = Duration::from_millis(100);
+        let second = Duration::from_secs(1);
+        let mut backoff = Backoff::up_to(4 * second, &crate::Timeouts { retry_first: second, ..Default::default() });
+        let mut delay = |error| retry_delay(&error, tick, &mut backoff);
+        let wanted = |delay| TriggerError::Plugin(CallError::RetryAfter(delay));
+        assert_eq!(delay(wanted(Duration::ZERO)), Some(tick));
+        assert_eq!(delay(wanted(30 * second)), Some(30 * second));
+        assert_eq!(delay(wanted(3600 * second)), Some(MAX_RETRY_DELAY));
+        assert_eq!([TriggerError::NoRoom(second), TriggerError::NotLeader].map(&mut delay), [Some(tick); 2]);
+        let busy = || TriggerError::NotNow("busy".to_owned());
+        assert_eq!(
+            [busy(), busy(), busy(), busy()].map(&mut delay),
+            [1, 2, 4, 4].map(|seconds| Some(second * seconds))
+        );
+        assert_eq!(delay(TriggerError::Invalid("the same would fail again")), None);
+    }
+}
