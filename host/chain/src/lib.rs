@@ -9,6 +9,7 @@
 //! - [`wallet`]: an account whose key is in this process, and its key file.
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
+//! - [`source`]: a further chain that the AVS reads, and the block at which all operators read it.
 //! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
@@ -44,6 +45,7 @@ mod fees;
 pub mod registry;
 pub mod revert;
 pub mod signer;
+pub mod source;
 pub mod wallet;
 pub mod web3signer;
 

@@ -60,6 +60,7 @@ mod util;
 
 pub use avs::join::Urls;
 pub use avs::{AvsHandle, AvsOptions, HostServices};
+pub use chain::source_events::question_id as source_question_id;
 pub use context::Timeouts;
 pub use eigenshift_chain::RequestTotals;
 pub use eigenshift_ledger::command::{Publication, Shadow};

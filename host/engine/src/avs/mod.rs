@@ -9,6 +9,7 @@
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
 //! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
 //!   chain yet).
+//! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
@@ -19,6 +20,7 @@ mod leader_requests;
 pub mod questions;
 mod request_errors;
 mod retire;
+mod source_chains;
 mod start;
 pub mod statement;
 pub mod succession;

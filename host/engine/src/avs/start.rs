@@ -288,6 +288,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timers: options.timers,
         reorgs: reorg_signal,
     };
+    ctx.spawn_supervised(sources.clone(), triggers::source_chains::run);
     ctx.spawn_supervised(sources, triggers::run);
     ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
     ctx.spawn_supervised(queue, cursor::run);

@@ -6,7 +6,7 @@ use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Phase, Settings, State};
-use eigenshift_types::logic::{self, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
-use crate::logic::{Callbacks, catch_panic};
+use crate::logic::Callbacks;
 use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
+use crate::tasks::common::assess::{Assessment, assess, find_event, first_open, is_answered};
+use crate::tasks::common::feeds::{feeds, plan_event};
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;
@@ -190,7 +191,7 @@ impl AvsHandle {
         for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
             let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
-            match catch_panic(source.on_trigger(id.block(), &Trigger::Event(event))).await {
+            match plan_event(source, &event).await {
                 // The contract assigns the task indices.
                 Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
                 Err(error) if error.is_transient() => unreadable_question = Some((id, error)),
@@ -226,22 +227,27 @@ impl AvsHandle {
             open.count
         };
         let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
-        let filters = filters(ctx).await.map_err(RequestError::not_now)?;
-        let mut pager = Pager::default();
-        let mut from = queue.cursor.unwrap_or_default();
-        while from.block <= to && !filters.is_empty() {
-            let page = pager.read(&*ctx.chain, &filters, from, to).await.map_err(RequestError::not_now)?;
-            for event in page.events {
-                let id = QuestionId::of_event(&event);
-                let head = ctx.chain.heads().borrow().block;
-                if self.read(|state| state.intake(&id)) == Intake::New
-                    && (count >= MAX_LISTED
-                        || !matches!(assess(ctx, &event, head).await, Ok(Assessment::Unwanted | Assessment::Answered)))
-                {
-                    count = add(id);
+        for feed in feeds(ctx).await.map_err(RequestError::not_now)?.iter().filter(|feed| !feed.is_empty()) {
+            // A source chain that is down must not prevent the recovery. The successor reads its events from the cursor on.
+            let Ok(Some(to)) = feed.readable(&*ctx.chain, to).await else { continue };
+            let mut pager = Pager::default();
+            let mut from = queue.cursor.unwrap_or_default();
+            while from.block <= to {
+                let page = pager.read(&*ctx.chain, feed, from, to).await.map_err(RequestError::not_now)?;
+                for event in page.events {
+                    let head = ctx.chain.heads().borrow().block;
+                    if self.read(|state| state.intake(&event.id)) == Intake::New
+                        && (count >= MAX_LISTED
+                            || !matches!(
+                                assess(ctx, &event, head).await,
+                                Ok(Assessment::Unwanted | Assessment::Answered)
+                            ))
+                    {
+                        count = add(event.id);
+                    }
                 }
+                from = Position::start_of(page.last_block.saturating_add(1));
             }
-            from = Position::start_of(page.last_block.saturating_add(1));
         }
         Ok(last)
     }

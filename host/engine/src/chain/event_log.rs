@@ -1,14 +1,17 @@
-//! Reads contract events from this node's chain endpoint, one page at a time.
+//! Reads contract events from this node's chain endpoints, one page at a time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::{Chain, Error, LogFilter, Receipt};
+use eigenshift_chain::{Chain, Error, Receipt};
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::EventLog;
 use eigenshift_types::logic::EventFilter;
 use parking_lot::Mutex;
+
+use super::feed::{Event, Feed, read_logs};
+use super::source_events::{self, SourceReader, is_of_chain};
 
 /// Maximum number of blocks in one query.
 const MAX_SPAN_BLOCKS: u64 = 500;
@@ -25,41 +28,42 @@ const RECEIPT_LIFETIME: Duration = Duration::from_secs(2);
 
 /// All matching events from the query's start position to the end of `last_block`, in chain order.
 pub(crate) struct Page {
-    pub events: Vec<EventLog>,
+    pub events: Vec<Event>,
     pub last_block: u64,
 }
 
 /// Adapts the block range of a query to the density of events, down to a single block.
 pub(crate) struct Pager {
     span: u64,
+    source_reader: SourceReader,
 }
 
 impl Default for Pager {
     fn default() -> Self {
-        Self { span: MAX_SPAN_BLOCKS }
+        Self { span: MAX_SPAN_BLOCKS, source_reader: SourceReader::default() }
     }
 }
 
 impl Pager {
-    /// Reads the first page of events from `from` through block `to`, which must not precede `from`.
+    /// Reads the first page of events from `from` through block `to`, which must not precede `from` and must be [readable](Feed::readable).
     pub async fn read(
         &mut self,
         chain: &dyn Chain,
-        filters: &[EventFilter],
+        feed: &Feed,
         from: Position,
         to: u64,
     ) -> Result<Page, Error> {
         loop {
             let last_block = to.min(from.block.saturating_add(self.span - 1));
             let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
-            match read_all(chain, filters, from.block, last_block).await {
+            match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
                     if events.len() > 2 * PAGE_EVENTS {
                         self.span = half;
                     } else if events.len() < PAGE_EVENTS / 2 {
                         self.span = (self.span + self.span.div_ceil(4)).min(MAX_SPAN_BLOCKS);
                     }
-                    events.retain(|event| Position::of(event) >= from);
+                    events.retain(|event| event.id.position >= from);
                     return Ok(Page { events, last_block });
                 }
                 Err(Error::TooLarge { .. }) if last_block > from.block => self.span = half,
@@ -72,26 +76,35 @@ impl Pager {
             }
         }
     }
-}
 
-async fn read_all(chain: &dyn Chain, filters: &[EventFilter], from: u64, to: u64) -> Result<Vec<EventLog>, Error> {
-    let mut events = Vec::new();
-    for EventFilter { address, topics0 } in filters.iter().cloned() {
-        events.extend(chain.logs(&LogFilter { address, topics0, from, to }).await?);
+    async fn read_blocks(&mut self, chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Vec<Event>, Error> {
+        let Some(source) = &feed.source else {
+            return Ok(read_logs(chain, &feed.filters, from, to).await?.into_iter().map(Event::of_own_chain).collect());
+        };
+        let mut events = self.source_reader.read(chain, source, &feed.filters, from, to).await?;
+        events.sort_by_key(|event| event.id);
+        Ok(events)
     }
-    events.sort_by_key(Position::of);
-    events.dedup_by_key(|event| QuestionId::of_event(event));
-    Ok(events)
 }
 
-/// Whether any of `filters` matches `event`.
-pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
-    let from = event.block.number;
-    let to = event.block.number;
-    filters
-        .iter()
-        .cloned()
-        .any(|EventFilter { address, topics0 }| LogFilter { address, topics0, from, to }.matches(event))
+/// Reads several feeds as one.
+#[derive(Default)]
+pub(crate) struct MergedPager(BTreeMap<Option<u64>, Pager>);
+
+impl MergedPager {
+    /// Like [`Pager::read`]. The page ends where the shortest page of any feed does.
+    pub async fn read(&mut self, chain: &dyn Chain, feeds: &[Feed], from: Position, to: u64) -> Result<Page, Error> {
+        let mut last_block = to;
+        let mut events = Vec::new();
+        for feed in feeds.iter().filter(|feed| !feed.is_empty()) {
+            let page = self.0.entry(feed.chain_id()).or_default().read(chain, feed, from, last_block).await?;
+            last_block = page.last_block;
+            events.extend(page.events);
+        }
+        events.retain(|event| event.id.position.block <= last_block);
+        events.sort_by_key(|event| event.id);
+        Ok(Page { events, last_block })
+    }
 }
 
 /// Looks up individual events.
@@ -105,8 +118,30 @@ pub(crate) struct EventFinder {
 
 impl EventFinder {
     /// Returns an event if it is on the canonical chain. If the receipt of its transaction is unavailable, the event is found only if one
-    /// of `filters` matches it.
+    /// of `feeds` selects it.
     pub async fn find(
+        &self,
+        chain: &dyn Chain,
+        feeds: &[Feed],
+        id: &QuestionId,
+        now: Duration,
+    ) -> Result<Option<Event>, Error> {
+        let mut outcome = Ok(None);
+        for feed in feeds.iter().filter(|feed| is_of_chain(id.position.log_index, feed.chain_id())) {
+            let found = match &feed.source {
+                Some(source) => source_events::find(chain, source, &feed.filters, id).await,
+                None => self.find_log(chain, &feed.filters, id, now).await.map(|log| log.map(Event::of_own_chain)),
+            };
+            match found {
+                Ok(Some(event)) => return Ok(Some(event)),
+                Ok(None) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    async fn find_log(
         &self,
         chain: &dyn Chain,
         filters: &[EventFilter],
@@ -122,7 +157,7 @@ impl EventFinder {
         if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
             return Ok(None);
         }
-        Ok(read_all(chain, filters, block, block).await?.iter().find(is_wanted).cloned())
+        Ok(read_logs(chain, filters, block, block).await?.iter().find(is_wanted).cloned())
     }
 
     async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {

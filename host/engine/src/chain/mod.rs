@@ -1,4 +1,6 @@
 //! Cached reads of events and operator sets from this node's chain endpoints.
 
 pub(crate) mod event_log;
+pub(crate) mod feed;
 pub(crate) mod operator_sets;
+pub(crate) mod source_events;

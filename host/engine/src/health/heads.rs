@@ -74,6 +74,18 @@ impl Health {
         majority_head(join_all(heads).await)
     }
 
+    /// Whether a majority of voters can read a source chain for the timestamp `time` of the AVS's chain. This node counts as unable.
+    pub async fn majority_reads_source(&self, chain_id: u64, time: u64) -> bool {
+        let ctx = &self.ctx;
+        let voters = ctx.ledger.read(|state| state.voters.clone());
+        let body = requests::json(&(chain_id, time)).unwrap_or_default();
+        let replies = voters.iter().filter(|voter| **voter != ctx.identity.node).map(async |voter| {
+            let reply = ctx.group.ask(*voter, requests::READS_SOURCE, body.clone(), REPLY_TIMEOUT).await;
+            reply.is_ok_and(|reply| reply.as_ref() == b"true")
+        });
+        join_all(replies).await.into_iter().filter(|reads| *reads).count() * 2 > voters.len()
+    }
+
     /// Whether this node's chain lags behind the majority of voters. If so, data that is missing at its endpoint may still exist on chain.
     pub async fn is_behind(&self) -> bool {
         let majority = self.poll_majority_head().await;

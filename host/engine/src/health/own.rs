@@ -16,6 +16,8 @@ const READ_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChainRead {
     Events,
+    /// The events of the source chain with this id.
+    Source(u64),
     Operators,
 }
 

@@ -6,9 +6,11 @@
 //! - [`versions`]: the loaded versions, and the store that provides others.
 //! - [`observed`]: signed observations and their validation.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
-//! - `wasm`: implements the callbacks with a plugin. Needs the feature `wasm`.
+//! - `wasm`: implements the callbacks with a plugin, and `reader` serves its chain reads. Both need the feature `wasm`.
 
 pub mod observed;
+#[cfg(feature = "wasm")]
+mod reader;
 pub(crate) mod refusals;
 pub mod signer;
 pub mod versions;

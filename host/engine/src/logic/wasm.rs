@@ -1,26 +1,32 @@
 //! Implements the callbacks with a WebAssembly plugin.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use eigenshift_chain::{Chain, Error, LogFilter};
-use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, HostOptions, Plugin, manifest};
+use eigenshift_chain::source::SourceChain;
+use eigenshift_chain::Chain;
+use eigenshift_env::Clock;
+use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
 use eigenshift_types::logic::{
-    AggregateKey, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
     ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
     Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, U256};
 use tokio::sync::Semaphore;
 
+use super::reader::Reader;
 use super::signer::{DryRunSigner, Signer};
 use super::versions::ShadowLogic;
-use super::{Callbacks, Observer, OperatorDirectory, Rotation, TaskSource, TaskSubmission, Timer, answer};
+use super::{Callbacks, Observer, OperatorDirectory, Rotation, Schedule, TaskSource, TaskSubmission, Timer, answer};
 
 /// A plugin, the AVS it works for, and the chain it reads.
 pub struct WasmCallbacks {
     plugin: Plugin,
     service: Service,
+    chain: Arc<dyn Chain>,
+    sources: Vec<Arc<SourceChain>>,
     reader: Arc<dyn ChainReader>,
     /// Calls to `observe` may wait for a slow service, so their concurrency is limited to half of what an AVS's default call slots and
     /// memory allow.
@@ -35,7 +41,20 @@ impl WasmCallbacks {
         let slots =
             (memory_bytes_per_tenant / plugin.manifest().limits.memory_bytes.max(1)).min(slots_per_tenant.into());
         let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
-        Self { plugin, service, reader: Arc::new(Reader(chain)), observe_permits }
+        let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
+        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits }
+    }
+
+    /// Connects the source chains of the plugin's manifest to `endpoints`, which are keyed by chain id. Reads of a chain without an
+    /// endpoint are unavailable.
+    #[must_use]
+    pub fn with_source_chains(self, endpoints: &BTreeMap<u64, Arc<dyn Chain>>, clock: &Arc<dyn Clock>) -> Self {
+        let connect = |listed: &manifest::SourceChain| {
+            let chain = Arc::clone(endpoints.get(&listed.id)?);
+            Some(Arc::new(SourceChain::new(chain, listed.lag, listed.finalized, Arc::clone(clock))))
+        };
+        let sources: Vec<_> = self.plugin.manifest().chains.iter().filter_map(connect).collect();
+        Self { reader: Arc::new(Reader::new(Arc::clone(&self.chain), &sources)), sources, ..self }
     }
 }
 
@@ -97,6 +116,14 @@ impl Callbacks for WasmCallbacks {
 
     fn batch(&self) -> Option<BatchSettings> {
         self.plugin.manifest().batch
+    }
+
+    fn applications(&self) -> Option<ApplicationSettings> {
+        self.plugin.manifest().applications
+    }
+
+    fn source_chains(&self) -> &[Arc<SourceChain>] {
+        &self.sources
     }
 
     fn rotation(&self) -> Option<&dyn Rotation> {
@@ -162,9 +189,20 @@ impl TaskSource for WasmCallbacks {
     fn timers(&self) -> Vec<Timer> {
         let timer = |trigger: &manifest::Trigger| match trigger {
             manifest::Trigger::Timer { name, every } => Some(Timer { name: name.clone(), every: *every }),
-            manifest::Trigger::Event { .. } => None,
+            _ => None,
         };
         self.plugin.manifest().triggers.iter().filter_map(timer).collect()
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        let schedule = |trigger: &manifest::Trigger| match trigger {
+            manifest::Trigger::Cron { name, schedule } => {
+                Some(Schedule::Cron { name: name.clone(), schedule: schedule.clone() })
+            }
+            manifest::Trigger::Blocks { name, every } => Some(Schedule::Blocks { name: name.clone(), every: *every }),
+            _ => None,
+        };
+        self.plugin.manifest().triggers.iter().filter_map(schedule).collect()
     }
 
     /// Not reproducible if the manifest has configuration values, which each operator may override, or if instances are reused, because
@@ -180,7 +218,7 @@ impl TaskSource for WasmCallbacks {
             manifest::Trigger::Event { address, topics } => {
                 Some(EventFilter { address: *address, topics0: topics.clone() })
             }
-            manifest::Trigger::Timer { .. } => None,
+            _ => None,
         };
         let mut filters: Vec<EventFilter> = self.plugin.manifest().triggers.iter().filter_map(event).collect();
         for filter in self.plugin.event_filters(&self.service).await? {
@@ -193,6 +231,20 @@ impl TaskSource for WasmCallbacks {
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader)).await
+    }
+
+    fn chain_event_filters(&self, chain_id: u64) -> Vec<EventFilter> {
+        let event = |trigger: &manifest::Trigger| match trigger {
+            manifest::Trigger::ChainEvent { chain, address, topics } if *chain == chain_id => {
+                Some(EventFilter { address: *address, topics0: topics.clone() })
+            }
+            _ => None,
+        };
+        self.plugin.manifest().triggers.iter().filter_map(event).collect()
+    }
+
+    async fn on_chain_event(&self, block: BlockRef, chain_id: u64, event: &EventLog) -> Result<TriggerPlan, CallError> {
+        self.plugin.on_chain_event(&self.service, block, chain_id, event, Arc::clone(&self.reader)).await
     }
 }
 
@@ -228,66 +280,5 @@ impl OperatorDirectory for WasmCallbacks {
 
     async fn fetch_operator_url(&self, block: BlockRef, operator: Address) -> Result<Option<String>, CallError> {
         self.plugin.fetch_operator_url(&self.service, block, operator, Arc::clone(&self.reader)).await
-    }
-}
-
-/// Lets a plugin read the chain.
-struct Reader(Arc<dyn Chain>);
-
-fn read_error(error: Error) -> ChainReadError {
-    match error {
-        Error::Reverted(ref data) => ChainReadError::Reverted { data: data.clone(), why: error.to_string() },
-        Error::UnknownBlock(_) | Error::NotFinalized => ChainReadError::UnknownBlock,
-        Error::TooLarge { .. } | Error::InvalidInput(_) => ChainReadError::InvalidArgument(error.to_string()),
-        Error::Unusable(_) => ChainReadError::Unavailable(error.to_string()),
-        error if error.is_transient() => ChainReadError::Unavailable(error.to_string()),
-        error => ChainReadError::Other(error.to_string()),
-    }
-}
-
-impl Reader {
-    /// Returns the header of an ancestor of `bound`. A lookup by number returns only canonical blocks, so `bound` must be
-    /// canonical, too.
-    async fn ancestor(&self, number: u64, bound: BlockRef) -> Result<eigenshift_chain::Header, ChainReadError> {
-        let found = self.0.header_by_number(number).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?;
-        if !self.0.is_canonical(bound).await.map_err(read_error)? {
-            return Err(ChainReadError::UnknownBlock);
-        }
-        Ok(found)
-    }
-}
-
-#[async_trait]
-impl ChainReader for Reader {
-    async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
-        self.0.call(to, data, at.hash).await.map_err(read_error)
-    }
-
-    async fn logs(
-        &self,
-        address: Address,
-        topics0: &[B256],
-        from: u64,
-        to: u64,
-        bound: BlockRef,
-    ) -> Result<Vec<EventLog>, ChainReadError> {
-        let filter = LogFilter { address, topics0: topics0.to_vec(), from, to };
-        let logs = self.0.logs(&filter).await.map_err(read_error)?;
-        if !self.0.is_canonical(bound).await.map_err(read_error)? {
-            return Err(ChainReadError::UnknownBlock);
-        }
-        Ok(logs)
-    }
-
-    async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
-        let header = match number.filter(|number| *number != bound.number) {
-            Some(number) => self.ancestor(number, bound).await?,
-            None => self.0.header_by_hash(bound.hash).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?,
-        };
-        Ok(BlockHeader { block: header.block, timestamp: header.timestamp })
-    }
-
-    async fn at_number(&self, number: u64, bound: BlockRef) -> Result<BlockRef, ChainReadError> {
-        Ok(self.ancestor(number, bound).await?.block)
     }
 }

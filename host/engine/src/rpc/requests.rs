@@ -23,6 +23,8 @@ pub(crate) const DISK: &str = "disk";
 pub(crate) const REACHES: &str = "reaches";
 /// Asks for the number of the newest block that a member knows.
 pub(crate) const HEAD: &str = "head";
+/// Asks whether a member can read a source chain, given its id and a timestamp of the AVS's chain. Not supported before release 0.3.
+pub(crate) const READS_SOURCE: &str = "reads-source";
 /// Asks for a member's Unix time in milliseconds. Not supported by release 0.1.
 pub(crate) const TIME: &str = "time";
 /// Delivers a response to the task's aggregator.

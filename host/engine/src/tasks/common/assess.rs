@@ -4,14 +4,16 @@
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::logic::{self, Blame, CallError, EventFilter, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{BlockRef, EventLog};
+use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
+use eigenshift_types::BlockRef;
 
-use crate::chain::event_log::{OVERLAP, is_selected};
+use crate::chain::event_log::OVERLAP;
+use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::context::blocks::final_number;
 use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::feeds::{feeds, plan_event};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assessment {
@@ -25,26 +27,19 @@ pub(crate) enum Assessment {
     Transacts,
 }
 
-/// The active plugin's event filters.
-pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, StepError> {
-    let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
-    let Some(source) = logic.source() else { return Ok(Vec::new()) };
-    Ok(catch_panic(source.event_filters()).await?)
-}
-
 /// Returns an event if this node's RPC endpoint has it and it matches the active plugin's filters.
-pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, StepError> {
-    let filters = filters(ctx).await?;
-    let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await?;
-    Ok(event.filter(|event| is_selected(&filters, event)))
+pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<Event>, StepError> {
+    let feeds = feeds(ctx).await?;
+    let event = ctx.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?;
+    Ok(event.filter(|event| event.is_selected(&feeds)))
 }
 
 /// Asks the active plugin what an event needs, given the contract's state after the block `at`.
-pub(crate) async fn assess(ctx: &AvsContext, event: &EventLog, at: BlockRef) -> Result<Assessment, CallError> {
+pub(crate) async fn assess(ctx: &AvsContext, event: &Event, at: BlockRef) -> Result<Assessment, CallError> {
     let logic = ctx.active_logic().ok_or(CallError::Busy)?;
     let Some(source) = logic.source() else { return Ok(Assessment::Unwanted) };
-    Ok(match catch_panic(source.on_trigger(event.block, &Trigger::Event(event.clone()))).await {
-        Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, event.block, at).await? => {
+    Ok(match plan_event(source, event).await {
+        Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, event.id.block(), at).await? => {
             Assessment::Answered
         }
         Ok(TriggerPlan::Create(_)) => Assessment::Open,

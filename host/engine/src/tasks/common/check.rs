@@ -8,13 +8,13 @@ use eigenshift_chain::{Chain, Header};
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
-use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
 use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
 
-use crate::chain::event_log::is_selected;
 use crate::context::AvsContext;
-use crate::logic::{Callbacks, catch_panic};
+use crate::logic::Callbacks;
 use crate::tasks::common::complaints::complain;
+use crate::tasks::common::feeds::{feeds_of, plan_event};
 
 /// Why this node has no response to a task.
 pub(crate) enum NoResponse {
@@ -161,14 +161,14 @@ pub(crate) async fn task_of_event(
     }
     let source =
         logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
-    let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
-    let event = ctx.events.find(&*ctx.chain, &filters, &id, ctx.now()).await.map_err(NoResponse::later)?;
+    let feeds = feeds_of(ctx, logic).await.map_err(call_failed)?;
+    let event = ctx.events.find(&*ctx.chain, &feeds, &id, ctx.now()).await.map_err(NoResponse::later)?;
     let event =
         event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
-    if !is_selected(&filters, &event) {
+    if !event.is_selected(&feeds) {
         return Err(NoResponse::invalid(TASK_MISMATCH));
     }
-    match catch_panic(source.on_trigger(block, &Trigger::Event(event))).await {
+    match plan_event(source, &event).await {
         Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
         Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(TASK_MISMATCH)),
         Err(error) => Err(call_failed(error)),

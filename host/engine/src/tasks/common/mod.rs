@@ -4,6 +4,7 @@
 //! - [`duties`]: derives this node's duties from the ledger.
 //! - [`check`]: checks a task's block, operator set and event against this node's own RPC endpoint.
 //! - [`origin`]: checks that a task follows from its trigger.
+//! - [`feeds`]: the events that the logic subscribes to, on each chain.
 //! - [`assess`]: decides whether an event needs a task, and where the scan for questions starts.
 //! - [`observe`]: provides this operator's observations, and validates those in a task.
 //! - [`complaints`]: proposes complaints about the leader or an aggregator.
@@ -21,6 +22,7 @@ pub(crate) mod check;
 pub(crate) mod complaints;
 pub(crate) mod duties;
 pub(crate) mod errors;
+pub(crate) mod feeds;
 pub(crate) mod keys;
 pub(crate) mod new_certificates;
 pub(crate) mod observe;

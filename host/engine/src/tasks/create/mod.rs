@@ -28,10 +28,11 @@ use crate::chain::operator_sets::{self, TaskOperators};
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::health::{ChainRead, Health};
-use crate::logic::{Callbacks, catch_panic};
+use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
 use crate::tasks::common::assess::{block_time, is_answered_before};
+use crate::tasks::common::feeds::plan_trigger;
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::RecentTriggers;
 use crate::tasks::create::gather::{GatherError, gather};
@@ -183,6 +184,8 @@ pub(crate) struct TaskCreator {
     pub causes: Arc<RecentTriggers>,
     /// The term in which this node leads, provided that no event or timer is waiting for capacity. Otherwise none.
     idle_term: watch::Sender<Option<u64>>,
+    /// The source chains that have an event which is waiting for capacity.
+    waiting_sources: Arc<Mutex<BTreeSet<u64>>>,
     /// Whether the last task that this node created came from a request.
     last_was_request: Arc<AtomicBool>,
     /// Whether capacity for one task is reserved for the retry of a question (a contract event) in the [queue](crate::tasks::queue).
@@ -255,6 +258,7 @@ impl TaskCreator {
             fresh_head: Arc::default(),
             causes: Arc::default(),
             idle_term: watch::Sender::new(None),
+            waiting_sources: Arc::default(),
             last_was_request: Arc::default(),
             reserved: Arc::default(),
         }
@@ -262,6 +266,12 @@ impl TaskCreator {
 
     pub(crate) fn set_idle_term(&self, term: Option<u64>) {
         self.idle_term.send_if_modified(|idle_term| std::mem::replace(idle_term, term) != term);
+    }
+
+    pub(crate) fn set_source_waiting(&self, chain_id: u64, is_waiting: bool) {
+        let mut sources = self.waiting_sources.lock();
+        sources.remove(&chain_id);
+        sources.extend(is_waiting.then_some(chain_id));
     }
 
     /// Whether a manual request must let an event or timer go first. Any member may send requests, so while events or timers are waiting,
@@ -277,6 +287,7 @@ impl TaskCreator {
 
     fn has_waiting_triggers(&self) -> bool {
         *self.idle_term.borrow() != Some(self.ctx.group.leadership().borrow().term)
+            || !self.waiting_sources.lock().is_empty()
     }
 
     /// Whether an event, timer or request is waiting for capacity.
@@ -351,7 +362,19 @@ impl TaskCreator {
         block: Option<BlockRef>,
         timeout: Duration,
     ) -> Result<Triggered, TriggerError> {
-        let created = self.try_create(id, trigger, block, timeout).await;
+        self.create_from(id, trigger, None, block, timeout).await
+    }
+
+    /// Like [`TaskCreator::create`]. `chain_id` is the source chain of an event, and none for all other triggers.
+    pub async fn create_from(
+        &self,
+        id: &TriggerId,
+        trigger: &Trigger,
+        chain_id: Option<u64>,
+        block: Option<BlockRef>,
+        timeout: Duration,
+    ) -> Result<Triggered, TriggerError> {
+        let created = self.try_create(id, trigger, chain_id, block, timeout).await;
         // A non-archive endpoint has no state for older blocks.
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
         if block.is_none_or(|block| block.number >= oldest) {
@@ -368,6 +391,7 @@ impl TaskCreator {
         &self,
         id: &TriggerId,
         trigger: &Trigger,
+        chain_id: Option<u64>,
         block: Option<BlockRef>,
         timeout: Duration,
     ) -> Result<Triggered, TriggerError> {
@@ -383,7 +407,7 @@ impl TaskCreator {
         let logic = self.ctx.active_logic();
         let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
         let plan = match (logic.source(), trigger) {
-            (Some(source), _) => catch_panic(source.on_trigger(block, trigger)).await.map_err(TriggerError::Plugin)?,
+            (Some(source), _) => plan_trigger(source, block, trigger, chain_id).await.map_err(TriggerError::Plugin)?,
             (None, Trigger::Request(payload)) => {
                 TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
             }

@@ -137,7 +137,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
 async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, StepError> {
     let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
     let Some(event) = find_event(ctx, &id).await? else { return Ok(true) };
-    Ok(!matches!(assess(ctx, &event, event.block).await?, Assessment::Transacts))
+    Ok(!matches!(assess(ctx, &event, event.id.block()).await?, Assessment::Transacts))
 }
 
 /// Closes a plan. `approvals` holds the voters' signatures that one of its transactions is mined. If it is empty, none was mined, so the

@@ -18,10 +18,11 @@ use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests;
-use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
+use crate::tasks::common::assess::{Assessment, assess, block_time, find_event, is_answered};
 use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::check::{check_index, task_of_event};
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::feeds::feeds;
 use crate::tasks::common::proofs::certificates;
 
 /// Timeout for asking a member whether its plugin rejects a question.
@@ -86,7 +87,7 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepErr
     match chain.header_by_number(id.position.block).await? {
         Some(header) if header.block != id.block() => Ok(true),
         Some(_) => {
-            let found = ctx.events.find(chain, &filters(ctx).await?, id, ctx.now()).await?;
+            let found = ctx.events.find(chain, &feeds(ctx).await?, id, ctx.now()).await?;
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
         }
@@ -135,7 +136,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
                 let head = ctx.chain.heads().borrow().block;
                 Ok(assess(ctx, &event, head).await? == Assessment::Unwanted)
             }
-            None => Ok(ctx.events.find(&*ctx.chain, &[], id, ctx.now()).await?.is_some()),
+            None => Ok(ctx.events.find(&*ctx.chain, &feeds(ctx).await?, id, ctx.now()).await?.is_some()),
         },
     }
 }

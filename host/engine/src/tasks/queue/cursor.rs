@@ -7,15 +7,17 @@
 use std::sync::Arc;
 
 use eigenshift_ledger::State;
-use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, Position, QuestionId, QueueChange};
-use eigenshift_types::{BlockRef, EventLog};
+use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, Position, QueueChange};
+use eigenshift_types::BlockRef;
 
 use super::Queue;
-use crate::chain::event_log::{OVERLAP, Pager};
+use crate::chain::event_log::{MergedPager, OVERLAP};
+use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::context::blocks::final_number;
-use crate::tasks::common::assess::{Assessment, assess, block_time, filters, first_open};
+use crate::tasks::common::assess::{Assessment, assess, block_time, first_open};
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::feeds::feeds;
 use crate::telemetry::failures::Failures;
 
 /// Minimum number of blocks by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
@@ -28,7 +30,7 @@ pub(super) struct CursorProgress {
     position: Position,
     /// The ledger's count of released events (events allowed to get a new task) when `position` was verified.
     releases: u64,
-    pager: Pager,
+    pager: MergedPager,
 }
 
 /// Why a check stopped.
@@ -40,7 +42,7 @@ enum StopReason {
     /// An event's transaction or answer is not final yet.
     Pending,
     /// The ledger has no record of this question. The string says why it has no task.
-    Missed(QuestionId, String),
+    Missed(Box<Event>, String),
 }
 
 impl CursorProgress {
@@ -54,11 +56,11 @@ impl CursorProgress {
         if self.position >= target {
             return Ok(StopReason::Target);
         }
-        let page = self.pager.read(&*ctx.chain, &filters(ctx).await?, self.position, target.block).await?;
+        let page = self.pager.read(&*ctx.chain, &feeds(ctx).await?, self.position, target.block).await?;
         let mut at = None;
-        for event in page.events.iter().take_while(|event| Position::of(event) < target) {
-            self.position = Position::of(event);
-            let id = QuestionId::of_event(event);
+        for event in page.events.iter().take_while(|event| event.id.position < target) {
+            let id = event.id;
+            self.position = id.position;
             let lookup =
                 |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
             match ctx.ledger.read(lookup) {
@@ -79,8 +81,8 @@ impl CursorProgress {
 }
 
 /// Checks an event of which the ledger has no record. Returns none if the cursor may move past the event.
-async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<StopReason> {
-    let id = QuestionId::of_event(event);
+async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<StopReason> {
+    let id = event.id;
     let head = *ctx.chain.heads().borrow();
     let why = match assess(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
@@ -94,9 +96,9 @@ async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef)
     // event must not block the cursor forever.
     let limit = ctx.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
     let is_lost = !ctx.leads()
-        && block_time(ctx, event.block).await.is_ok_and(|asked_at| head.timestamp > asked_at.saturating_add(2 * limit));
+        && block_time(ctx, id.block()).await.is_ok_and(|asked_at| head.timestamp > asked_at.saturating_add(2 * limit));
     if !is_lost {
-        return Some(StopReason::Missed(id, why));
+        return Some(StopReason::Missed(Box::new(event.clone()), why));
     }
     ctx.counters.count("question", "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
@@ -147,12 +149,21 @@ pub(crate) async fn run(queue: Arc<Queue>) {
 /// Advances the cursor by at most one page. Returns whether it can advance further.
 async fn advance(queue: &Queue) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
-    if ctx.ledger.read(State::version) < 4 || filters(ctx).await?.is_empty() {
+    if ctx.ledger.read(State::version) < 4 {
+        return Ok(false);
+    }
+    let mut feeds = feeds(ctx).await?;
+    feeds.retain(|feed| !feed.is_empty());
+    if feeds.is_empty() {
         return Ok(false);
     }
     let last_final = final_number(&*ctx.chain).await?;
     // The margin covers endpoints that disagree on what is final.
-    let target = Position::start_of(last_final.saturating_sub(OVERLAP));
+    let mut target = Position::start_of(last_final.saturating_sub(OVERLAP));
+    // A source chain that is behind may still add events to later blocks.
+    for feed in &feeds {
+        target.block = feed.readable(&*ctx.chain, target.block).await?.unwrap_or_default();
+    }
     let from = first_open(ctx).await?;
     let is_worth_advancing = |to: Position| {
         let has_marks =
@@ -164,10 +175,10 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     }
     let mut progress = queue.progress.lock().await;
     let stop = progress.check(ctx, target, last_final).await?;
-    if let StopReason::Missed(id, why) = &stop
-        && queue.has_read(id)
+    if let StopReason::Missed(event, why) = &stop
+        && queue.has_read(event)
     {
-        queue.defer(*id, why);
+        queue.defer(event.id, why);
     }
     if is_worth_advancing(progress.position)
         && let Err(error) =

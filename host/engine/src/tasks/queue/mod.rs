@@ -30,6 +30,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
+use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::leader::approvals;
@@ -53,8 +54,8 @@ pub(crate) struct Queue {
     failed: Mutex<BTreeMap<QuestionId, String>>,
     /// Questions that have a running task, but that this node's plugin considers invalid or already answered.
     closing_hints: Mutex<BTreeSet<QuestionId>>,
-    /// This node has tried to create the tasks of all events before this position.
-    read_to: Mutex<Position>,
+    /// For each chain, this node has tried to create the tasks of all events before this position. The key is that of [`Event::chain_id`].
+    read_to: Mutex<BTreeMap<Option<u64>, Position>>,
     schedule: Mutex<Schedule>,
     /// The block number of the oldest waiting question, if this node's endpoints do not have the state at that block.
     unreadable: Mutex<Option<u64>>,
@@ -86,12 +87,12 @@ impl Queue {
         self.wake.notify_one();
     }
 
-    pub(super) fn note_read(&self, position: Position) {
-        *self.read_to.lock() = position;
+    pub(super) fn note_read(&self, chain_id: Option<u64>, position: Position) {
+        self.read_to.lock().insert(chain_id, position);
     }
 
-    fn has_read(&self, id: &QuestionId) -> bool {
-        id.position < *self.read_to.lock()
+    fn has_read(&self, event: &Event) -> bool {
+        self.read_to.lock().get(&event.chain_id).is_some_and(|read_to| event.id.position < *read_to)
     }
 
     pub(super) fn is_busy(&self) -> bool {

@@ -271,7 +271,10 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
         return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(ctx.timeouts.overdue * 5));
     }
     let created = match find_event(ctx, &id).await {
-        Ok(Some(event)) => creator.create(&trigger, &Trigger::Event(event), Some(id.block()), Duration::ZERO).await,
+        Ok(Some(event)) => {
+            let log = Trigger::Event(event.log);
+            creator.create_from(&trigger, &log, event.chain_id, Some(id.block()), Duration::ZERO).await
+        }
         Ok(None) => Err(TriggerError::NotNow("the leader's endpoint does not have its event".to_owned())),
         Err(error) => Err(TriggerError::not_now(error)),
     };

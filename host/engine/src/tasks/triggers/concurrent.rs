@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
+use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_capacity, has_capacity};
 
@@ -47,6 +48,23 @@ impl ConcurrentCreator {
         trigger: Trigger,
         block: Option<BlockRef>,
     ) -> Option<CreationResult> {
+        self.create_from(ctx, id, trigger, None, block).await
+    }
+
+    /// Like [`ConcurrentCreator::create`], for an event of any chain.
+    pub async fn create_for_event(&self, ctx: &AvsContext, event: &Event) -> Option<CreationResult> {
+        let id = event.id.trigger(ctx.service.chain_id);
+        self.create_from(ctx, id, Trigger::Event(event.log.clone()), event.chain_id, Some(event.id.block())).await
+    }
+
+    async fn create_from(
+        &self,
+        ctx: &AvsContext,
+        id: TriggerId,
+        trigger: Trigger,
+        chain_id: Option<u64>,
+        block: Option<BlockRef>,
+    ) -> Option<CreationResult> {
         let ended = self.started.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
         match ended {
             Some(Err(TryRecvError::Empty)) => return None,
@@ -57,7 +75,7 @@ impl ConcurrentCreator {
             None => {}
         }
         if ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) || !ctx.ledger.read(has_capacity) {
-            return Some(self.creator.create(&id, &trigger, block, Duration::ZERO).await);
+            return Some(self.creator.create_from(&id, &trigger, chain_id, block, Duration::ZERO).await);
         }
         let free = ctx.ledger.read(free_capacity);
         let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
@@ -70,7 +88,7 @@ impl ConcurrentCreator {
             let creator = self.creator.clone();
             started.insert(id.clone(), result);
             ctx.spawn(async move {
-                let created = creator.create(&id, &trigger, block, Duration::ZERO).await;
+                let created = creator.create_from(&id, &trigger, chain_id, block, Duration::ZERO).await;
                 if let Err(error @ TriggerError::NotObserved(_)) = &created {
                     tracing::warn!(trigger = ?id, "{error}");
                 }

@@ -1,21 +1,23 @@
-//! Scans the chain for events and creates their tasks. Runs on the leader.
+//! Scans one chain for events and creates their tasks. Runs on the leader. Block numbers are always those of the AVS's chain: the events
+//! of a source chain have a [position](crate::chain::source_events) there.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
-use eigenshift_ledger::{State, TriggerId};
-use eigenshift_types::logic::{Blame, CallError, EventFilter, Trigger};
-use eigenshift_types::{B256, EventLog};
+use eigenshift_ledger::State;
+use eigenshift_types::B256;
+use eigenshift_types::logic::{Blame, CallError};
 
 use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager};
+use crate::chain::feed::{Event, Feed};
 use crate::context::blocks::{confirmed_number, final_number};
 use crate::context::{AvsContext, Backoff};
 use crate::health::{ChainRead, Health};
-use crate::logic::catch_panic;
 use crate::tasks::common::assess::{first_open, window_floor};
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::feeds::feed_of;
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::tasks::queue::{MIN_CREATION_TIMEOUT, Queue};
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
@@ -41,7 +43,7 @@ const MAX_CONCURRENT_RETRIES: usize = 2;
 
 /// An event whose task cannot be created now. Times are monotonic.
 struct WaitingEvent {
-    event: EventLog,
+    event: Event,
     since: Duration,
     next_try: Duration,
     /// Why the last attempt failed. None during the first attempt.
@@ -72,6 +74,8 @@ enum NextStep {
 /// The leader's progress through the chain's events. A backlog stays on chain: only one page is held in memory.
 pub(crate) struct Events {
     queue: Arc<Queue>,
+    /// The source chain. None for the AVS's own chain.
+    chain_id: Option<u64>,
     /// The term in which this node leads.
     term: u64,
     /// Set if scanned blocks may have been reorged, or scanned by other leaders.
@@ -82,15 +86,15 @@ pub(crate) struct Events {
     withheld: Option<u64>,
     /// Whether the last scan stopped at an event for lack of task capacity.
     pub is_waiting_for_capacity: bool,
-    /// The digest of a plugin bundle, and its cached event filters.
-    filters: Option<(B256, Vec<EventFilter>)>,
+    /// The digest of a plugin bundle, and its cached feed, if it has one for this chain.
+    feed: Option<(B256, Option<Feed>)>,
     pager: Pager,
     /// The first block that this node has not read yet.
     cursor: u64,
     /// Blocks before this one are not rescanned, because they have too many events.
     repeat_from: u64,
     /// The events of the last page that are not handled yet.
-    unread: VecDeque<EventLog>,
+    unread: VecDeque<Event>,
     /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
@@ -100,15 +104,16 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub fn new(queue: Arc<Queue>, backoff: Backoff) -> Self {
+    pub fn new(queue: Arc<Queue>, chain_id: Option<u64>, backoff: Backoff) -> Self {
         Self {
             queue,
+            chain_id,
             term: 0,
             must_rewind: true,
             releases: 0,
             withheld: None,
             is_waiting_for_capacity: false,
-            filters: None,
+            feed: None,
             pager: Pager::default(),
             cursor: 0,
             repeat_from: 0,
@@ -125,12 +130,12 @@ impl Events {
         if std::mem::replace(&mut self.term, term) == term {
             return;
         }
-        let first_unread = self.unread.front().map_or(self.cursor, |event| event.block.number);
-        self.withheld = backlog.oldest_withheld().filter(|block| *block < first_unread);
+        let first_unread = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
+        self.withheld = backlog.oldest_withheld(self.chain_id).filter(|block| *block < first_unread);
         // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. This matters under
         // load, when the leader may change after every task.
         self.must_rewind |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
-        health.record_read(ChainRead::Events, None);
+        health.record_read(self.chain_id.map_or(ChainRead::Events, ChainRead::Source), None);
     }
 
     pub fn on_reorg(&mut self) {
@@ -140,28 +145,28 @@ impl Events {
     }
 
     pub fn wants_blocks(&self) -> bool {
-        self.filters.as_ref().is_some_and(|(_, filters)| !filters.is_empty())
+        self.feed.as_ref().is_some_and(|(_, feed)| feed.is_some())
     }
 
     /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
     pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, StepError> {
         self.is_waiting_for_capacity = false;
-        let known = self.filters.take();
+        let known = self.feed.take();
         let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
-        let Some(source) = logic.source() else { return Ok(None) };
+        if logic.source().is_none() {
+            return Ok(None);
+        }
         let digest = logic.bundle_digest();
-        let filters = match known {
-            Some((of, filters)) if of == digest => filters,
+        let feed = match known {
+            Some((of, feed)) if of == digest => feed,
             known => {
                 // The rest of the page was read with other filters.
                 self.must_rewind |= known.is_some();
-                catch_panic(source.event_filters()).await?
+                feed_of(ctx, logic.as_ref(), self.chain_id).await?
             }
         };
-        self.filters = Some((digest, filters.clone()));
-        if filters.is_empty() {
-            return Ok(None);
-        }
+        self.feed = Some((digest, feed.clone()));
+        let Some(feed) = feed else { return Ok(None) };
         let releases = ctx.ledger.read(|state| state.queue.releases);
         if self.must_rewind || (releases != self.releases && self.unread.is_empty()) {
             self.rewind(ctx, releases).await?;
@@ -170,17 +175,19 @@ impl Events {
             self.is_waiting_for_capacity = true;
             return Ok(Some(delay));
         }
-        let has_more = !self.unread.is_empty() || self.read(ctx, &filters).await?;
+        let has_more = !self.unread.is_empty() || self.read(ctx, &feed).await?;
         let delay = self.create_tasks(ctx, creator).await;
-        let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), Position::of);
-        self.queue.note_read(self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
+        let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), |event| event.id.position);
+        self.queue.note_read(self.chain_id, self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
         self.backoff = Backoff::new(&ctx.timeouts);
         Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
     }
 
     /// Reads the next page. Returns whether confirmed blocks follow it.
-    async fn read(&mut self, ctx: &AvsContext, filters: &[EventFilter]) -> Result<bool, StepError> {
-        let newest = confirmed_number(ctx).await?;
+    async fn read(&mut self, ctx: &AvsContext, feed: &Feed) -> Result<bool, StepError> {
+        let confirmed = confirmed_number(ctx).await?;
+        let Some(confirmed) = confirmed.filter(|confirmed| *confirmed >= self.cursor) else { return Ok(false) };
+        let newest = feed.readable(&*ctx.chain, confirmed).await?;
         let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
         let first = |state: &State| {
             let start_block = state.cluster.as_ref().map_or(0, |cluster| cluster.start_block);
@@ -191,7 +198,7 @@ impl Events {
         if from.block > newest {
             return Ok(false);
         }
-        let page = self.pager.read(&*ctx.chain, filters, from, newest).await?;
+        let page = self.pager.read(&*ctx.chain, feed, from, newest).await?;
         let next = page.last_block.saturating_add(1);
         if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
             self.repeat_from = next;
@@ -206,7 +213,7 @@ impl Events {
     async fn create_tasks(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
         let mut handled = 0;
         while let Some(event) = self.unread.front().cloned() {
-            let id = QuestionId::of_event(&event);
+            let id = event.id;
             let now = ctx.now();
             if !self.waiting.contains_key(&id) && self.is_new(ctx, &id) {
                 if handled >= MAX_BATCH {
@@ -310,7 +317,7 @@ impl Events {
         now.saturating_sub(waiting.since) >= MIN_CREATION_TIMEOUT
             && final_number(&*ctx.chain)
                 .await
-                .is_ok_and(|last| waiting.event.block.number < last.saturating_sub(OVERLAP))
+                .is_ok_and(|last| waiting.event.id.position.block < last.saturating_sub(OVERLAP))
     }
 
     fn drop_event(&mut self, counters: &Counters, id: QuestionId, why: &TriggerError) {
@@ -320,15 +327,12 @@ impl Events {
         self.ignored.insert(id);
     }
 
-    /// Reports a scan's outcome to `health`, and returns the delay until the next scan. A node whose scans fail for several seconds steps
-    /// down as leader.
+    /// Counts a failed scan, and returns the delay until the next scan.
     pub fn record_scan_result(
         &mut self,
         ctx: &AvsContext,
-        health: &Health,
         scanned: Result<Option<Duration>, StepError>,
     ) -> Option<Duration> {
-        health.record_read(ChainRead::Events, scanned.as_ref().err().map(ToString::to_string).as_deref());
         self.failures.record(&ctx.counters, ctx.now(), &scanned);
         scanned.unwrap_or_else(|_| {
             ctx.counters.count("event-scan", "failed");
@@ -341,7 +345,7 @@ impl Events {
         let last_final = final_number(&*ctx.chain).await?;
         let oldest_waiting_block =
             self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
-        let read = self.unread.front().map_or(self.cursor, |event| event.block.number);
+        let read = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
         let (version, event_block) = ctx.ledger.read(|state| (state.version(), state.event_block));
         self.cursor = if version < 4 {
             // All earlier blocks were read by this node, or by the leader that created the last event's task.
@@ -366,10 +370,10 @@ impl Events {
         creator: &ConcurrentCreator,
         waiting: &mut WaitingEvent,
     ) -> NextStep {
-        let block = waiting.event.block;
-        let id = QuestionId::of_event(&waiting.event);
-        let trigger = TriggerId::of_event(ctx.service.chain_id, &waiting.event);
-        let created = creator.create(ctx, trigger.clone(), Trigger::Event(waiting.event.clone()), Some(block)).await;
+        let id = waiting.event.id;
+        let block = id.block();
+        let trigger = id.trigger(ctx.service.chain_id);
+        let created = creator.create_for_event(ctx, &waiting.event).await;
         let error = match created {
             None => return NextStep::Gathering,
             Some(Ok(Triggered::Ignored { reason })) => {

@@ -1,32 +1,33 @@
 //! The leader's loop over timers and contract events. It passes each trigger to [`create`](super::create).
 //!
 //! # Layout
-//! - this file: the loop, and timers.
-//! - `events`: scans the chain for events.
+//! - this file: the loop.
+//! - `timers`: timers and schedules.
+//! - `events`: scans one chain for events. [`source_chains`]: a further loop for each source chain.
 //! - `concurrent`: creates tasks in the background while their observations are gathered.
 
 mod concurrent;
 mod events;
+pub(crate) mod source_chains;
+mod timers;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::{Command, State, TriggerId};
+use eigenshift_ledger::State;
 use eigenshift_types::B256;
-use eigenshift_types::logic::{CallError, Trigger};
+use eigenshift_types::logic::CallError;
 use tokio::sync::watch;
 
 use crate::context::{AvsContext, Backoff};
-use crate::health::Health;
+use crate::health::{ChainRead, Health};
 use crate::logic::Timer;
 use crate::replication::ledger::LedgerClient;
-use crate::tasks::common::origin::MAX_EARLY_MS;
-use crate::tasks::common::slots::{CLOCK_CHECK_INTERVAL, newest_slot, slot_at};
-use crate::tasks::create::{TaskCreator, TriggerError, has_capacity};
+use crate::tasks::create::{TaskCreator, TriggerError};
 use crate::tasks::queue::Queue;
-use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::tasks::triggers::concurrent::ConcurrentCreator;
 use crate::tasks::triggers::events::Events;
+use crate::tasks::triggers::timers::Timers;
 use crate::tasks::verify::backlog::Backlog;
 
 /// Maximum delay between two attempts for a trigger.
@@ -55,13 +56,8 @@ pub(crate) async fn run(sources: TriggerSources) {
     let mut heads = ctx.chain.heads();
     let mut changes = ctx.ledger.changes();
     let mut reorgs = reorgs.subscribe();
-    let mut events = Events::new(queue, Backoff::new(&ctx.timeouts));
-    let mut slots = TimerSlots {
-        last_handled: BTreeMap::new(),
-        retry_at: BTreeMap::new(),
-        is_waiting_for_capacity: false,
-        backoff: Backoff::new(&ctx.timeouts),
-    };
+    let mut events = Events::new(queue, None, Backoff::new(&ctx.timeouts));
+    let mut timers = Timers::new(timers, &ctx.timeouts);
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
         events.lead(ctx, health, &backlog, term);
@@ -72,26 +68,22 @@ pub(crate) async fn run(sources: TriggerSources) {
         heads.mark_unchanged();
         let known = ctx.ledger.read(TriggerInputs::of);
         health.compare_clocks().await;
-        free_timers(ctx, health.agreed_time()).await;
         let scanned = events.scan(ctx, &creator).await;
-        let mut delay = events.record_scan_result(ctx, health, scanned);
-        let logic = ctx.active_logic();
-        let logic_timers = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
-        slots.is_waiting_for_capacity = false;
-        for timer in &all_timers(logic_timers.unwrap_or_default(), &timers) {
-            let next = slots.fire(ctx, &creator, timer, health.agreed_time()).await;
-            delay = Some(delay.map_or(next, |delay| delay.min(next)));
-        }
-        request_creator
-            .set_idle_term(Some(term).filter(|_| !events.is_waiting_for_capacity && !slots.is_waiting_for_capacity));
+        // A node whose scans fail for several seconds steps down as leader.
+        health.record_read(ChainRead::Events, scanned.as_ref().err().map(ToString::to_string).as_deref());
+        let next_scan = events.record_scan_result(ctx, scanned);
+        let next_timer = timers.fire_all(ctx, &creator, health).await;
+        let delay = next_scan.into_iter().chain(next_timer).min();
+        let is_waiting = events.is_waiting_for_capacity || timers.is_waiting_for_capacity();
+        request_creator.set_idle_term(Some(term).filter(|_| !is_waiting));
         tokio::select! {
-            changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
+            changed = heads.changed(), if events.wants_blocks() || timers.wants_blocks() => if changed.is_err() { return },
             Ok(()) = reorgs.changed() => events.on_reorg(),
             changed = known.changed(&ctx.ledger, &mut changes) => {
                 if changed.is_none() {
                     return;
                 }
-                slots.retry_at.clear();
+                timers.retry_now();
             }
             () = ctx.env.clock.sleep(delay.unwrap_or_default()), if delay.is_some() => {}
         }

@@ -2,21 +2,23 @@
 //! it withholds the task for one of them. Runs on every member.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::logic::EventFilter;
-use eigenshift_types::{BlockRef, EventLog};
+use eigenshift_types::BlockRef;
 use parking_lot::Mutex;
 
 use crate::chain::event_log::{OVERLAP, Pager};
+use crate::chain::feed::{Event, Feed};
+use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
-use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
+use crate::tasks::common::assess::{Assessment, assess, block_time, find_event, first_open, window_floor};
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::feeds::{feed_of, for_each_source};
 use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
 use crate::telemetry::failures::Failures;
 
@@ -42,10 +44,22 @@ struct Questions {
     counted: BTreeMap<u64, usize>,
 }
 
+/// The backlogs of all chains.
 pub(crate) struct Backlog {
     audit: Arc<Audit>,
+    /// Keyed by [`Event::chain_id`]. An entry lives as long as its loop.
+    chains: Mutex<BTreeMap<Option<u64>, Weak<ChainBacklog>>>,
+}
+
+/// The backlog of one chain.
+struct ChainBacklog {
+    audit: Arc<Audit>,
+    /// The source chain. None for the AVS's own chain.
+    chain_id: Option<u64>,
     /// Lock order: never read the ledger while holding this.
     known: Mutex<Questions>,
+    /// Why the last scan failed.
+    scan_failure: Mutex<Option<String>>,
 }
 
 /// State that the scan loop keeps between checks.
@@ -63,32 +77,67 @@ struct ScanState {
 
 impl Backlog {
     pub fn new(audit: Arc<Audit>) -> Self {
-        Self { audit, known: Mutex::default() }
+        Self { audit, chains: Mutex::default() }
     }
 
     /// The approximate number of questions that the ledger does not know yet, and the timestamp of the oldest.
     pub fn size(&self, state: &State) -> (usize, Option<u64>) {
+        let chains: Vec<_> = self.chains.lock().values().filter_map(Weak::upgrade).collect();
+        let sizes: Vec<_> = chains.iter().map(|chain| chain.size(state)).collect();
+        (sizes.iter().map(|(count, _)| count).sum(), sizes.iter().filter_map(|(_, oldest)| *oldest).min())
+    }
+
+    /// The block of a chain's oldest event that a leader may have withheld. When this node becomes the leader, it scans from there.
+    pub(crate) fn oldest_withheld(&self, chain_id: Option<u64>) -> Option<u64> {
+        self.of_chain(chain_id)?.oldest_withheld()
+    }
+
+    /// Why this node's last scan of a source chain failed.
+    pub(crate) fn scan_failure(&self, chain_id: u64) -> Option<String> {
+        self.of_chain(Some(chain_id))?.scan_failure.lock().clone()
+    }
+
+    fn of_chain(&self, chain_id: Option<u64>) -> Option<Arc<ChainBacklog>> {
+        self.chains.lock().get(&chain_id)?.upgrade()
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(self.run_chain(None), for_each_source(&self.audit.ctx, |chain_id| self.run_chain(Some(chain_id))));
+    }
+
+    async fn run_chain(&self, chain_id: Option<u64>) {
+        let audit = Arc::clone(&self.audit);
+        let chain = Arc::new(ChainBacklog { audit, chain_id, known: Mutex::default(), scan_failure: Mutex::default() });
+        self.chains.lock().insert(chain_id, Arc::downgrade(&chain));
+        chain.run().await;
+    }
+}
+
+impl ChainBacklog {
+    fn size(&self, state: &State) -> (usize, Option<u64>) {
         let known = self.known.lock();
         let watched = || known.watched.iter().filter(|(id, _)| state.intake(id) == Intake::New);
         // Tasks are created in chain order, so the ledger's latest mark (its record of a handled event) shows the progress since the last
         // scan.
-        let (block, _, _) = state.queue.marks.last().copied().unwrap_or_default();
-        let handled =
-            if known.counted.contains_key(&block) { state.queue.marks.range((block, 0, 0)..).count() } else { 0 };
+        let marks_from = |block: u64| {
+            state.queue.marks.range((block, 0, 0)..).filter(|(_, log_index, _)| is_of_chain(*log_index, self.chain_id))
+        };
+        let last_mark = known.counted.keys().next().and_then(|first| marks_from(*first).next_back());
+        let (block, _, _) = last_mark.copied().unwrap_or_default();
+        let handled = if known.counted.contains_key(&block) { marks_from(block).count() } else { 0 };
         let counted: usize = known.counted.range(block..).map(|(_, count)| count).sum();
         let oldest = known.watched.values().next().filter(|_| counted > handled);
         let oldest = watched().map(|(_, watched)| watched).next().or(oldest);
         (watched().count() + counted.saturating_sub(handled), oldest.map(|watched| watched.time))
     }
 
-    /// The block of the oldest event that a leader may have withheld. When this node becomes the leader, it scans from there.
-    pub(crate) fn oldest_withheld(&self) -> Option<u64> {
+    fn oldest_withheld(&self) -> Option<u64> {
         let ids: Vec<QuestionId> = self.known.lock().watched.keys().copied().collect();
         let is_new = |state: &State| ids.iter().find(|id| state.intake(id) == Intake::New).map(|id| id.position.block);
         self.audit.ctx.ledger.read(is_new)
     }
 
-    pub async fn run(self: Arc<Self>) {
+    async fn run(&self) {
         let ctx = &self.audit.ctx;
         let mut scan_state = ScanState::default();
         let mut check_failures = Failures::new("backlog-failure", "questions not compared with the ledger");
@@ -100,13 +149,17 @@ impl Backlog {
             check_failures.record(&ctx.counters, ctx.now(), &checked);
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
             if has_space || ctx.now() >= scan_state.next_scan {
-                if let Err(error) = self.check_anchor(&mut scan_state.anchor).await {
+                if self.chain_id.is_none()
+                    && let Err(error) = self.check_anchor(&mut scan_state.anchor).await
+                {
                     tracing::debug!("the block before the cursor is not readable: {error}");
                 }
                 let has_more = self.scan(&mut scan_state).await;
                 scan_failures.record(&ctx.counters, ctx.now(), &has_more);
-                scan_state.next_scan =
-                    ctx.now() + if matches!(has_more, Ok(true)) { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
+                *self.scan_failure.lock() = has_more.as_ref().err().map(ToString::to_string);
+                // The status of a source chain shows a failure until the next scan.
+                let is_due = has_more.unwrap_or(self.chain_id.is_some());
+                scan_state.next_scan = ctx.now() + if is_due { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
             }
         }
     }
@@ -187,16 +240,17 @@ impl Backlog {
     /// Reads the events since the last scan. Returns whether there are more.
     async fn scan(&self, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
-        let filters = filters(ctx).await?;
-        if filters.is_empty() {
+        let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
+        let Some(feed) = feed_of(ctx, logic.as_ref(), self.chain_id).await? else {
             *self.known.lock() = Questions::default();
             return Ok(false);
-        }
+        };
         let newest = match ctx.setting(|settings| settings.confirmations) {
             Some(blocks) => ctx.chain.heads().borrow().block.number.checked_sub(blocks),
             None => confirmed_number(ctx).await?,
         };
-        let Some(to) = newest else { return Ok(false) };
+        let Some(newest) = newest else { return Ok(false) };
+        let Some(to) = feed.readable(&*ctx.chain, newest).await? else { return Ok(false) };
         let (version, cursor) = ctx.ledger.read(|state| (state.version(), state.queue.cursor));
         let from = match scan_state.position {
             Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
@@ -208,9 +262,9 @@ impl Backlog {
         for _ in 0..MAX_PAGES {
             let is_full = self.known.lock().watched.len() >= MAX_WATCHED;
             let has_more = if is_full {
-                self.count(&filters, to, scan_state).await?
+                self.count(&feed, to, scan_state).await?
             } else {
-                self.watch(&filters, to, scan_state).await?
+                self.watch(&feed, to, scan_state).await?
             };
             if !has_more {
                 return Ok(false);
@@ -220,14 +274,14 @@ impl Backlog {
     }
 
     /// Reads a page, and watches its questions up to [`MAX_WATCHED`]. Returns whether there is more to read.
-    async fn watch(&self, filters: &[EventFilter], to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
+    async fn watch(&self, feed: &Feed, to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let Some(from) = scan_state.position.filter(|from| from.block <= to) else { return Ok(false) };
-        let page = scan_state.pager.read(&*ctx.chain, filters, from, to).await?;
+        let page = scan_state.pager.read(&*ctx.chain, feed, from, to).await?;
         let mut position = Position::start_of(page.last_block.saturating_add(1));
-        let mut rest: &[EventLog] = &[];
+        let mut rest: &[Event] = &[];
         for (at, event) in page.events.iter().enumerate() {
-            let id = QuestionId::of_event(event);
+            let id = event.id;
             if self.known.lock().watched.len() >= MAX_WATCHED {
                 position = id.position;
                 rest = page.events.get(at..).unwrap_or_default();
@@ -235,7 +289,7 @@ impl Backlog {
             }
             if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
                 let deadline = Deadline::after(ctx.timeouts.overdue / 2, ctx.now());
-                let watched = WatchedQuestion { time: block_time(ctx, event.block).await?, deadline };
+                let watched = WatchedQuestion { time: block_time(ctx, id.block()).await?, deadline };
                 self.known.lock().watched.insert(id, watched);
             }
         }
@@ -246,26 +300,26 @@ impl Backlog {
     }
 
     /// Counts the events of the next page. Returns whether there is more to read.
-    async fn count(&self, filters: &[EventFilter], to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
+    async fn count(&self, feed: &Feed, to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let from = Position::start_of(scan_state.uncounted).max(scan_state.position.unwrap_or_default());
         if from.block > to || self.known.lock().counted.len() >= MAX_COUNTED_BLOCKS {
             return Ok(false);
         }
-        let page = scan_state.pager.read(&*self.audit.ctx.chain, filters, from, to).await?;
+        let page = scan_state.pager.read(&*self.audit.ctx.chain, feed, from, to).await?;
         self.note_counts(&page.events, from.block..=page.last_block);
         scan_state.uncounted = page.last_block.saturating_add(1);
         Ok(page.last_block < to)
     }
 
     /// Replaces the event counts for a range of blocks.
-    fn note_counts(&self, events: &[EventLog], blocks: impl std::ops::RangeBounds<u64>) {
+    fn note_counts(&self, events: &[Event], blocks: impl std::ops::RangeBounds<u64>) {
         let counted = &mut self.known.lock().counted;
         counted.retain(|block, _| !blocks.contains(block));
-        events.iter().for_each(|event| *counted.entry(event.block.number).or_default() += 1);
+        events.iter().for_each(|event| *counted.entry(event.id.position.block).or_default() += 1);
     }
 }
 
-async fn is_wanted(ctx: &AvsContext, event: &EventLog) -> bool {
+async fn is_wanted(ctx: &AvsContext, event: &Event) -> bool {
     let head = ctx.chain.heads().borrow().block;
     matches!(assess(ctx, event, head).await, Ok(Assessment::Open | Assessment::Transacts))
 }

@@ -1,0 +1,91 @@
+//! Serves a plugin's reads of the AVS's chain and of its source chains.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use eigenshift_chain::source::SourceChain;
+use eigenshift_chain::{Chain, Error, LogFilter};
+use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
+
+pub(super) struct Reader {
+    chain: Arc<dyn Chain>,
+    /// The source chains, each with its own reader.
+    sources: Vec<(Arc<SourceChain>, Arc<dyn ChainReader>)>,
+}
+
+fn read_error(error: Error) -> ChainReadError {
+    match error {
+        Error::Reverted(ref data) => ChainReadError::Reverted { data: data.clone(), why: error.to_string() },
+        Error::UnknownBlock(_) | Error::NotFinalized => ChainReadError::UnknownBlock,
+        Error::TooLarge { .. } | Error::InvalidInput(_) => ChainReadError::InvalidArgument(error.to_string()),
+        Error::Unusable(_) => ChainReadError::Unavailable(error.to_string()),
+        error if error.is_transient() => ChainReadError::Unavailable(error.to_string()),
+        error => ChainReadError::Other(error.to_string()),
+    }
+}
+
+impl Reader {
+    pub fn new(chain: Arc<dyn Chain>, sources: &[Arc<SourceChain>]) -> Self {
+        let with_reader = |source: &Arc<SourceChain>| {
+            let chain = source.chain().for_plugin().unwrap_or_else(|| Arc::clone(source.chain()));
+            let reader: Arc<dyn ChainReader> = Arc::new(Self::new(chain, &[]));
+            (Arc::clone(source), reader)
+        };
+        Self { chain, sources: sources.iter().map(with_reader).collect() }
+    }
+
+    /// Returns the header of an ancestor of `bound`. A lookup by number returns only canonical blocks, so `bound` must be
+    /// canonical, too.
+    async fn ancestor(&self, number: u64, bound: BlockRef) -> Result<eigenshift_chain::Header, ChainReadError> {
+        let found = self.chain.header_by_number(number).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?;
+        if !self.chain.is_canonical(bound).await.map_err(read_error)? {
+            return Err(ChainReadError::UnknownBlock);
+        }
+        Ok(found)
+    }
+}
+
+#[async_trait]
+impl ChainReader for Reader {
+    async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
+        self.chain.call(to, data, at.hash).await.map_err(read_error)
+    }
+
+    async fn logs(
+        &self,
+        address: Address,
+        topics0: &[B256],
+        from: u64,
+        to: u64,
+        bound: BlockRef,
+    ) -> Result<Vec<EventLog>, ChainReadError> {
+        let filter = LogFilter { address, topics0: topics0.to_vec(), from, to };
+        let logs = self.chain.logs(&filter).await.map_err(read_error)?;
+        if !self.chain.is_canonical(bound).await.map_err(read_error)? {
+            return Err(ChainReadError::UnknownBlock);
+        }
+        Ok(logs)
+    }
+
+    async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
+        let header = match number.filter(|number| *number != bound.number) {
+            Some(number) => self.ancestor(number, bound).await?,
+            None => self.chain.header_by_hash(bound.hash).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?,
+        };
+        Ok(BlockHeader { block: header.block, timestamp: header.timestamp })
+    }
+
+    async fn at_number(&self, number: u64, bound: BlockRef) -> Result<BlockRef, ChainReadError> {
+        Ok(self.ancestor(number, bound).await?.block)
+    }
+
+    async fn source(&self, chain_id: u64, bound: BlockRef) -> Result<(Arc<dyn ChainReader>, BlockRef), ChainReadError> {
+        let (source, reader) = self.sources.iter().find(|(source, _)| source.id() == chain_id).ok_or_else(|| {
+            ChainReadError::Unavailable(format!("this node has no `[[avs.chain]]` with `id = {chain_id}`"))
+        })?;
+        let time = self.header(None, bound).await?.timestamp;
+        let anchor = source.anchor(time).await.map_err(|error| ChainReadError::Unavailable(error.to_string()))?;
+        Ok((Arc::clone(reader), anchor.ok_or(ChainReadError::UnknownBlock)?.block))
+    }
+}
