@@ -33,6 +33,9 @@ pub struct Options {
     /// Submit answers in batches, whose size and wait the seed chooses
     #[arg(long, conflicts_with = "versions")]
     batch: bool,
+    /// Ask most questions on a second chain, which has its own faults
+    #[arg(long, conflicts_with_all = ["versions", "batch"])]
+    source_chain: bool,
     /// Run only this seed
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
@@ -98,6 +101,7 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     let default_nodes = match (has_adversary, has_outages) {
         (true, _) => 4 + 3 * u64::from(seed % 5 == 4),
         (_, true) => 4,
+        _ if options.source_chain => 4,
         _ => nodes(seed),
     };
     run.arg("--nodes").arg(options.nodes.unwrap_or(default_nodes).to_string());
@@ -106,6 +110,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     }
     if options.batch {
         run.arg("--batch");
+    }
+    if options.source_chain {
+        run.arg("--source-chain");
     }
     if has_adversary {
         run.arg("--adversary");
@@ -214,8 +221,8 @@ const NEW_SEEDS: u64 = 6;
 /// The same for ECDSA. Four consecutive seeds cover faults, the adversary and outages.
 const FIXED_ECDSA_SEEDS: u64 = 4;
 const NEW_ECDSA_SEEDS: u64 = 2;
-/// The seeds with batches are fixed. They use ECDSA, which is faster.
-const BATCH_SEEDS: u64 = 4;
+/// The seeds with batches, and those with a source chain, are fixed. They use ECDSA, which is faster.
+const FEATURE_SEEDS: u64 = 4;
 
 /// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
 /// build would take longer than it saves on these seeds.
@@ -229,17 +236,19 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())?;
     println!("sim: ECDSA seeds 0 to {}, and {first} to {}", FIXED_ECDSA_SEEDS - 1, first + NEW_ECDSA_SEEDS - 1);
     check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())?;
-    println!("sim: ECDSA seeds 0 to {} with batches", BATCH_SEEDS - 1);
-    check(&program, 0..BATCH_SEEDS, &Options { batch: true, ..Options::ecdsa() })
+    println!("sim: ECDSA seeds 0 to {} with batches, and with a source chain", FEATURE_SEEDS - 1);
+    check(&program, 0..FEATURE_SEEDS, &Options { batch: true, ..Options::ecdsa() })?;
+    check(&program, 0..FEATURE_SEEDS, &Options { source_chain: true, ..Options::ecdsa() })
 }
 
 /// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then, in
-/// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, and 300 with both.
+/// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, 300 with both, and 1,000 with a source chain.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })?;
     command(workspace, &Options { seeds: 300, ..Options::ecdsa() })?;
     command(workspace, &Options { seeds: 1_000, batch: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 300, batch: true, ..Options::ecdsa() })
+    command(workspace, &Options { seeds: 300, batch: true, ..Options::ecdsa() })?;
+    command(workspace, &Options { seeds: 1_000, source_chain: true, ..Options::default() })
 }

@@ -16,13 +16,13 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
-use eigenshift_types::{Address, B256, EventLog, NodeId, OperatorSet, Outcome};
+use eigenshift_types::{Address, B256, BlockRef, EventLog, NodeId, OperatorSet, Outcome};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::batches;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
-use crate::questions::{self, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
+use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
 
 /// The reason text in every command of a malicious member.
@@ -43,10 +43,13 @@ const MAX_LAG: Duration = Duration::from_secs(4);
 
 #[derive(Clone)]
 pub struct Question {
+    /// For a question of the source chain, the block and the log index are its position on the AVS's chain.
     pub event: EventLog,
     pub request: Request,
     /// Timestamp of the event's block.
     pub time: u64,
+    /// The block of the source chain in which the question was asked.
+    pub source_block: Option<BlockRef>,
 }
 
 impl Question {
@@ -134,18 +137,33 @@ impl Checker {
         furthest.map(|avs: AvsHandle| avs.read(read))
     }
 
+    pub fn is_finishing(&self) -> bool {
+        self.is_finishing.load(Ordering::Relaxed)
+    }
+
     fn is_attacked(&self) -> bool {
         self.honest.len() < self.cluster.operators.len()
     }
 
     /// Asks `many` questions in one transaction, with the bits of `kind` set in their numbers. Returns the first number.
+    /// If there is a source chain, most questions are asked there.
     pub async fn ask(&self, kind: u64, many: u32) -> u64 {
+        let is_elsewhere = self.cluster.source.as_ref().is_some_and(|source| !source.dice.once_in(4));
+        self.ask_on(if is_elsewhere { kind | ELSEWHERE } else { kind }, many).await
+    }
+
+    /// Like [`Self::ask`], on the chain that `kind` selects.
+    pub async fn ask_on(&self, kind: u64, many: u32) -> u64 {
         let cluster = &self.cluster;
+        let (chain, contract) = match cluster.source.as_ref().filter(|_| kind & ELSEWHERE != 0) {
+            Some(source) => (&source.chain, source.contract),
+            None => (&cluster.chain, cluster.service.service_manager),
+        };
         let mut next = self.next_number.lock().await;
         let first = *next | kind;
         *next += u64::from(many);
-        let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-        if let Err(error) = owner.send(cluster.service.service_manager, askManyCall { first, many }.abi_encode()).await
+        let owner = setup(chain, &cluster.env, &cluster.owner);
+        if let Err(error) = owner.send(contract, askManyCall { first, many }.abi_encode()).await
         {
             tracing::info!("no question: {error}");
         }
@@ -154,7 +172,7 @@ impl Checker {
 
     async fn keep_asking(self: Arc<Self>, dice: Dice) {
         let longest = Duration::from_secs(if self.is_attacked() { 15 } else { 50 });
-        while !self.is_finishing.load(Ordering::Relaxed) {
+        while !self.is_finishing() {
             self.ask(0, batches::burst(&self.cluster, &dice, 3)).await;
             sleep(dice.between(Duration::from_secs(3), longest)).await;
         }
@@ -198,11 +216,15 @@ impl Checker {
         let cluster = &self.cluster;
         let before = self.record();
         let chain = &cluster.chain;
-        let head = cluster.chain.head().await?.block;
+        let header = cluster.chain.head().await?;
+        let head = header.block;
         let mut record = Record { operators: before.operators.clone(), ..Record::default() };
         if record.operators.is_none() {
             let settings = &cluster.settings;
             record.operators = Some(registry::operators(chain, settings.registry, settings.curve, &[0], head).await?);
+        }
+        if let Some(source) = &cluster.source {
+            record.questions = source.questions(chain, header, &before).await?;
         }
         let filter =
             LogFilter { address: cluster.service.service_manager, topics0: Vec::new(), from: 0, to: head.number };
@@ -212,7 +234,7 @@ impl Checker {
                     Some(known) => known.time,
                     None => chain.header_by_hash(event.block.hash).await?.map_or(0, |header| header.timestamp),
                 };
-                record.questions.push(Question { event, request, time });
+                record.questions.push(Question { event, request, time, source_block: None });
             } else if let Some(response) = questions::answered(&event) {
                 let question = record.questions.iter().find(|known| known.request.index == response.question);
                 if question.is_none_or(|question| questions::value(&question.request) != response.value) {
@@ -280,7 +302,7 @@ impl Checker {
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
         drop(self.next_number.lock().await);
-        sleep(BLOCK_INTERVAL * 3).await;
+        sleep(BLOCK_INTERVAL * 3 + self.cluster.source.as_ref().map_or(Duration::ZERO, |source| source.lag * 2)).await;
         until("each question gets its answer", DRAIN_TIMEOUT, || {
             let record = self.record();
             let closed = self.closed.lock().clone();
@@ -429,14 +451,14 @@ impl Checker {
             let own = self.cluster.truth.digests_of(&operator.id().to_string());
             let has_signed = |digest: B256| own.contains(&self.cluster.signed_digest(digest).to_string());
             for (digest, request) in digests.iter().filter(|(digest, _)| has_signed(**digest)) {
-                if record.questions.iter().all(|question| question.request != *request) {
+                let Some(question) = record.questions.iter().find(|question| question.request == *request) else {
                     fail(
                         "honest operators sign only what was asked",
                         format_args!("{} has signed {request:?}", operator.number),
                     );
-                }
+                };
                 let was_open_at_loss = loss.without_guard.contains(&operator.number)
-                    && u64::from(request.createdBlock) <= loss.block
+                    && question.event.block.number <= loss.block
                     && !loss.answered.contains(&request.index);
                 if signed.insert((operator.number, request), digest).is_some() && !was_open_at_loss {
                     fail(

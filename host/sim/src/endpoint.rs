@@ -39,6 +39,8 @@ pub enum Health {
     Dead,
     /// It lags by this many blocks.
     Behind(u64),
+    /// It has no block after this one.
+    Frozen(u64),
     /// Its latest blocks are on another fork, without transactions or events.
     Wrong(u64),
     /// The account cannot pay for transactions.
@@ -197,6 +199,7 @@ impl Endpoint {
         let head = self.chain.heads().borrow().block.number;
         Ok(match self.health()? {
             Health::Behind(blocks) | Health::Wrong(blocks) => head.saturating_sub(blocks),
+            Health::Frozen(last) => head.min(last),
             _ => head,
         })
     }

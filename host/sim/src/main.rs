@@ -11,6 +11,7 @@
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
+//! - `source_chain`: the second chain of a run with `--source-chain`, its faults and its scenarios.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
@@ -41,6 +42,7 @@ mod rotations;
 mod rounds;
 mod scenarios;
 mod settings;
+mod source_chain;
 mod statements;
 mod storm;
 mod truth;
@@ -57,6 +59,7 @@ use eigenshift_types::logic::BatchSettings;
 
 use adversary::scripts;
 use cluster::{Attack, Cluster, Features, Kind};
+use questions::Style;
 use scenarios::{SCENARIOS, Scenario};
 use truth::Truth;
 
@@ -66,6 +69,8 @@ struct Options {
     scheme: Scheme,
     /// Whether answers go on chain in batches.
     batch: bool,
+    /// Whether questions also come from a second chain.
+    source_chain: bool,
     /// The scenario to run instead of random faults.
     scenario: Option<(&'static str, Scenario)>,
     /// Whether to run malicious members instead of random faults.
@@ -94,7 +99,8 @@ impl Options {
     fn command(&self, nodes: u64) -> String {
         let scheme = if self.scheme == Scheme::Ecdsa { " --scheme ecdsa" } else { "" };
         let batch = if self.batch { " --batch" } else { "" };
-        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme}{batch} --verbose", self.seed)
+        let source_chain = if self.source_chain { " --source-chain" } else { "" };
+        format!("cargo xtask sim --seed {} --nodes {nodes}{scheme}{batch}{source_chain} --verbose", self.seed)
     }
 
     fn batch_settings(&self) -> Option<BatchSettings> {
@@ -110,6 +116,7 @@ fn options() -> Option<Options> {
         nodes: 3,
         scheme: Scheme::default(),
         batch: false,
+        source_chain: false,
         scenario: None,
         adversary: false,
         outages: false,
@@ -136,12 +143,13 @@ fn options() -> Option<Options> {
             }
             "--scenario" => {
                 let name = arguments.next()?;
-                let cases = batches::CASES.iter().map(|case| case.name);
+                let cases = batches::CASES.iter().map(|case| case.name).chain(source_chain::NAMES);
                 options.script =
                     scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
                 options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
                 options.script.or(options.scenario.map(|(name, _)| name))?;
             }
+            "--source-chain" => options.source_chain = true,
             "--batch" => options.batch = true,
             "--adversary" => options.adversary = true,
             "--outages" => options.outages = true,
@@ -160,7 +168,8 @@ fn options() -> Option<Options> {
             _ => return None,
         }
     }
-    Some(options)
+    options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_chain::SCENARIO_PREFIX));
+    Some(options).filter(|options| !(options.source_chain && options.batch))
 }
 
 /// Simulates one cluster with malicious members, or with outages. Returns what the run prints.
@@ -176,23 +185,35 @@ async fn attack(options: &Options) -> String {
     let world = World::rough(seed);
     let truth = Truth::default();
     let dice = Dice::new(seed ^ 0xbad);
-    let how = options.script.map_or_else(
-        || if options.outages { "--outages" } else { "--adversary" }.to_owned(),
-        |name| format!("--scenario {name}"),
-    );
-    let name = format!("{} {how}", options.command(nodes));
+    let how = match options.script {
+        Some(name) => format!(" --scenario {name}"),
+        None if options.outages => " --outages".to_owned(),
+        None if options.adversary => " --adversary".to_owned(),
+        None => String::new(),
+    };
+    let name = format!("{}{how}", options.command(nodes));
     recorder::start(name, &world, &truth, false, options.verbose);
     let (attack, tactics) = options.script.and_then(scripts::find).unzip();
-    let drawn = || options.outages.then(|| outages::draw(&dice));
+    // The cluster numbers the tasks of a source chain's events.
+    let style = options.source_chain.then_some(Style::ClusterNumbered);
+    let drawn = || options.outages.then(|| outages::draw(&dice, style));
     let (honest, outages) = options.script.and_then(outages::find).or_else(drawn).unzip();
-    let attack = attack.or(honest).or(case.map(batches::Case::cluster)).unwrap_or_else(|| Attack::draw(&dice));
-    let features = Features { observes: false, batch: options.batch_settings() };
+    let has_only_faults = options.source_chain && !options.adversary && attack.is_none() && honest.is_none();
+    let attack = match attack.or(honest).or(case.map(batches::Case::cluster)) {
+        Some(attack) => attack,
+        None if has_only_faults => source_chain::cluster(options.script.is_some(), &dice),
+        None => Attack::draw(&dice),
+    };
+    let attack = style.map_or(attack, |style| Attack { style, version: 4, ..attack });
+    let features =
+        Features { observes: false, batch: options.batch_settings(), has_source_chain: options.source_chain };
     let cluster =
         Cluster::start(Kind::Attacked(attack), options.scheme, features, seed, nodes, world.clone(), truth).await;
     tracing::info!("{attack:?}, {:?}", cluster.settings);
     let summary = match (case, outages) {
         (Some(case), _) => case.run(&cluster).await,
         (None, Some(outages)) => outages::run(&cluster, &dice, &outages).await,
+        (None, None) if has_only_faults => source_chain::run(&cluster, &dice, options.script).await,
         (None, None) => adversary::run(&cluster, &dice, tactics).await,
     };
     let summary = format!("{summary}{}", batches::summary(&cluster).await);
@@ -204,7 +225,7 @@ async fn attack(options: &Options) -> String {
 
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
-    if options.adversary || options.outages || options.script.is_some() {
+    if options.adversary || options.outages || options.source_chain || options.script.is_some() {
         return attack(options).await;
     }
     let measures = options.rounds.or(options.rotation).is_some();
@@ -235,7 +256,7 @@ async fn simulate(options: &Options) -> String {
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
     let observes = options.observes || is_about_observations || (is_storm && options.seed % 5 == 4);
-    let features = Features { observes, batch: options.batch_settings() };
+    let features = Features { observes, batch: options.batch_settings(), has_source_chain: false };
     let cluster = Cluster::start(kind, options.scheme, features, options.seed, nodes, world.clone(), truth).await;
     if options.rounds.is_some() {
         return rounds::count(&cluster).await;
@@ -262,7 +283,7 @@ async fn simulate(options: &Options) -> String {
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

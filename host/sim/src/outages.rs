@@ -16,6 +16,7 @@ use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, Order, until};
 use crate::endpoint::Health;
 use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS, URGENT};
 use crate::report::{fail, untested};
+use crate::source_chain;
 use crate::storm::{any, isolate, leader, seconds};
 
 /// The maximum number of events in an endpoint's reply, unless they are all in one block.
@@ -100,8 +101,8 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
 }
 
 /// Draws a cluster and its outages.
-pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
-    let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
+pub fn draw(dice: &Dice, style: Option<Style>) -> (Attack, Vec<Outage>) {
+    let style = style.unwrap_or_else(|| Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores));
     let cluster = Attack {
         observes: dice.once_in(3),
         retention: if dice.once_in(2) { 8 } else { 1024 },
@@ -128,7 +129,9 @@ pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
 /// Runs the outages. Returns a summary.
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> String {
     cluster.operators.iter().for_each(|operator| operator.endpoint.limit_logs(MAX_LOGS));
+    cluster.source.iter().for_each(|source| source.limit_logs(MAX_LOGS));
     let checker = Checker::start(cluster, &[], dice).await;
+    source_chain::keep_failing(cluster, &checker);
     checker.until_all_vote().await;
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     for outage in outages {
@@ -140,7 +143,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
     checker.finish().await
 }
 
-async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
+pub async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
     let Some(victim) = any(cluster, dice).filter(|_| happens) else { return };
     sleep(seconds(dice, 20)).await;
     match dice.below(6) {
@@ -270,9 +273,10 @@ async fn miss_window(cluster: &Cluster, checker: &Checker) {
     }
 }
 
-async fn answers_soon(checker: &Checker, rule: &'static str) {
+/// Asks a question on the AVS's own chain, which must be answered soon.
+pub async fn answers_soon(checker: &Checker, rule: &'static str) {
     let start = Instant::now();
-    let number = checker.ask(0, 1).await;
+    let number = checker.ask_on(0, 1).await;
     let is_open = || {
         let record = checker.record();
         let is_asked = record.questions.iter().any(|question| question.request.number == number);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use async_trait::async_trait;
 use eigenshift_chain::deploy::Setup;
+use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::{Chain, Error, LogFilter};
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::signer::Signer;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::report::fail;
+use crate::source_chain::Source;
 
 sol! {
     #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +40,8 @@ sol! {
 
 const CODE: &str = include_str!("../contracts/out/Questions.json");
 
+/// A question with this bit in its number is asked on the source chain.
+pub const ELSEWHERE: u64 = 1 << 58;
 /// The contract accepts the answer to a question with this bit in its number only for 40 blocks.
 pub const URGENT: u64 = 1 << 59;
 /// Bits in a question's number that select how the logic treats it.
@@ -118,6 +122,8 @@ pub struct Answerer {
     pub service: Arc<Mutex<Service>>,
     /// For each question, the end of the retry delay that this process has requested.
     pub delays: Mutex<BTreeMap<Request, Instant>>,
+    /// The source chain, and this process's view of it.
+    pub source: Option<(Arc<Source>, Arc<SourceChain>)>,
 }
 
 impl Answerer {
@@ -136,6 +142,16 @@ impl Answerer {
                 Err(CallError::RetryAfter(RETRY_DELAY))
             }
             Service::Up | Service::Stuck => Ok(()),
+        }
+    }
+
+    /// Reads the source chain for a question that was asked there.
+    async fn read_source(&self, request: &[u8], time: u64) -> Result<(), CallError> {
+        match (&self.source, Request::abi_decode(request)) {
+            (Some((source, view)), Ok(request)) if request.number & ELSEWHERE != 0 => {
+                source.read_anchor(view, &request, time).await
+            }
+            _ => Ok(()),
         }
     }
 
@@ -165,6 +181,7 @@ impl Callbacks for Answerer {
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        self.read_source(&task.request, task.reference_time).await?;
         self.fetch(&task.request)?;
         self.payloads(task)
     }
@@ -202,6 +219,10 @@ impl Callbacks for Answerer {
         self.batch
     }
 
+    fn source_chains(&self) -> &[Arc<SourceChain>] {
+        self.source.as_ref().map_or(&[], |(_, view)| std::slice::from_ref(view))
+    }
+
     fn source(&self) -> Option<&dyn TaskSource> {
         Some(self)
     }
@@ -214,6 +235,7 @@ impl Callbacks for Answerer {
 #[async_trait]
 impl Observer for Answerer {
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.read_source(&question.request, question.reference_time).await?;
         self.fetch(&question.request).map(|()| Bytes::from_static(b"seen"))
     }
 
@@ -230,6 +252,15 @@ impl TaskSource for Answerer {
 
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
         Ok(vec![EventFilter { address: self.contract, topics0: vec![Asked::SIGNATURE_HASH] }])
+    }
+
+    fn chain_event_filters(&self, _: u64) -> Vec<EventFilter> {
+        let filter = |address| EventFilter { address, topics0: vec![Asked::SIGNATURE_HASH] };
+        self.source.iter().map(|(source, _)| filter(source.contract)).collect()
+    }
+
+    async fn on_chain_event(&self, block: BlockRef, _: u64, event: &EventLog) -> Result<TriggerPlan, CallError> {
+        self.on_trigger(block, &Trigger::Event(event.clone())).await
     }
 
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {

@@ -55,6 +55,21 @@ fn members_sign_no_forged_batch() {
 }
 
 #[test]
+fn a_leader_whose_endpoint_of_a_source_chain_is_behind_steps_down() {
+    let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "source-leader-behind"]);
+    assert!(passed, "{last:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_questions_of_a_source_chain_survive_halts_reorgs_and_a_malicious_leader() {
+    for scenario in ["source-halted", "source-down", "source-reorgs", "source-events-moved"] {
+        let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", scenario]);
+        assert!(passed, "{scenario}: {last:?}");
+    }
+}
+
+#[test]
 fn answers_go_alone_when_members_refuse_their_batch() {
     let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "batch-refused"]);
     assert!(passed, "{last:?}");

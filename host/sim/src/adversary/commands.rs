@@ -297,12 +297,19 @@ fn operator_set(view: &View<'_>) -> Option<Command> {
 
 fn plan_task(view: &View<'_>) -> Option<Command> {
     let number = view.dice.below(1 << 40);
-    let (id, trigger) = match view.pick(view.record.unanswered()).filter(|_| view.dice.once_in(3)) {
-        Some(question) => (question.trigger(view.cluster), Trigger::Event(question.event.clone())),
-        None => (TriggerId::Request { key: number.to_string() }, Trigger::Request(number.to_be_bytes().into())),
+    let is_scripted = view.cluster.attack.is_some_and(|attack| attack.is_scripted);
+    let cause = match view.pick(view.record.unanswered()).filter(|_| view.dice.once_in(3) || is_scripted) {
+        Some(question) => {
+            let trigger = Trigger::Event(question.event.clone());
+            Cause { id: question.trigger(view.cluster), trigger, block: question.event.block }
+        }
+        None if is_scripted => return None,
+        None => {
+            let trigger = Trigger::Request(number.to_be_bytes().into());
+            Cause { id: TriggerId::Request { key: number.to_string() }, trigger, block: view.head().block }
+        }
     };
     let (sender, nonce) = view.account_and_nonce().filter(|_| view.leads() && view.state.plans.len() < 4)?;
-    let cause = Cause { id, trigger, block: view.head().block };
     Some(Command::PlanTask(Box::new(PlanTask { cause, sender, nonce, tx: view.transaction() })))
 }
 
@@ -338,6 +345,15 @@ fn create_task(view: &View<'_>) -> Option<Command> {
             return None;
         }
         spec.index = answered().unwrap_or(spec.index);
+    }
+    // The same event at a later position would count as another question.
+    if question.source_block.is_some() && dice.once_in(3) {
+        let head = view.head();
+        spec.reference_block = head.block;
+        spec.reference_time = head.timestamp;
+        if let TriggerId::Event { block_hash, .. } = &mut trigger {
+            *block_hash = head.block.hash;
+        }
     }
     let inflates_batches = view.cluster.attack.is_some_and(|attack| attack.inflates_batches);
     for _ in 0..if reuses_indexes || inflates_batches { 0 } else { dice.below(3) } {

@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::Attack;
 use crate::questions::Style;
 
-pub const NAMES: [&str; 17] = [
+pub const NAMES: [&str; 18] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -27,6 +27,7 @@ pub const NAMES: [&str; 17] = [
     "questions-planned",
     "batch-size-inflated",
     "batch-of-a-byzantine-aggregator",
+    "source-events-moved",
 ];
 
 /// Returns the cluster and the attacks of a script.
@@ -70,6 +71,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "batch-of-a-byzantine-aggregator" => {
             (cluster, Tactic { tricks: vec![Trick::RequestBatch], ..follower(&["Certificate", "Intents"]) })
         }
+        "source-events-moved" => (sticky, leader(&["CreateTask"])),
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

@@ -34,6 +34,7 @@ use crate::endpoint::Endpoint;
 use crate::questions::{self, Digests, Style};
 use crate::registry;
 use crate::report::{fail, untested};
+use crate::source_chain::{self, Source};
 use crate::truth::Truth;
 pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
@@ -74,6 +75,8 @@ pub struct Features {
     pub observes: bool,
     /// If set, the cluster also gets the settings that batches need, whatever its [`Kind`].
     pub batch: Option<BatchSettings>,
+    /// Whether questions also come from a second chain. Only for [`Kind::Attacked`].
+    pub has_source_chain: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,6 +181,7 @@ pub struct Cluster {
     pub settings: Settings,
     pub operators: Vec<Operator>,
     pub neighbour: Option<Neighbour>,
+    pub source: Option<Arc<Source>>,
     /// While set, no faults are injected into the AVS's logic, and timers create no tasks.
     pub calm: Arc<AtomicBool>,
     /// Whether the AVS's logic returns a different result on each call.
@@ -271,7 +275,7 @@ impl Cluster {
     pub async fn start(
         kind: Kind,
         scheme: Scheme,
-        Features { observes, batch }: Features,
+        Features { observes, batch, has_source_chain }: Features,
         seed: u64,
         nodes: u64,
         world: World,
@@ -296,11 +300,18 @@ impl Cluster {
             ..EmbeddedOptions::default()
         };
         let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
+        let source = match has_source_chain {
+            true => Some(Arc::new(set_up("the source chain", Source::start(seed, nodes, &env, &owner)).await)),
+            false => None,
+        };
         let by_owner = setup(&chain, &env, &owner);
         let (registry, certificate_checker) = set_up("the registry", registry::deploy(&by_owner, scheme)).await;
         let submits = kind != Kind::Drawn || batch.is_some() || !dice.once_in(3);
         let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
-        let service_manager = if attack.is_some() {
+        let service_manager = if has_source_chain {
+            truth.expect_attacks();
+            set_up("the contract", source_chain::deploy(&by_owner, certificate_checker)).await
+        } else if attack.is_some() {
             truth.expect_attacks();
             set_up("the contract", questions::deploy(&by_owner, certificate_checker)).await
         } else if kind.is_drawn() {
@@ -387,6 +398,7 @@ impl Cluster {
             settings,
             operators,
             neighbour,
+            source,
             calm: Arc::new(AtomicBool::new(true)),
             nondeterministic: Arc::default(),
             noisy: Arc::default(),
