@@ -5,6 +5,7 @@
 //! # Layout
 //! From the top down: each module uses only modules below it.
 //!
+//! - `cron`: [`Cron`], a cron expression in UTC.
 //! - [`text`]: deserializes fields whose type implements [`FromText`].
 //! - `checksum`: finds addresses that fail their EIP-55 checksum.
 //! - `values`: [`FromText`], and the parsers for durations, numbers, Ethereum addresses, digests, and listen addresses and URLs.
@@ -21,10 +22,12 @@
 //! `avs.toml`.
 
 mod checksum;
+mod cron;
 pub mod text;
 pub mod toml;
 pub mod url;
 mod values;
 
 pub use checksum::{mistyped_addresses, parse_address, verify_checksums};
+pub use cron::{Cron, CronError};
 pub use values::{FromText, InvalidText, ValueError, listener_url, number_parser};
