@@ -55,7 +55,8 @@ pub enum Command {
         approvals: Vec<(NodeId, NodeSignature)>,
     },
     /// Marks all timer slots (periods) that begin after this Unix time, in milliseconds, as unused. This is needed because a malicious
-    /// leader can consume future slots, which would keep the timer from firing.
+    /// leader can consume future slots, which would keep the timer from firing. From version 4, `after` may instead be a block number,
+    /// which frees only the slots of block schedules; see [`MIN_SLOT_TIME_MS`](crate::state::MIN_SLOT_TIME_MS).
     FreeTimers {
         after: u64,
     },

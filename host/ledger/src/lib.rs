@@ -36,7 +36,8 @@
 //! - Declare the version of a new command in [`Command::since`].
 //! - Do not reword text that `apply` produces. Refusal messages are part of the replies, and failure reasons are part of the state.
 //!
-//! `testing/replay` compares this crate's replies and state digests with those of each release.
+//! `testing/replay` compares this crate's replies and state digests with those of each release, and the test module `frozen` with
+//! those in the frozen logs of version 4.
 //!
 //! # Not here
 //! Calls to plugins, chains and other nodes: `eigenshift-engine`.

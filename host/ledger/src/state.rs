@@ -22,7 +22,7 @@ pub enum TriggerId {
         /// Name of the timer in the configuration.
         name: String,
         /// Start of the timer's slot (the period in which it fired), as Unix time in milliseconds. Unlike a slot number, this stays unique
-        /// when the period changes.
+        /// when the period changes. For a block schedule, it is the number of the slot's block; see [`MIN_SLOT_TIME_MS`].
         start: u64,
     },
     Event {
@@ -38,6 +38,12 @@ pub enum TriggerId {
     },
 }
 
+/// The start of a timer slot is a block number below this value, and a Unix time from it on. As a time, it is in the year 2001.
+pub const MIN_SLOT_TIME_MS: u64 = 1_000_000_000_000;
+
+/// Maximum length of [`State::newest_slots`].
+pub const MAX_TIMERS: usize = 256;
+
 impl TriggerId {
     #[must_use]
     pub const fn of_event(chain_id: u64, event: &EventLog) -> Self {
@@ -48,6 +54,15 @@ impl TriggerId {
     #[must_use]
     pub fn begins_after(&self, after: u64) -> bool {
         matches!(self, Self::Timer { start, .. } if *start > after)
+    }
+
+    /// The start of this slot, if it belongs to the timer with this name.
+    #[must_use]
+    pub fn slot_of(&self, timer: &str) -> Option<u64> {
+        match self {
+            Self::Timer { name, start } if name == timer => Some(*start),
+            _ => None,
+        }
     }
 }
 
@@ -334,6 +349,10 @@ pub struct State {
     /// because surviving operators that signed a question in the predecessor cannot sign it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_departure: Option<u64>,
+    /// The newest consumed slot of each timer, least recently used first, at most [`MAX_TIMERS`]. Other tasks can push a slot out of
+    /// `triggers` before it is over. Empty before version 4.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub newest_slots: VecDeque<TriggerId>,
 }
 
 /// How far an index may be above `next_index` if the cluster assigns the index.
@@ -484,7 +503,12 @@ impl State {
     /// [`State::is_used_at`].
     #[must_use]
     pub fn is_used(&self, trigger: &TriggerId) -> bool {
-        self.plans.contains_key(trigger) || self.triggers.contains(trigger)
+        self.plans.contains_key(trigger) || self.triggers.contains(trigger) || self.newest_slots.contains(trigger)
+    }
+
+    /// All triggers for which [`State::is_used`] is true. A trigger may occur twice.
+    pub fn used_triggers(&self) -> impl Iterator<Item = &TriggerId> {
+        self.triggers.iter().chain(self.plans.keys()).chain(&self.newest_slots)
     }
 }
 

@@ -15,8 +15,8 @@ use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
 use crate::state::{
-    Fault, MAX_BATCH_SIZE, MAX_INDEX_STEP, MAX_INTENTS, Phase, PlannedTask, State, Task, TaskId, TriggerId,
-    push_bounded,
+    Fault, MAX_BATCH_SIZE, MAX_INDEX_STEP, MAX_INTENTS, MAX_TIMERS, MIN_SLOT_TIME_MS, Phase, PlannedTask, State, Task,
+    TaskId, TriggerId, push_bounded,
 };
 
 const MAX_PLANS: usize = 64;
@@ -86,6 +86,13 @@ fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), R
 }
 
 fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<TaskIndex>) {
+    if let TriggerId::Timer { name, start } = &trigger
+        && state.version() >= 4
+    {
+        // An older slot does not replace a newer one. A new timer always gets an entry, so invented timers cannot lock it out.
+        state.newest_slots.retain(|known| known.slot_of(name).is_none_or(|known| known > *start));
+        push_bounded(&mut state.newest_slots, trigger.clone(), MAX_TIMERS);
+    }
     let max = state.max_triggers();
     match question(state, &trigger, block) {
         Some(id) => questions::take(state, &id, task),
@@ -153,8 +160,12 @@ pub(super) fn close_plan(
 /// The ledger has no clock, so it trusts the leader's time. At worst, a malicious leader makes timers fire twice.
 pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    state.triggers.retain(|trigger| !trigger.begins_after(after));
-    state.plans.retain(|trigger, _| !trigger.begins_after(after));
+    let keeps_times = state.version() >= 4 && after < MIN_SLOT_TIME_MS;
+    let stays =
+        |slot: &TriggerId| !slot.begins_after(after) || (keeps_times && slot.begins_after(MIN_SLOT_TIME_MS - 1));
+    state.triggers.retain(stays);
+    state.newest_slots.retain(stays);
+    state.plans.retain(|trigger, _| stays(trigger));
     Ok(ACCEPTED)
 }
 
@@ -600,6 +611,7 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
         Phase::Open | Phase::Submitting => record_end(state, index, outcome),
     }
     state.triggers.retain(|known| *known != trigger);
+    state.newest_slots.retain(|known| *known != trigger);
     questions::rejected(state, index, reason);
     if was_live || is_waiting {
         forget_old_tasks(state);

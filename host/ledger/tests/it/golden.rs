@@ -42,7 +42,7 @@ fn event() -> TriggerId {
     TriggerId::Event { chain_id: 31_337, block_hash: B256::repeat_byte(1), tx: B256::repeat_byte(2), log_index: 3 }
 }
 
-fn plan(trigger: TriggerId) -> Command {
+pub fn plan(trigger: TriggerId) -> Command {
     Command::PlanTask(Box::new(PlanTask {
         cause: Cause { id: trigger, trigger: Trigger::Request(Bytes::from_static(b"create")), block: block(5) },
         sender: Address::repeat_byte(5),
@@ -51,7 +51,7 @@ fn plan(trigger: TriggerId) -> Command {
     }))
 }
 
-fn proposal(sim: &Sim, bundle: B256, shadow: Option<Shadow>) -> Command {
+pub fn proposal(sim: &Sim, bundle: B256, shadow: Option<Shadow>) -> Command {
     Command::ProposeBundle(Box::new(ProposeBundle {
         digest: bundle,
         component_bytes: 1000,
