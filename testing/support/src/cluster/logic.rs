@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use eigenshift_engine::Timer;
 use eigenshift_engine::logic::signer::Signer;
-use eigenshift_engine::logic::{Callbacks, Rotation, TaskSource, TaskSubmission};
+use eigenshift_engine::logic::{Callbacks, Rotation, Schedule, TaskSource, TaskSubmission};
 use eigenshift_types::logic::{
     AggregateKey, CallError, Candidate, EventFilter, NewTask, PeerResponse, ProcessError, Signable,
     SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
@@ -56,6 +56,7 @@ pub struct Probe {
     submits_to: Option<Address>,
     /// Whether timers create tasks.
     timed: bool,
+    schedules: Arc<Mutex<Vec<Schedule>>>,
     /// The contracts whose events create tasks.
     hears: Arc<Mutex<Vec<Address>>>,
     script: Arc<Mutex<Box<Script>>>,
@@ -82,6 +83,7 @@ impl Probe {
             obeys,
             submits_to: None,
             timed: false,
+            schedules: Arc::default(),
             hears: Arc::default(),
             script: Arc::new(Mutex::new(Box::new(|_| None))),
             triggers: Arc::default(),
@@ -93,6 +95,11 @@ impl Probe {
 
     pub fn timed(self) -> Self {
         Self { timed: true, ..self }
+    }
+
+    /// This schedule creates tasks, too. Only for a probe with timers.
+    pub fn schedule(&self, schedule: Schedule) {
+        self.schedules.lock().push(schedule);
     }
 
     /// Events of this contract create tasks, too. Only for a probe with timers.
@@ -282,6 +289,10 @@ impl TaskSource for Probe {
         assert!(!self.panics.send_replace(false), "as the test asked");
         self.timer_looks.send_modify(|looks| *looks += 1);
         Vec::new()
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        self.schedules.lock().clone()
     }
 
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {

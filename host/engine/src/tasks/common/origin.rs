@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
+use eigenshift_config::Cron;
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::state::{TaskId, first_index};
 use eigenshift_ledger::{State, Task, TriggerId};
@@ -21,15 +22,19 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
-use crate::logic::{Callbacks, TaskSource, catch_panic};
+use crate::logic::{Callbacks, Schedule, TaskSource, catch_panic};
 use crate::rpc::requests;
 use crate::tasks::common::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
+use crate::tasks::common::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::telemetry::times::millis;
 
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
-/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
-/// a wrong clock.
-pub(crate) const MAX_EARLY_MS: u64 = 60_000;
+/// How far the clocks of two honest members can differ, in milliseconds: each is within 5 seconds of the majority's.
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 10_000;
+/// How long after the start of a schedule's next slot the task of the previous one may still arrive.
+const MAX_LATENESS: Duration = Duration::from_secs(600);
+/// The leader is not accused of this, because this node may have received the task late.
+const SUPERSEDED: &str = "the task's slot was superseded more than ten minutes before the task arrived";
 /// A node remembers the triggers of this many of the latest tasks that it created.
 const MAX_RECENT_TRIGGERS: usize = 256;
 /// Number of tasks that a node remembers having verified against their events.
@@ -222,7 +227,10 @@ impl OriginChecker {
     ) -> Result<(), NoResponse> {
         let spec = &task.spec;
         let block = task.spec.reference_block;
-        let (trigger, is_exact) = self.likely_trigger(task, source)?;
+        let (trigger, is_exact) = match schedule_of(source, &task.trigger) {
+            Some((schedule, start)) => (self.check_slot(task, &schedule, start).await?, true),
+            None => self.likely_trigger(task, source)?,
+        };
         let own = plan(source, block, &trigger).await?;
         if matches!(&own, Ok(TriggerPlan::Create(new)) if self.matches_spec(new, spec)) {
             return Ok(());
@@ -248,6 +256,58 @@ impl OriginChecker {
             Ok(TriggerPlan::Create(new)) if !source.is_reproducible() && new.index.is_none() => Ok(()),
             _ => Err(NoResponse::invalid(why)),
         }
+    }
+
+    /// Checks that the schedule fires at `start`, and that this slot is due. Returns the slot's trigger.
+    async fn check_slot(&self, task: &Task, schedule: &Schedule, start: u64) -> Result<Trigger, NoResponse> {
+        let slot = slot_number(schedule, start);
+        let slot = slot.ok_or_else(|| NoResponse::invalid("the task's schedule has no such slot"))?;
+        let allowance = self.ctx.age(task.id()).saturating_add(MAX_LATENESS);
+        match schedule {
+            Schedule::Cron { schedule, .. } => {
+                let now = self.health.agreed_time().ok_or_else(|| NoResponse::later("the members' clocks disagree"))?;
+                check_firing(schedule, slot, now, allowance)?;
+            }
+            Schedule::Blocks { every, .. } => {
+                self.check_block_slot(task.spec.reference_block, start, *every, allowance).await?;
+            }
+        }
+        Ok(Trigger::Timer { name: name_of(schedule).to_owned(), slot })
+    }
+
+    /// Checks that a task of the slot at block `start` may read `block`, and that the next slot has been due for at most `allowance`.
+    async fn check_block_slot(
+        &self,
+        block: BlockRef,
+        start: u64,
+        every: u64,
+        allowance: Duration,
+    ) -> Result<(), NoResponse> {
+        let ctx = &self.ctx;
+        if !is_block_of_slot(block.number, start, every) {
+            return Err(NoResponse::invalid("the task's reference block is not the block of its slot"));
+        }
+        let confirmed = confirmed_number(ctx).await.map_err(NoResponse::later)?;
+        let Some(confirmed) = confirmed.filter(|confirmed| block.number <= *confirmed) else {
+            return Err(NoResponse::Unconfirmed("the block of the task's slot is not confirmed yet".to_owned()));
+        };
+        if !ctx.chain.is_canonical(block).await.map_err(NoResponse::later)? {
+            return Err(NoResponse::Unconfirmed("the block of the task's slot is not canonical".to_owned()));
+        }
+        let next_due = start.saturating_add(every).saturating_add(ctx.setting(|settings| settings.reference_lag));
+        if next_due >= confirmed {
+            return Ok(());
+        }
+        let superseded_at = self.block_time(next_due).await?;
+        if self.block_time(confirmed).await?.saturating_sub(superseded_at) > allowance.as_secs() {
+            return Err(NoResponse::never(SUPERSEDED));
+        }
+        Ok(())
+    }
+
+    async fn block_time(&self, number: u64) -> Result<u64, NoResponse> {
+        let header = self.ctx.chain.header_by_number(number).await.map_err(NoResponse::later)?;
+        header.map(|header| header.timestamp).ok_or_else(|| NoResponse::later(format!("block {number} is not known")))
     }
 
     /// Reconstructs the trigger that the leader passed to its plugin. The flag is true if the reconstruction is exact, and false if it is a
@@ -318,7 +378,7 @@ impl OriginChecker {
         if filters.is_empty() {
             return Ok(false);
         }
-        let name = source.timers().into_iter().next().map_or_else(|| "timer".to_owned(), |timer| timer.name);
+        let name = first_timer(source).unwrap_or_else(|| "timer".to_owned());
         if let Ok(TriggerPlan::Transact(_)) = plan(source, block, &Trigger::Timer { name, slot: 0 }).await? {
             return Ok(true);
         }
@@ -340,6 +400,30 @@ impl OriginChecker {
         }
         Ok(false)
     }
+}
+
+/// Checks that the firing at `time` (Unix seconds) has begun, and that the next one has been due for at most `allowance`.
+fn check_firing(cron: &Cron, time: u64, now_ms: u64, allowance: Duration) -> Result<(), NoResponse> {
+    if time.saturating_mul(1000) > now_ms.saturating_add(MAX_CLOCK_DIFFERENCE_MS) {
+        return Err(NoResponse::Unconfirmed("the schedule's slot has not begun".to_owned()));
+    }
+    if cron.last_firing((now_ms / 1000).saturating_sub(allowance.as_secs())) > Some(time) {
+        return Err(NoResponse::never(SUPERSEDED));
+    }
+    Ok(())
+}
+
+/// Whether a task of the slot at block `start` may read the block `number`: the slot's own, or a substitute before the next slot.
+fn is_block_of_slot(number: u64, start: u64, every: u64) -> bool {
+    number
+        .checked_sub(start)
+        .is_some_and(|distance| distance == 0 || (MIN_SUBSTITUTE_DISTANCE..every).contains(&distance))
+}
+
+/// The name of one of the logic's timers or schedules.
+fn first_timer(source: &dyn TaskSource) -> Option<String> {
+    let timer = source.timers().into_iter().next().map(|timer| timer.name);
+    timer.or_else(|| source.schedules().first().map(|schedule| name_of(schedule).to_owned()))
 }
 
 fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
@@ -365,5 +449,30 @@ async fn ignores_trigger_kind(
     if !matches!(plan(source, block, &other).await?, Ok(TriggerPlan::Ignore(_))) {
         return Ok(false);
     }
-    Ok(!source.timers().is_empty() || !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty())
+    Ok(first_timer(source).is_some() || !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_firing_is_signed_neither_early_nor_long_after_the_next_one() {
+        let hourly: Cron = "0 * * * *".parse().unwrap();
+        let time: u64 = 500_000 * 3600;
+        let verdict = |now: u64| match check_firing(&hourly, time, now * 1000, MAX_LATENESS) {
+            Ok(()) => "signs",
+            Err(NoResponse::Unconfirmed(_)) => "waits",
+            Err(_) => "refuses",
+        };
+        let times = [time - 11, time - 10, time + 4199, time + 4200];
+        assert_eq!(times.map(verdict), ["waits", "signs", "signs", "refuses"]);
+    }
+
+    #[test]
+    fn a_leader_cannot_choose_the_block_of_a_recent_slot() {
+        let allowed = |every| (0..3_000).filter(|number| is_block_of_slot(*number, 1_000, every)).collect::<Vec<u64>>();
+        assert_eq!(allowed(100), [1_000]);
+        assert_eq!(allowed(1_000), std::iter::once(1_000).chain(1_100..2_000).collect::<Vec<u64>>());
+    }
 }

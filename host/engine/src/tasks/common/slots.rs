@@ -1,21 +1,167 @@
-//! Timer slots. A slot is one period of a timer, counted from the Unix epoch so that all members agree.
+//! Slots of timers and schedules. A slot is one firing, identified so that all members agree: a period counted from the Unix epoch, a time
+//! of a cron expression, or a block number. Only the newest slot is due, so missed slots are skipped.
 
 use std::time::Duration;
 
+use eigenshift_chain::Error;
 use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::BlockRef;
+use eigenshift_types::logic::Trigger;
 
+use crate::context::AvsContext;
+use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
+use crate::logic::{Schedule, TaskSource};
 use crate::telemetry::times::millis;
 
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
+/// a wrong clock.
+pub(crate) const MAX_EARLY_MS: u64 = 60_000;
+/// A cron schedule that has had no task yet skips a slot that is older than this. The ledger does not know when a schedule was deployed,
+/// and such a slot is most likely from before that. It is long enough to replace a leader that fails or withholds the task.
+const FIRST_SLOT_TIMEOUT_MS: u64 = 600_000;
+/// Every endpoint has the state of this many recent blocks. The task of a block slot may read a later block only from this distance on.
+pub(crate) const MIN_SUBSTITUTE_DISTANCE: u64 = 100;
 
-/// Start time of a timer's latest slot that has a task, or a recorded transaction that will create one.
+/// One firing of a timer or schedule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Slot {
+    pub name: String,
+    /// What the plugin sees.
+    pub number: u64,
+    /// What the ledger records: Unix time in milliseconds, or a block number.
+    pub start: u64,
+    /// For a block schedule, the newest block that a task may read.
+    pub ready_block: Option<u64>,
+}
+
+impl Slot {
+    pub fn id(&self) -> TriggerId {
+        TriggerId::Timer { name: self.name.clone(), start: self.start }
+    }
+
+    pub fn trigger(&self) -> Trigger {
+        Trigger::Timer { name: self.name.clone(), slot: self.number }
+    }
+
+    /// The block that the task of a block slot may read instead of its own, whose state the endpoint may have pruned.
+    pub fn substitute_block(&self) -> Option<u64> {
+        self.ready_block.filter(|ready| ready.saturating_sub(self.start) >= MIN_SUBSTITUTE_DISTANCE)
+    }
+
+    /// The block that the slot's task reads. None for a slot of time, whose task reads any recent block.
+    pub async fn block(&self, ctx: &AvsContext, may_substitute: bool) -> Result<Option<BlockRef>, Error> {
+        if self.ready_block.is_none() {
+            return Ok(None);
+        }
+        let number = self.substitute_block().filter(|_| may_substitute).unwrap_or(self.start);
+        let header = ctx.chain.header_by_number(number).await?;
+        let header = header.ok_or_else(|| Error::Unavailable(format!("block {number} is not known")))?;
+        Ok(Some(header.block))
+    }
+}
+
+pub(crate) fn name_of(schedule: &Schedule) -> &str {
+    match schedule {
+        Schedule::Cron { name, .. } | Schedule::Blocks { name, .. } => name,
+    }
+}
+
+pub(crate) const fn counts_blocks(schedule: &Schedule) -> bool {
+    matches!(schedule, Schedule::Blocks { .. })
+}
+
+/// The schedule to which a trigger belongs, and the start of the trigger's slot.
+pub(crate) fn schedule_of(source: &dyn TaskSource, trigger: &TriggerId) -> Option<(Schedule, u64)> {
+    source
+        .schedules()
+        .into_iter()
+        .find_map(|schedule| trigger.slot_of(name_of(&schedule)).map(|start| (schedule, start)))
+}
+
+/// The number of the slot that begins at `start`. None if the schedule does not fire then.
+pub(crate) fn slot_number(schedule: &Schedule, start: u64) -> Option<u64> {
+    match schedule {
+        Schedule::Cron { schedule, .. } => {
+            Some(start / 1000).filter(|time| start.is_multiple_of(1000) && schedule.fires_at(*time))
+        }
+        Schedule::Blocks { every, .. } => start.checked_div(*every).filter(|_| start.is_multiple_of(*every)),
+    }
+}
+
+/// How far time and chain have advanced, as this node sees them.
+#[derive(Clone, Copy)]
+pub(crate) struct Progress {
+    /// None while the members' clocks disagree.
+    pub unix_ms: Option<u64>,
+    pub head: u64,
+    /// The newest block that is confirmed, and at least `reference-lag` behind the head. None if that is unknown.
+    pub ready_block: Option<u64>,
+}
+
+impl Progress {
+    /// Queries the endpoint only if a block schedule waits for finality.
+    pub async fn read(ctx: &AvsContext, schedules: &[Schedule], unix_ms: Option<u64>) -> Self {
+        let head = ctx.chain.heads().borrow().block.number;
+        let confirmed = match ctx.setting(|settings| settings.confirmations) {
+            Some(blocks) => head.checked_sub(blocks),
+            None if schedules.iter().any(counts_blocks) => confirmed_number(ctx).await.ok().flatten(),
+            None => None,
+        };
+        let lag = ctx.setting(|settings| settings.reference_lag);
+        Self { unix_ms, head, ready_block: confirmed.min(head.checked_sub(lag)) }
+    }
+
+    /// The latest start of a slot for which an honest leader can have created a task by now.
+    pub fn horizon(&self, schedule: &Schedule) -> u64 {
+        match schedule {
+            Schedule::Cron { .. } => self.unix_ms.unwrap_or(u64::MAX).saturating_add(MAX_EARLY_MS),
+            Schedule::Blocks { .. } => self.head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS),
+        }
+    }
+
+    /// Start of the schedule's latest used slot. A slot in the future does not count, or it would hide that earlier ones have no task.
+    pub fn last_used(&self, state: &State, schedule: &Schedule) -> Option<u64> {
+        let horizon = self.horizon(schedule);
+        used_slots(state, name_of(schedule)).filter(|start| *start <= horizon).max()
+    }
+
+    /// The schedule's current slot, if it needs a task.
+    pub fn due_slot(&self, state: &State, schedule: &Schedule) -> Option<Slot> {
+        let name = name_of(schedule).to_owned();
+        let last_used = self.last_used(state, schedule);
+        let slot = match schedule {
+            Schedule::Cron { schedule, .. } => {
+                let now = self.unix_ms?;
+                let number = schedule.last_firing(now / 1000)?;
+                let start = number.saturating_mul(1000);
+                if last_used.is_none() && now.saturating_sub(start) > FIRST_SLOT_TIMEOUT_MS {
+                    return None;
+                }
+                Slot { name, number, start, ready_block: None }
+            }
+            Schedule::Blocks { every, .. } => {
+                let number = self.ready_block?.checked_div(*every)?;
+                let start = number * every;
+                if start < state.cluster.as_ref()?.start_block.max(1) {
+                    return None;
+                }
+                Slot { name, number, start, ready_block: self.ready_block }
+            }
+        };
+        (last_used < Some(slot.start)).then_some(slot)
+    }
+}
+
+/// Starts of a timer's slots that have a task, or a recorded transaction that will create one.
+fn used_slots<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = u64> {
+    state.used_triggers().filter_map(move |trigger| trigger.slot_of(name))
+}
+
+/// Start of a timer's latest used slot.
 pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
-    let starts = state.triggers.iter().chain(state.plans.keys()).filter_map(|trigger| match trigger {
-        TriggerId::Timer { name: other, start } if other == name => Some(*start),
-        _ => None,
-    });
-    starts.max()
+    used_slots(state, name).max()
 }
 
 /// A timer's slot at `unix_ms`: its number, its start time, and the delay until the next check.
@@ -30,7 +176,28 @@ pub(crate) fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_testing::ledger::Sim;
+
     use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+    const TODAY: u64 = 20_000 * DAY_MS;
+
+    fn daily() -> Schedule {
+        Schedule::Cron { name: "job".to_owned(), schedule: "0 0 * * *".parse().unwrap() }
+    }
+
+    fn blocks(every: u64) -> Schedule {
+        Schedule::Blocks { name: "job".to_owned(), every }
+    }
+
+    /// The due slot after the slots `used`, in a cluster that starts at block 3. Blocks need two confirmations.
+    fn due(schedule: &Schedule, used: &[u64], unix_ms: u64, head: u64) -> Option<Slot> {
+        let newest_slots =
+            used.iter().map(|start| TriggerId::Timer { name: "job".to_owned(), start: *start }).collect();
+        let state = State { newest_slots, ..Sim::with(|_| {}).state().clone() };
+        Progress { unix_ms: Some(unix_ms), head, ready_block: head.checked_sub(2) }.due_slot(&state, schedule)
+    }
 
     #[test]
     fn slots_count_from_the_unix_epoch_and_sleeps_are_capped() {
@@ -38,5 +205,46 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(slot_at(hour, 7_200_000), (2, 7_200_000, ms(1000)));
         assert_eq!(slot_at(hour, 10_799_800), (2, 7_200_000, ms(200)));
+    }
+
+    #[test]
+    fn only_the_newest_missed_cron_slot_is_due_and_none_from_before_the_deployment() {
+        let number = |used: &[u64], now| due(&daily(), used, now, 0).map(|slot| slot.number);
+        let noon = TODAY + DAY_MS / 2;
+        assert_eq!(number(&[TODAY - 3 * DAY_MS], noon), Some(TODAY / 1000));
+        assert_eq!(number(&[TODAY], noon), None);
+        assert_eq!(number(&[], noon), None);
+        assert_eq!(number(&[], TODAY + FIRST_SLOT_TIMEOUT_MS), Some(TODAY / 1000));
+        assert_eq!(number(&[TODAY], TODAY - 1000), None, "the last leader's clock is ahead");
+    }
+
+    #[test]
+    fn a_block_slot_is_due_once_it_is_confirmed() {
+        let slot = |used: &[u64], head| due(&blocks(10), used, TODAY, head).map(|slot| (slot.number, slot.start));
+        assert_eq!([1, 11, 12].map(|head| slot(&[], head)), [None, None, Some((1, 10))]);
+        assert_eq!([21, 22, 59].map(|head| slot(&[10], head)), [None, Some((2, 20)), Some((5, 50))]);
+        assert_eq!(slot(&[30], 25), None, "the last leader's endpoint is ahead");
+        assert_eq!(due(&blocks(0), &[], TODAY, 25), None);
+    }
+
+    #[test]
+    fn a_used_slot_in_the_future_does_not_silence_a_schedule() {
+        assert!(due(&daily(), &[TODAY + DAY_MS], TODAY, 0).is_some());
+        assert!(due(&blocks(10), &[1_000], TODAY, 25).is_some());
+        assert!(due(&blocks(10), &[TODAY], TODAY, 25).is_some(), "a timer had the name before");
+    }
+
+    #[test]
+    fn only_an_old_block_has_a_substitute() {
+        let substitute = |head| due(&blocks(1_000), &[], TODAY, head).unwrap().substitute_block();
+        assert_eq!([1_101, 1_102].map(substitute), [None, Some(1_100)]);
+    }
+
+    #[test]
+    fn a_start_at_which_the_schedule_does_not_fire_has_no_slot() {
+        let number = |start| slot_number(&daily(), start);
+        assert_eq!([TODAY, TODAY + 1, TODAY + 1000, u64::MAX].map(number), [Some(TODAY / 1000), None, None, None]);
+        assert_eq!([20, 25].map(|start| slot_number(&blocks(10), start)), [Some(2), None]);
+        assert_eq!(slot_number(&blocks(0), 0), None);
     }
 }

@@ -3,26 +3,43 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_ledger::{Command, TriggerId};
-use eigenshift_types::logic::Trigger;
+use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
+use eigenshift_ledger::{Command, State};
+use eigenshift_types::logic::CallError;
 
-use crate::context::{AvsContext, Backoff};
-use crate::logic::Timer;
-use crate::tasks::common::origin::MAX_EARLY_MS;
-use crate::tasks::common::slots::{CLOCK_CHECK_INTERVAL, newest_slot, slot_at};
-use crate::tasks::create::has_capacity;
+use crate::context::{AvsContext, Backoff, Timeouts};
+use crate::health::Health;
+use crate::logic::{Schedule, Timer};
+use crate::tasks::common::slots::{
+    CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at,
+};
+use crate::tasks::create::{TriggerError, has_capacity};
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::retry_delay;
 
-/// Frees the timer slots (periods) that were given a task long before their start time, so that they can get a task when they are due. Only
-/// a Byzantine leader uses a slot that early.
+/// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
+/// leader uses a slot that early.
 async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     let Some(now) = unix_ms else { return };
     let after = now.saturating_add(MAX_EARLY_MS);
-    let is_early = |trigger: &TriggerId| trigger.begins_after(after);
-    if !ctx.ledger.read(|state| state.triggers.iter().chain(state.plans.keys()).any(is_early)) {
-        return;
+    if ctx.ledger.read(|state| state.used_triggers().any(|trigger| trigger.begins_after(after))) {
+        free_slots_after(ctx, after).await;
     }
+}
+
+/// Like [`free_timers`], for a block schedule. `horizon` is the last block that an honest leader can have seen.
+async fn free_blocks(ctx: &AvsContext, health: &Health, name: &str, horizon: u64) {
+    let is_early = |start: u64| horizon < start && start < MIN_SLOT_TIME_MS;
+    // Before version 4, the command would also free the slots of all other timers.
+    let has_early_slot = |state: &State| {
+        state.version() >= 4 && state.used_triggers().any(|trigger| trigger.slot_of(name).is_some_and(is_early))
+    };
+    if ctx.ledger.read(has_early_slot) && !health.is_behind().await {
+        free_slots_after(ctx, horizon).await;
+    }
+}
+
+async fn free_slots_after(ctx: &AvsContext, after: u64) {
     ctx.counters.count("timer", "used-early");
     tracing::warn!("a former leader used timer slots before their start time; the timers will still fire");
     if let Err(error) = ctx.ledger.propose(&Command::FreeTimers { after }).await {
@@ -30,65 +47,150 @@ async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     }
 }
 
-/// The active logic's timers, followed by this node's own. If names collide, the logic's timer wins.
-fn all_timers(mut timers: Vec<Timer>, own: &[Timer]) -> Vec<Timer> {
-    let names: BTreeSet<String> = timers.iter().map(|timer| timer.name.clone()).collect();
+/// The active logic's timers, followed by this node's own. If names collide, the logic's timer or schedule wins.
+fn all_timers(mut timers: Vec<Timer>, schedules: &[Schedule], own: &[Timer]) -> Vec<Timer> {
+    let timer_names = timers.iter().map(|timer| timer.name.as_str());
+    let names: BTreeSet<String> = timer_names.chain(schedules.iter().map(name_of)).map(str::to_owned).collect();
     timers.extend(own.iter().filter(|timer| !names.contains(&timer.name)).cloned());
     timers
 }
 
-/// The leader's in-memory state for timer slots.
-struct TimerSlots {
-    /// Each timer's last slot that needs no further attempt, whether or not it created a task.
+/// Whether pruned state can be the cause of a failure. Neither endpoints nor plugins have a common error for that.
+const fn may_lack_state(error: &TriggerError) -> bool {
+    !matches!(error, TriggerError::NotLeader | TriggerError::NoRoom(_) | TriggerError::Plugin(CallError::RetryAfter(_)))
+}
+
+/// The leader's in-memory state for timers and schedules. The maps are keyed by name.
+pub(super) struct Timers {
+    /// Timers from the node's own configuration.
+    own: Vec<Timer>,
+    /// Start of the last slot that needs no further attempt, whether or not it created a task.
     last_handled: BTreeMap<String, u64>,
-    /// Monotonic time of the next attempt, for timers that failed.
+    /// Monotonic time of the next attempt, after a failure.
     retry_at: BTreeMap<String, Duration>,
-    /// Whether, at the last check, a slot's task could not be created for lack of task capacity.
+    /// Start of the last block slot that failed at its own block, when that block was old.
+    substituted: BTreeMap<String, u64>,
     is_waiting_for_capacity: bool,
+    wants_blocks: bool,
     backoff: Backoff,
 }
 
-impl TimerSlots {
-    /// Creates a task for the timer's current slot, unless it already has one. Returns the delay until the next check.
+impl Timers {
+    pub(super) fn new(own: Vec<Timer>, timeouts: &Timeouts) -> Self {
+        Self {
+            own,
+            last_handled: BTreeMap::new(),
+            retry_at: BTreeMap::new(),
+            substituted: BTreeMap::new(),
+            is_waiting_for_capacity: false,
+            wants_blocks: false,
+            backoff: Backoff::new(timeouts),
+        }
+    }
+
+    /// Whether, at the last check, a slot's task could not be created for lack of task capacity.
+    pub(super) const fn is_waiting_for_capacity(&self) -> bool {
+        self.is_waiting_for_capacity
+    }
+
+    /// Whether a new block can make a slot due.
+    pub(super) const fn wants_blocks(&self) -> bool {
+        self.wants_blocks
+    }
+
+    /// Cancels the delays after failed attempts.
+    pub(super) fn retry_now(&mut self) {
+        self.retry_at.clear();
+    }
+
+    /// Creates a task for each current slot that has none. Returns the delay until the next check, or none if nothing can fire.
+    pub(super) async fn fire_all(
+        &mut self,
+        ctx: &AvsContext,
+        creator: &ConcurrentCreator,
+        health: &Health,
+    ) -> Option<Duration> {
+        free_timers(ctx, health.agreed_time()).await;
+        let logic = ctx.active_logic();
+        let source = logic.as_ref().and_then(|logic| logic.source());
+        let timers = source.map(|source| source.timers()).unwrap_or_default();
+        let schedules = source.map(|source| source.schedules()).unwrap_or_default();
+        let timers = all_timers(timers, &schedules, &self.own);
+        self.is_waiting_for_capacity = false;
+        self.wants_blocks = schedules.iter().any(counts_blocks);
+        let mut delays = Vec::new();
+        // Schedules go first. If capacity is short, a fast timer would otherwise take all of it.
+        let progress = Progress::read(ctx, &schedules, health.agreed_time()).await;
+        for schedule in &schedules {
+            let next = if counts_blocks(schedule) {
+                free_blocks(ctx, health, name_of(schedule), progress.horizon(schedule)).await;
+                // The endpoint may have failed to report its finalized block.
+                ctx.timeouts.retry_most
+            } else {
+                progress.unix_ms.map_or(CLOCK_CHECK_INTERVAL, |now| Duration::from_millis(1000 - now % 1000))
+            };
+            let due = ctx.ledger.read(|state| progress.due_slot(state, schedule));
+            delays.push(self.fire(ctx, creator, due, next).await);
+        }
+        for timer in timers {
+            let Some(unix_ms) = health.agreed_time() else {
+                delays.push(CLOCK_CHECK_INTERVAL);
+                continue;
+            };
+            let (number, start, next) = slot_at(timer.every, unix_ms);
+            // Another leader's clock may be a little ahead. All slots up to the last one that it used count as handled.
+            let is_due = ctx.ledger.read(|state| newest_slot(state, &timer.name) < Some(start));
+            let due = is_due.then_some(Slot { name: timer.name, number, start, ready_block: None });
+            delays.push(self.fire(ctx, creator, due, next).await);
+        }
+        delays.into_iter().min()
+    }
+
+    /// Creates the task of a due slot. Returns the delay until the next check, which is `next` if there is nothing left to do.
     async fn fire(
         &mut self,
         ctx: &AvsContext,
         creator: &ConcurrentCreator,
-        timer: &Timer,
-        unix_ms: Option<u64>,
+        due: Option<Slot>,
+        next: Duration,
     ) -> Duration {
-        let Some(unix_ms) = unix_ms else { return CLOCK_CHECK_INTERVAL };
-        let (slot, start, next) = slot_at(timer.every, unix_ms);
-        let now = ctx.now();
-        let id = TriggerId::Timer { name: timer.name.clone(), start };
-        // Another leader's clock may be a little ahead. All slots up to the last one that it used count as handled.
-        let (used, can_create) =
-            ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
-        if used || self.last_handled.get(&timer.name) == Some(&slot) {
-            return next;
-        }
-        if !can_create {
+        let Some(slot) = due.filter(|slot| self.last_handled.get(&slot.name) != Some(&slot.start)) else { return next };
+        if !ctx.ledger.read(has_capacity) {
             self.is_waiting_for_capacity = true;
             return ctx.timeouts.tick;
         }
+        let now = ctx.now();
         if let Some(left) =
-            self.retry_at.get(&timer.name).and_then(|at| at.checked_sub(now)).filter(|left| !left.is_zero())
+            self.retry_at.get(&slot.name).and_then(|at| at.checked_sub(now)).filter(|left| !left.is_zero())
         {
             return left;
         }
-        let trigger = Trigger::Timer { name: timer.name.clone(), slot };
-        let Some(created) = creator.create(ctx, id, trigger, None).await else { return next.min(RESULT_POLL_INTERVAL) };
+        let is_substituted = self.substituted.get(&slot.name) == Some(&slot.start);
+        let created = match slot.block(ctx, is_substituted).await {
+            Ok(block) => creator.create(ctx, slot.id(), slot.trigger(), block).await,
+            Err(error) => Some(Err(TriggerError::not_now(error))),
+        };
+        let Some(created) = created else { return next.min(RESULT_POLL_INTERVAL) };
         if let Err(error) = created {
             ctx.counters.count("timer", error.code());
+            if !is_substituted && slot.substitute_block().is_some() && may_lack_state(&error) {
+                tracing::warn!(
+                    timer = slot.name,
+                    "no task at block {}, so a later block is tried: {error}",
+                    slot.start
+                );
+                self.substituted.insert(slot.name, slot.start);
+                return ctx.timeouts.tick;
+            }
             if let Some(delay) = retry_delay(&error, ctx.timeouts.tick, &mut self.backoff) {
-                tracing::debug!(timer = timer.name, "no task for the timer yet: {error}");
-                self.retry_at.insert(timer.name.clone(), now + delay);
+                tracing::debug!(timer = slot.name, "no task for the timer yet: {error}");
+                self.retry_at.insert(slot.name, now + delay);
                 return delay;
             }
-            tracing::warn!(timer = timer.name, slot, "no task for the timer: {error}");
+            tracing::warn!(timer = slot.name, slot = slot.number, "no task for the timer: {error}");
         }
         self.backoff = Backoff::new(&ctx.timeouts);
-        self.last_handled.insert(timer.name.clone(), slot);
+        self.last_handled.insert(slot.name, slot.start);
         next
     }
 }
@@ -98,9 +200,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plugin_timer_overrides_a_node_timer_with_the_same_name() {
+    fn a_plugins_timer_or_schedule_overrides_a_node_timer_with_the_same_name() {
         let timer = |name: &str, seconds| Timer { name: name.to_owned(), every: Duration::from_secs(seconds) };
-        let all = all_timers(vec![timer("price", 5)], &[timer("price", 9), timer("own", 7)]);
+        let schedules = [Schedule::Blocks { name: "epoch".to_owned(), every: 32 }];
+        let all =
+            all_timers(vec![timer("price", 5)], &schedules, &[timer("price", 9), timer("epoch", 8), timer("own", 7)]);
         assert_eq!(all, [timer("price", 5), timer("own", 7)]);
     }
 }

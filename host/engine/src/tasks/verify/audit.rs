@@ -1,6 +1,6 @@
-//! Checks on each voter that the leader makes progress. The voter accuses the leader (requests a new leader) if a timer gets no task, if a
-//! task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::tasks::verify::backlog) does the
-//! same for events.
+//! Checks on each voter that the leader makes progress. The voter accuses the leader (requests a new leader) if a timer or schedule gets no
+//! task, if a task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::tasks::verify::backlog)
+//! does the same for events.
 //!
 //! An accusation can be wrong. That is harmless: an honest leader just transfers leadership, and further accusations about the same work
 //! are delayed by an exponential backoff.
@@ -21,7 +21,7 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::common::own_responses::OwnResponses;
-use crate::tasks::common::slots::{newest_slot, slot_at};
+use crate::tasks::common::slots::{Progress, Slot, name_of, newest_slot, slot_at};
 use crate::tasks::create::free_capacity;
 use crate::tasks::submit::submission::is_complete;
 
@@ -60,6 +60,25 @@ struct WatchedTask {
     invalid_in_epoch: Option<u64>,
 }
 
+/// A schedule whose current slot has no task.
+#[derive(Clone, Copy)]
+struct WatchedSchedule {
+    /// Start of its last used slot.
+    last_used: Option<u64>,
+    /// Start of the last slot about which this node has asked its plugin.
+    asked: u64,
+    /// None if the plugin wanted no task for that slot.
+    deadline: Option<Deadline>,
+}
+
+impl WatchedSchedule {
+    /// Whether the plugin must be asked about the slot at `start`: when that slot is new, and again before an accusation. A plugin that
+    /// declined a slot at first may want it hours later, when an honest leader no longer asks.
+    fn must_ask(&self, start: u64, now: Duration) -> bool {
+        self.deadline.map_or(self.asked != start, |deadline| now >= deadline.at)
+    }
+}
+
 /// What the ledger says about a watched task.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
@@ -94,6 +113,7 @@ pub(crate) struct Audit {
 struct AuditState {
     /// For each timer whose current slot is unused: the start of its last used slot, and the deadline.
     timers: BTreeMap<String, (Option<u64>, Deadline)>,
+    schedules: BTreeMap<String, WatchedSchedule>,
     /// A task that the leader should have closed.
     expired: Option<(TaskId, Deadline)>,
 }
@@ -156,6 +176,7 @@ impl Audit {
             let logic = ctx.active_logic();
             let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { continue };
             self.check_timers(source, &mut audit_state).await;
+            self.check_schedules(source, &mut audit_state).await;
         }
     }
 
@@ -256,6 +277,58 @@ impl Audit {
         }
     }
 
+    async fn check_schedules(&self, source: &dyn TaskSource, audit_state: &mut AuditState) {
+        let ctx = &self.ctx;
+        let mut before = std::mem::take(&mut audit_state.schedules);
+        let schedules = source.schedules();
+        let progress = Progress::read(ctx, &schedules, self.health.agreed_time()).await;
+        for schedule in &schedules {
+            let (due, last_used) =
+                ctx.ledger.read(|state| (progress.due_slot(state, schedule), progress.last_used(state, schedule)));
+            let Some(slot) = due else { continue };
+            let known = before.remove(name_of(schedule)).filter(|known| known.last_used == last_used);
+            let watched = match known {
+                Some(known) if !known.must_ask(slot.start, ctx.now()) => Some(known),
+                _ => self.judge_slot(source, &slot, known.and_then(|known| known.deadline), last_used).await.or(known),
+            };
+            audit_state.schedules.extend(watched.map(|watched| (slot.name, watched)));
+        }
+    }
+
+    /// Asks the plugin about a slot that has no task, and accuses the leader if a deadline has `passed`. None after a transient failure.
+    async fn judge_slot(
+        &self,
+        source: &dyn TaskSource,
+        slot: &Slot,
+        passed: Option<Deadline>,
+        last_used: Option<u64>,
+    ) -> Option<WatchedSchedule> {
+        let ctx = &self.ctx;
+        let head = ctx.chain.heads().borrow().block;
+        let block = slot.block(ctx, true).await.ok()?.unwrap_or(head);
+        let is_wanted = match catch_panic(source.on_trigger(block, &slot.trigger())).await {
+            Ok(TriggerPlan::Create(_)) => !ctx.events_only,
+            Ok(TriggerPlan::Transact(_)) => true,
+            Err(error) if error.is_transient() => return None,
+            _ => false,
+        };
+        let deadline = match passed {
+            _ if !is_wanted => None,
+            None => Some(Deadline::after(ctx.timeouts.overdue, ctx.now())),
+            Some(deadline) => {
+                // If this node's endpoint is far behind, the leader's slots seem to be in the future.
+                let is_excused =
+                    self.is_queued(|_| true).await || (slot.ready_block.is_some() && self.health.is_behind().await);
+                Some(if is_excused {
+                    Deadline { at: ctx.now() + deadline.wait, ..deadline }
+                } else {
+                    self.accuse(deadline, &format!("the schedule {:?} has not fired", slot.name))
+                })
+            }
+        };
+        Some(WatchedSchedule { last_used, asked: slot.start, deadline })
+    }
+
     /// Whether a trigger has a legitimate reason to wait: at least half of the task capacity is in use, and a task for which `goes_first`
     /// returns true is in progress. A task does not count if it has run for longer than it takes to produce and confirm a result, because
     /// the leader may keep it open on purpose.
@@ -302,6 +375,15 @@ mod tests {
             assert!(!is_settled(Outcome::Expired, None));
             assert_eq!(is_settled(Outcome::Failed { reason: String::new() }, None), version == 4);
         }
+    }
+
+    #[test]
+    fn a_declined_slot_is_never_held_against_the_leader() {
+        let minute = Duration::from_secs(60);
+        let declined = WatchedSchedule { last_used: None, asked: 10, deadline: None };
+        assert_eq!([10, 20].map(|start| declined.must_ask(start, 1000 * minute)), [false, true]);
+        let wanted = WatchedSchedule { deadline: Some(Deadline::after(minute, Duration::ZERO)), ..declined };
+        assert_eq!([minute / 2, minute].map(|now| wanted.must_ask(20, now)), [false, true]);
     }
 
     #[test]
