@@ -61,11 +61,30 @@ pub enum Outcome {
     Done,
     /// The task was open for longer than the cluster's settings allow.
     Expired,
-    /// The task cannot be finished.
+    /// The task cannot be finished, or need not be: see [`Outcome::is_answered_elsewhere`].
     Failed {
         /// Human-readable text.
         reason: String,
     },
+}
+
+/// The reason that is reserved for a task that somebody else has answered. It is stored in ledgers, so it must not change. A variant of its
+/// own would break nodes and programs of release 0.2.
+const ANSWERED_ELSEWHERE: &str = "the contract already has an answer";
+
+impl Outcome {
+    /// Returns the outcome of a task whose answer somebody else has put on chain.
+    #[must_use]
+    pub fn answered_elsewhere() -> Self {
+        Self::Failed { reason: ANSWERED_ELSEWHERE.to_owned() }
+    }
+
+    /// Returns whether the contract has the task's answer from a transaction that the cluster did not record, for example from an
+    /// application. Such an outcome is stored as [`Outcome::Failed`], but it is a success, which users see as `answered`.
+    #[must_use]
+    pub fn is_answered_elsewhere(&self) -> bool {
+        matches!(self, Self::Failed { reason } if reason == ANSWERED_ELSEWHERE)
+    }
 }
 
 /// A set of operators, as positions in [`OperatorSet::operators`](crate::OperatorSet::operators). Position `i` is bit

@@ -70,10 +70,16 @@ impl EndedTask {
                 let stage = if *is_certified { "before its result was on chain" } else { "without a result" };
                 tracing::warn!(task, "expired {stage}; this operator {}", answers.get(task));
             }
+            Outcome::Failed { .. } if outcome.is_answered_elsewhere() => {
+                // The revert of a second answer is no fault.
+                answers.submitted(task, None);
+                tracing::info!(task, "answered on chain by somebody else");
+            }
             Outcome::Failed { reason } => tracing::warn!(task, "failed: {reason}"),
         }
         if let Some(signed) = signed
-            && matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
+            && (matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
+                || (*is_certified && outcome.is_answered_elsewhere()))
         {
             counters.count("own-response", if *signed { "in-certificate" } else { "missed" });
         }

@@ -10,6 +10,7 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Command, State};
 use eigenshift_testing::chain::anvil::{fast_anvil, reorganise_from};
 use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::logic::{Transaction, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, Outcome, TaskIndex, U256};
@@ -90,7 +91,31 @@ async fn a_reverted_transaction_confirms_no_task_even_if_the_contract_has_a_resu
     cluster.operators[0].sight.revert_all();
     cluster.operators[0].probe.set_answered(true);
     let index = cluster.request("task", []).await;
-    assert!(matches!(cluster.ended(index).await.1, Outcome::Failed { .. }));
+    assert_eq!(cluster.ended(index).await.1, Outcome::answered_elsewhere());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_task_that_somebody_else_has_answered_ends_as_answered_without_a_transaction() {
+    let plan = Plan { settings: |settings| settings.expiry = Expiry::Ms(600_000), ..Plan::of(3) };
+    let mut cluster = Cluster::prepare(&plan).await;
+    for number in 0..3 {
+        // The registry refuses every answer, as a contract does that has one already.
+        cluster.operators[number].probe = Probe::new(false).submitting_to(cluster.registry.address());
+        cluster.run(number, cluster.native(number)).await;
+    }
+    cluster.wait_voters(3).await;
+    let index = cluster.request("task", *b"task").await;
+    wait(cluster.handle(0), "a certificate", |state| state.tasks.get(&index)?.certificates.first_key_value().map(drop))
+        .await;
+    cluster.operators.iter().for_each(|operator| operator.probe.set_answered(true));
+    let (task, outcome) = cluster.ended(index).await;
+    assert!(outcome.is_answered_elsewhere() && task.intents.is_empty(), "{task:?}");
+    for number in 0..3 {
+        let counters = || cluster.handle(number).status().counters;
+        until("the node counts the task", || counters().get("task/answered") == Some(&1)).await;
+        assert_eq!(counters().get("task/failed"), None);
+    }
     cluster.end().await;
 }
 

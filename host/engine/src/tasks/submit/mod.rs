@@ -240,7 +240,11 @@ impl Submission<'_> {
                 let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
                 let plugin_task = ctx.task(&task.spec);
                 let head = ctx.chain.head().await?.block;
-                results.is_answered = Some(catch_panic(submission.is_answered(&plugin_task, head)).await?);
+                results.is_answered = Some(match catch_panic(submission.is_answered(&plugin_task, head)).await {
+                    // A broken `is-answered` must not stop the retries of a submission that has reverted.
+                    Err(error) if self.state.reverted_since.is_some() && !error.is_transient() => false,
+                    is_answered => is_answered?,
+                });
             }
             Query::BlockStatus(block) => {
                 results.block_status = Some(if is_confirmed(ctx, block).await? {

@@ -167,7 +167,12 @@ pub(crate) fn step_after_offer(task: &Task, outcome: Batched, state: &mut Submis
 }
 
 fn fail_task(reason: impl Into<String>) -> Step {
-    Step::Close(Outcome::Failed { reason: reason.into() })
+    let outcome = Outcome::Failed { reason: reason.into() };
+    // A plugin's reason is free text, and must not pass for the reserved one.
+    if outcome.is_answered_elsewhere() {
+        return Step::Close(Outcome::Failed { reason: "the plugin refuses to submit a second answer".to_owned() });
+    }
+    Step::Close(outcome)
 }
 
 pub(crate) fn next(task: &Task, local: &LocalView, results: &QueryResults, state: &mut SubmissionState) -> Step {
@@ -200,6 +205,12 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
     if inputs.certificates == 0 || state.not_yet_inputs == Some(inputs) {
         return Step::Wait(WakeUp::Tick);
     }
+    // Asking the contract only after a revert keeps the usual case free of an additional call.
+    if state.reverted_since.is_some()
+        && let Some(step) = end_if_answered(task, local, results, state)
+    {
+        return step;
+    }
     match &results.plugin {
         None if may_join_batch(task, state) && !inputs.is_final => Step::Offer,
         None => Step::Read(Query::Plugin { is_final: inputs.is_final }),
@@ -210,6 +221,35 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
         }
         Some(Decision::Fail(reason)) => fail_task(reason),
     }
+}
+
+/// Ends the task once the contract has a confirmed answer that came from no recorded transaction. None if the contract has no answer.
+fn end_if_answered(
+    task: &Task,
+    local: &LocalView,
+    results: &QueryResults,
+    state: &mut SubmissionState,
+) -> Option<Step> {
+    let Some(is_answered) = results.is_answered else { return Some(Step::Read(Query::Contract)) };
+    if !is_answered {
+        state.result_seen_since = None;
+        return None;
+    }
+    // An open task would expire while it waits for confirmations.
+    if task.phase == Phase::Open && is_final(task, local) {
+        return Some(Step::Close(Outcome::answered_elsewhere()));
+    }
+    // A recorded transaction may have been mined since the receipts were read, and the endpoint may serve reads from different blocks. Wait
+    // a few blocks before concluding that someone else submitted the result.
+    let since = *state.result_seen_since.get_or_insert(local.head);
+    let is_foreign = task.intents.is_empty() || local.head.number > since.number.saturating_add(local.grace);
+    match results.block_status {
+        None if is_foreign => return Some(Step::Read(Query::BlockStatus(since))),
+        Some(BlockStatus::Confirmed) => return Some(Step::Close(Outcome::answered_elsewhere())),
+        Some(BlockStatus::Reorged) => state.result_seen_since = Some(local.head),
+        None | Some(BlockStatus::Unconfirmed) => {}
+    }
+    Some(Step::Wait(WakeUp::Block))
 }
 
 /// Whether no further certificate is expected.
@@ -273,6 +313,12 @@ fn track_transactions(
             Some(true) => {}
         }
     }
+    // The replacement of a stuck transaction reverts if somebody else was faster.
+    if state.reverted_since.is_some()
+        && let Some(step) = end_if_answered(task, local, results, state)
+    {
+        return step;
+    }
     if let Some(latest) = task.intents.last() {
         match results.tx_status {
             None => return Step::Read(Query::TxStatus),
@@ -288,23 +334,8 @@ fn track_transactions(
         }
     }
     // This node has stopped waiting for the recorded transactions. The contract may have the result anyway.
-    match results.is_answered {
-        None => return Step::Read(Query::Contract),
-        Some(false) => state.result_seen_since = None,
-        Some(true) => {
-            // A transaction may have been mined since the receipts were read, and the endpoint may serve reads from different blocks. Wait
-            // a few blocks before concluding that someone else submitted the result.
-            let since = *state.result_seen_since.get_or_insert(local.head);
-            match results.block_status {
-                None if is_grace_over(since.number) => return Step::Read(Query::BlockStatus(since)),
-                Some(BlockStatus::Confirmed) => {
-                    return fail_task("the contract holds an answer that came from none of the recorded transactions");
-                }
-                Some(BlockStatus::Reorged) => state.result_seen_since = Some(local.head),
-                None | Some(BlockStatus::Unconfirmed) => {}
-            }
-            return Step::Wait(WakeUp::Block);
-        }
+    if let Some(step) = end_if_answered(task, local, results, state) {
+        return step;
     }
     if reverted >= MAX_REVERTS {
         return fail_task(format!("{reverted} transactions were mined and failed"));

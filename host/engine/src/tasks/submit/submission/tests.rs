@@ -204,7 +204,7 @@ fn another_operators_transaction_gets_a_grace_period() {
 }
 
 #[test]
-fn a_confirmed_result_without_an_intent_fails_the_task() {
+fn a_confirmed_result_from_no_recorded_transaction_ends_the_task_as_answered() {
     let mut lost = Aggregator::lost();
     lost.results.is_answered = Some(true);
     assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Block), Step::Wait(WakeUp::Block)));
@@ -217,7 +217,47 @@ fn a_confirmed_result_without_an_intent_fails_the_task() {
     assert_eq!(lost.after(5), Step::Wait(WakeUp::Block), "it waits again for the new block");
     assert_eq!(lost.after(1), Step::Read(Query::BlockStatus(block(26))));
     lost.results.block_status = Some(BlockStatus::Confirmed);
-    fails_with(lost.next(), "none of the recorded transactions");
+    assert_eq!(lost.next(), Step::Close(Outcome::answered_elsewhere()));
+}
+
+#[test]
+fn an_open_task_whose_submission_reverts_ends_as_answered_once_the_contracts_answer_is_confirmed() {
+    let mut open = Aggregator::new();
+    step_after_revert(&open.task, &open.local, &mut open.state, "AlreadyAnswered(0)");
+    assert_eq!(open.next(), Step::Read(Query::Contract));
+    open.results.is_answered = Some(false);
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
+    open.results.is_answered = Some(true);
+    assert_eq!(open.next(), Step::Read(Query::BlockStatus(block(20))));
+    open.results.block_status = Some(BlockStatus::Confirmed);
+    assert_eq!(open.next(), Step::Close(Outcome::answered_elsewhere()));
+
+    open.results.block_status = Some(BlockStatus::Unconfirmed);
+    assert_eq!(open.next(), Step::Wait(WakeUp::Block));
+    open.local.age = Duration::from_secs(55);
+    assert_eq!(open.next(), Step::Close(Outcome::answered_elsewhere()), "it would expire otherwise");
+}
+
+#[test]
+fn a_stuck_transaction_is_not_sent_again_once_somebody_else_has_answered() {
+    let mut stuck = Aggregator::submitting();
+    stuck.results.tx_status = Some(TxStatus::Own);
+    stuck.local.pending = Some(PendingTx { replaced: ReplacedTx { nonce: 3, replacements: 0 }, is_stuck: true });
+    step_after_revert(&stuck.task, &stuck.local, &mut stuck.state, "AlreadyAnswered(0)");
+    stuck.results.is_answered = Some(true);
+    assert_eq!(stuck.next(), Step::Wait(WakeUp::Block));
+    assert_eq!(stuck.after(6), Step::Read(Query::BlockStatus(block(20))));
+    stuck.results.block_status = Some(BlockStatus::Confirmed);
+    assert_eq!(stuck.next(), Step::Close(Outcome::answered_elsewhere()));
+}
+
+#[test]
+fn the_reason_of_an_answered_question_is_reserved_and_a_plugin_cannot_use_it() {
+    let reason = eigenshift_ledger::queue::Closing::Answered.to_string();
+    assert!(Outcome::Failed { reason: reason.clone() }.is_answered_elsewhere());
+    let mut open = Aggregator::new();
+    open.results.plugin = Some(Decision::Fail(reason));
+    fails_with(open.next(), "the plugin refuses");
 }
 
 #[test]
