@@ -1,7 +1,15 @@
 //! `eigenshift task`: create tasks on a running node, and verify their results.
+//!
+//! `file` verifies a result file without a node, against the caller's own `terms`. `messages` asks the plugin what a payload means.
+
+mod error;
+mod file;
+mod messages;
+mod terms;
 
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -9,7 +17,7 @@ use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
 use eigenshift_api::admin::TaskRequest;
 use eigenshift_chain::Chain;
 use eigenshift_chain::registry::{self, table};
-use eigenshift_config::{FromText, number_parser, verify_checksums};
+use eigenshift_config::{FromText, verify_checksums};
 use eigenshift_devkit::author::tasks::TextOrHex;
 use eigenshift_devkit::author::{InputError, Schema};
 use eigenshift_engine::Triggered;
@@ -19,6 +27,8 @@ use eigenshift_env::Env;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, TaskIndex};
 
+use self::error::ResultFileError;
+use self::file::FileArgs;
 use crate::client::{AdminClient, AvsArgs, NodeClient};
 use crate::config::AvsConfig;
 use crate::questions::{self, QuestionCommand};
@@ -28,8 +38,9 @@ use crate::{CliError, say};
 pub enum TaskCommand {
     /// Create a task, and print its index.
     Send(SendArgs),
-    /// Verify that operators with enough stake signed a task's digests. Keys and stakes are read from your own RPC endpoint.
-    Verify(VerifyArgs),
+    /// Verify that operators with enough stake signed a result: of a task on your node, or with --rpc, of a result file. Keys and stakes
+    /// are read from your own RPC endpoint.
+    Verify(Box<VerifyArgs>),
     #[command(flatten)]
     Question(QuestionCommand),
 }
@@ -72,9 +83,10 @@ impl SendArgs {
 pub struct VerifyArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// Index of the task.
-    #[arg(value_parser = number_parser::<TaskIndex>(0, None))]
-    task: TaskIndex,
+    /// Index of the task. With --rpc, a file with a result from the API for applications.
+    task: PathBuf,
+    #[command(flatten)]
+    file: FileArgs,
 }
 
 /// Why a task was not created, has no result, or does not verify.
@@ -100,6 +112,10 @@ pub(crate) enum TaskError {
     NoResult { task: TaskIndex, phase: String },
     #[error("the result of task {task} is not valid: {why}")]
     InvalidResult { task: TaskIndex, why: Box<InvalidResult> },
+    #[error("give the index of a task, or a result file with --rpc URL and --threshold PERCENT")]
+    NoIndex,
+    #[error("{code}: {0}", code = .0.code())]
+    File(ResultFileError),
 }
 
 /// Why a certificate does not verify against the operators on chain.
@@ -267,10 +283,13 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
         let (outcome, certificates) = status.map(|status| (status.outcome, status.certificates)).unwrap_or_default();
         match outcome {
             None => Env::real().clock.sleep(POLL_INTERVAL).await,
+            Some(outcome) if outcome.is_answered_elsewhere() => {
+                print_results(&certificates, schema);
+                say("answered on chain by somebody else");
+                return Ok(());
+            }
             Some(Outcome::Finalized { .. } | Outcome::Done) => {
-                for Certificate { key, payload, .. } in &certificates {
-                    say(&format!("{key}  {}", schema.format_response(payload)));
-                }
+                print_results(&certificates, schema);
                 return Ok(());
             }
             Some(Outcome::Expired) => return Err(TaskError::Expired.into()),
@@ -279,20 +298,35 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
     }
 }
 
-/// Verifies a task's certificates. Only the certificates come from the node: keys and stakes are read from the chain.
+fn print_results(certificates: &[Certificate], schema: &Schema) {
+    for Certificate { key, payload, .. } in certificates {
+        say(&format!("{key}  {}", schema.format_response(payload)));
+    }
+}
+
 async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
-    let (node, id) = args.avs.connect()?;
+    if let Some(rpc) = &args.file.rpc {
+        let verified = file::verify(&args.task, rpc, args.avs.avs.as_deref(), &args.file).await;
+        return verified.map_err(|error| TaskError::File(error).into());
+    }
+    let index = args.task.to_str().and_then(|text| text.trim().parse().ok());
+    verify_on_node(&args.avs, index.ok_or(TaskError::NoIndex)?).await
+}
+
+/// Verifies a task's certificates. Only the certificates come from the node: keys and stakes are read from the chain.
+async fn verify_on_node(avs: &AvsArgs, index: TaskIndex) -> Result<(), CliError> {
+    let (node, id) = avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{id}/status")).await?;
-    let task: TaskStatus = node.get(&format!("/v1/avs/{id}/tasks/{}", args.task)).await?;
+    let task: TaskStatus = node.get(&format!("/v1/avs/{id}/tasks/{index}")).await?;
     let settings = status.settings.ok_or(TaskError::NotInitialized)?;
     if task.certificates.is_empty() {
-        return Err(TaskError::NoResult { task: args.task, phase: task.phase }.into());
+        return Err(TaskError::NoResult { task: index, phase: task.phase }.into());
     }
     let avs = node.section(&id)?;
     // Releases that do not report a task's quorums cannot change quorums either.
     let quorums = task.quorums.as_ref().unwrap_or(&settings.quorums);
     let set = operators(avs, &quorums.numbers, &task).await?;
-    let failed = |why| TaskError::InvalidResult { task: args.task, why: Box::new(why) };
+    let failed = |why| TaskError::InvalidResult { task: index, why: Box::new(why) };
     let operators = Operators::from_set(&set).map_err(|error| failed(InvalidResult::Operators(error)))?;
     let schema = Schema::of(status.bundles.schema.as_deref().unwrap_or_default());
     for certificate in &task.certificates {

@@ -5,6 +5,8 @@
 //!
 //! An AVS can also use an EigenLayer operator set without the middleware: see [`table`] and [`members`]. Its keys may be
 //! ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
+//!
+//! [`verify`] checks an encoded proof against a registry of any kind.
 
 mod bls12381;
 mod bn254;
@@ -18,6 +20,7 @@ pub mod stake;
 pub mod stake_enrol;
 mod state;
 pub mod table;
+pub mod verify;
 pub mod waits;
 
 use alloy_primitives::{Address, B256, Bytes, aliases::U96};

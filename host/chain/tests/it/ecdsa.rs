@@ -10,6 +10,7 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::stake::Reader;
 use eigenshift_chain::registry::table::{self, Table};
+use eigenshift_chain::registry::verify::{Proof, ProofError};
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
 use eigenshift_testing_eigenlayer::code::Deployer;
@@ -21,6 +22,7 @@ use eigenshift_types::{
     StakeRegistry, TableRegistry,
 };
 
+use crate::proofs::{assert_only_untampered_verifies, stakes};
 use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
 
 sol! {
@@ -517,4 +519,43 @@ async fn the_stake_checker_refuses_a_certificate_while_nobody_has_weight() {
     let call = checkCertificateCall { digest: MESSAGE, quorums: vec![0].into(), referenceBlock: block, proof };
     let error = world.chain().call(checker, call.abi_encode().into(), world.head().await.hash).await.unwrap_err();
     assert!(error.to_string().contains("EmptyQuorum"), "{error}");
+}
+
+#[tokio::test]
+async fn a_proof_for_an_ecdsa_table_verifies_only_for_its_message_and_table() {
+    let avs = SetAvs::start(Scheme::Ecdsa).await;
+    let table = avs.table().await;
+    let bytes = table_proof(&table, &avs.sign(&table, &[0, 2, 3]).await);
+    let world = &avs.members.world;
+    let proof = Proof {
+        registry: Registry::EcdsaOperatorSet(avs.set),
+        quorums: &[0],
+        reference: world.head().await,
+        table_time: Some(table.time),
+        message: MESSAGE,
+        bytes: &bytes,
+    };
+    assert_only_untampered_verifies(world.chain(), proof, &[stakes(8_000, TOTAL_WEIGHT)]).await;
+    let verdict = Proof { table_time: Some(table.time + 1), ..proof }.signed_stakes(world.chain()).await;
+    assert_eq!(verdict, Err(ProofError::Other("operator table")));
+}
+
+#[tokio::test]
+async fn a_proof_for_a_stake_registry_verifies_only_for_its_message_and_block() {
+    let avs = RegistryAvs::start(&[0, 1, 2, 3]).await;
+    let at = avs.head().await;
+    let bytes = avs.proof(&avs.sign(&avs.operators(at).await, &[0, 2, 3]), at).await;
+    let world = &avs.members.world;
+    world.mine().await;
+    let proof = Proof {
+        registry: avs.registry(),
+        quorums: &[0],
+        reference: at,
+        table_time: None,
+        message: MESSAGE,
+        bytes: &bytes,
+    };
+    assert_only_untampered_verifies(world.chain(), proof, &[stakes(8_000, TOTAL_WEIGHT)]).await;
+    let reference = BlockRef { number: at.number - 1, ..at };
+    assert_eq!(Proof { reference, ..proof }.signed_stakes(world.chain()).await, Err(ProofError::Other("block")));
 }

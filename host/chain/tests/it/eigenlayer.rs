@@ -7,11 +7,13 @@ use eigenshift_bls::{Curve, SecretKey, Signature};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::registry::enrol::Coordinator;
+use eigenshift_chain::registry::verify::{self, ProofError};
 use eigenshift_chain::{TransactionRequest, Wallet, registry};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Bitmap, BlockRef, Certificate, OperatorSet, Quorums, Registry, ResponseKey};
 
+use crate::proofs::{assert_only_untampered_verifies, stakes};
 use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
 
 sol! {
@@ -270,4 +272,32 @@ async fn the_forwarder_admits_operators_and_their_authorized_senders() {
     assert!(outsider.send(forwarder, ask.clone()).await.is_err(), "its operator has left");
     second.send(forwarder, name(avs.world.other.address())).await.unwrap();
     outsider.send(forwarder, ask).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_proof_for_the_middleware_verifies_only_with_the_bytes_that_its_checker_needs() {
+    let avs = Avs::start(&[&[0, 1], &[0, 1], &[0, 1], &[0]]).await;
+    let at = avs.world.head().await;
+    avs.next_block().await;
+    let mut call = avs.question(at, &[0, 1], &[1]).await;
+    let bytes = call.proof.abi_encode();
+    let proof = verify::Proof {
+        registry: avs.registry(),
+        quorums: &[0, 1],
+        reference: at,
+        table_time: None,
+        message: DIGEST,
+        bytes: &bytes,
+    };
+    let chain = avs.world.chain();
+    assert_only_untampered_verifies(chain, proof, &[stakes(3_000, 4_000), stakes(2_000, 3_000)]).await;
+
+    call.proof.totalStakeIndices[0] += 1;
+    let wrong_index = call.proof.abi_encode();
+    let verdict = verify::Proof { bytes: &wrong_index, ..proof }.signed_stakes(chain).await;
+    assert_eq!(verdict, Err(ProofError::Encoding));
+    call.proof.nonSignerPubkeys.clear();
+    let all_signed = call.proof.abi_encode();
+    let verdict = verify::Proof { bytes: &all_signed, ..proof }.signed_stakes(chain).await;
+    assert_eq!(verdict, Err(ProofError::Signature));
 }

@@ -17,6 +17,7 @@ mod endpoint;
 mod failover;
 mod layout;
 mod operators;
+mod proofs;
 mod properties;
 mod signatures;
 mod tables;

@@ -14,6 +14,7 @@ use alloy_sol_types::{SolCall, sol};
 use eigenshift_aggregation::operators::{Operator, assemble};
 use eigenshift_aggregation::{CertificateCheck, Operators, TaskQuorums, check_certificate, contract_parts};
 use eigenshift_bls::{ContractKey, Curve, SecretKey, Signature, any};
+use eigenshift_chain::registry::verify::Proof;
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, TransactionRequest, Wallet};
 use eigenshift_types::{Bitmap, Certificate, OperatorId, Quorums, ResponseKey, Stake, TaskIndex, keccak256};
@@ -22,6 +23,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use crate::layout::{Enrolled, Layout, Member, bls12381, bn254, deploy, error_name, registration, secret};
+use crate::proofs::assert_only_untampered_verifies;
 use crate::world::{Blocks, World};
 
 /// The arguments of `checkSignatures`. Points are in this project's encodings, and may be invalid.
@@ -785,5 +787,24 @@ async fn long_checking_signatures_costs_no_more_gas_than_before() {
                 assert!(used <= by_curve(&case, most_bn254, most_bls12381), "{what}");
             }
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proof_for_this_projects_registry_verifies_over_both_curves() {
+    for curve in [Curve::Bn254, Curve::Bls12381] {
+        let mut rng = StdRng::seed_from_u64(seed());
+        let (world, mut layouts) = world_of(curve, &[4], seed()).await;
+        let scene = Scene::set(&world, layouts.remove(0)).await;
+        let case = scene.certify(&mut rng);
+        let proof = Proof {
+            registry: scene.enrolled.registry.into(),
+            quorums: &case.quorums.numbers,
+            reference: scene.enrolled.reference,
+            table_time: None,
+            message: case.question.digest,
+            bytes: &case.proof,
+        };
+        assert_only_untampered_verifies(world.chain(), proof, &case.stakes()).await;
     }
 }

@@ -7,6 +7,7 @@ use eigenshift_bls::{Curve, SecretKey, Signature};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::table::{self, Table};
+use eigenshift_chain::registry::verify::Proof;
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
 use eigenshift_testing_eigenlayer::code::Deployer;
@@ -17,6 +18,7 @@ use eigenshift_types::{
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::proofs::assert_only_untampered_verifies;
 use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
 
 sol! {
@@ -404,4 +406,24 @@ async fn a_key_counts_once_also_with_several_types_of_weight() {
     let one = avs.sign(&set, &table, &operators, &[1], &[2]);
     assert_eq!(one.nonSignerWitnesses.len(), 1);
     assert_eq!(check(&avs.world, &set, &one, &[0, 10_000]).await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_proof_for_a_table_verifies_with_the_weight_that_signed() {
+    let avs = Avs::start(5).await;
+    let set = avs.set(5, 5, NEVER_STALE).await;
+    avs.transport(&[set]).await;
+    let table = avs.table(&set).await;
+    let total = avs.operators(&set, &table).await.quorums[0].total_stake.get();
+    let bytes = avs.certificate(&set, &[4]).await.abi_encode();
+    let proof = Proof {
+        registry: Registry::OperatorSet(set),
+        quorums: &[0],
+        reference: avs.world.head().await,
+        table_time: Some(table.time),
+        message: MESSAGE,
+        bytes: &bytes,
+    };
+    let signed = total / U256::from(5) * U256::from(4);
+    assert_only_untampered_verifies(avs.world.chain(), proof, &[(signed, total)]).await;
 }
