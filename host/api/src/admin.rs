@@ -4,7 +4,7 @@
 //! It listens on loopback only, and every request needs the node's admin token.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,7 +12,6 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::settings::{Proposal, SettingsError};
@@ -24,11 +23,16 @@ use futures::future::OptionFuture;
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
+use utoipa::ToSchema;
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 use zeroize::Zeroizing;
 
-use crate::error::{ApiResult, ListenerError, unknown_path, wrong_method};
+use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
-use crate::{ApiError, Avss, Logs, body};
+use crate::openapi::{complete, require_admin_token};
+use crate::{ApiError, Avss, Logs, body, schemas};
 
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
 const MAX_TASK_BYTES: usize = 520 * 1024;
@@ -80,35 +84,42 @@ pub(crate) struct Admin {
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TaskRequest {
     /// The input of the plugin's `task-source`, or the task's request if the plugin has no `task-source`. Encoded as 0x-prefixed hex.
+    #[schema(value_type = schemas::Hex)]
     pub payload: Bytes,
 }
 
 /// The query of `POST /v1/avs/{avs}/tasks`.
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
 struct TaskQuery {
-    /// How long to wait for the task's certificates, in seconds.
+    /// How long to wait for the task's certificates, in seconds. Values above 20 count as 20.
     wait: Option<u64>,
 }
 
 /// The reply to `POST /v1/avs/{avs}/tasks`.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct TaskReply {
     #[serde(flatten)]
+    #[schema(value_type = schemas::Triggered)]
     triggered: Triggered,
+    /// Only with `wait`.
     #[serde(skip_serializing_if = "Option::is_none")]
     task: Option<TaskStatus>,
 }
 
 /// The query of `POST /v1/avs/{avs}/bundles`, whose body is the bundle.
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct DeployQuery {
     /// The number of bundle activations so far. The publisher's signature covers this number.
     sequence: u64,
+    /// The publisher's signature, as 0x-prefixed hex.
+    #[param(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
     signature: Bytes,
     /// The number of tasks on which the bundle first runs alongside the active one. This is called a shadow run, and is skipped if the
     /// value is omitted.
@@ -118,50 +129,54 @@ struct DeployQuery {
 }
 
 /// The body of `POST /v1/avs/{avs}/bundles/rollback`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
     /// The previously active bundle to roll back to.
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
     /// The number of bundle activations so far. The publisher's signature covers this number.
     pub sequence: u64,
     /// The publisher's signature, as 0x-prefixed hex.
+    #[schema(value_type = schemas::Hex)]
     pub signature: Bytes,
 }
 
 /// The body of `POST /v1/avs/{avs}/bundles/approve` and of `POST /v1/avs/{avs}/settings/approve`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApproveRequest {
     /// The digest of the proposed bundle or settings that this node's operator approves.
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
 }
 
 /// The body of `POST /v1/avs/{avs}/members/remove`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveMemberRequest {
     /// A member whose operator is no longer registered.
+    #[schema(value_type = u64)]
     pub node: NodeId,
 }
 
 /// The reply to `POST /v1/avs/{avs}/bundles`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Deployed {
     /// sha256 of the bundle.
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
 }
 
-/// The reply to `POST /v1/avs/{avs}/questions/retry`, whose body is a [`QuestionName`], or `null` for all waiting questions. A question is
-/// a contract event that becomes a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The reply to `POST /v1/avs/{avs}/questions/retry`. A question is a contract event that becomes a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Retried {
     /// How many questions will now be retried without waiting for their backoff.
     pub questions: usize,
 }
 
-/// The reply to `POST /v1/avs/{avs}/questions/abandon`, whose body is a [`QuestionName`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The reply to `POST /v1/avs/{avs}/questions/abandon`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Abandoned {
     /// How many more voters must agree to abandon the question.
     pub voters_missing: usize,
@@ -180,26 +195,50 @@ impl From<SettingsError> for ApiError {
     }
 }
 
+fn all_routes() -> OpenApiRouter<Admin> {
+    hosting::routes()
+        .routes(routes!(document))
+        .routes(routes!(create_task))
+        .routes(routes!(replacements))
+        .routes(routes!(retry_questions))
+        .routes(routes!(abandon_question))
+        .routes(routes!(rotate))
+        .routes(routes!(remove_member))
+        .routes(routes!(deploy))
+        .routes(routes!(rollback))
+        .routes(routes!(approve))
+        .routes(routes!(propose_settings))
+        .routes(routes!(approve_settings))
+        .routes(routes!(withdraw_settings))
+}
+
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
     let admin = Admin { env, avss, logs, hosting, token };
-    hosting::routes()
-        .route("/v1/avs/{avs}/tasks", post(create_task))
-        .route("/v1/avs/{avs}/replacements/{tx}", get(replacements))
-        .route("/v1/avs/{avs}/questions/retry", post(retry_questions))
-        .route("/v1/avs/{avs}/questions/abandon", post(abandon_question))
-        .route("/v1/avs/{avs}/rotate", post(rotate))
-        .route("/v1/avs/{avs}/members/remove", post(remove_member))
-        .route("/v1/avs/{avs}/bundles", post(deploy))
-        .route("/v1/avs/{avs}/bundles/rollback", post(rollback))
-        .route("/v1/avs/{avs}/bundles/approve", post(approve))
-        .route("/v1/avs/{avs}/settings", post(propose_settings))
-        .route("/v1/avs/{avs}/settings/approve", post(approve_settings))
-        .route("/v1/avs/{avs}/settings/withdraw", post(withdraw_settings))
+    Router::<Admin>::from(all_routes())
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(admin.clone(), authorize))
         .with_state(admin)
+}
+
+/// Describes the admin listener's routes.
+#[must_use]
+pub fn openapi() -> OpenApi {
+    let description = "For the node's operator. It listens on loopback only, and every request needs the admin token.";
+    require_admin_token(complete(all_routes().into_openapi(), "EigenShift admin listener", description))
+}
+
+/// Returns this listener's OpenAPI document.
+#[utoipa::path(
+    get,
+    path = "/openapi.json",
+    operation_id = "getOpenApi",
+    responses((status = 200, description = "An OpenAPI 3.1 document.", body = Object))
+)]
+async fn document() -> Json<&'static OpenApi> {
+    static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(openapi);
+    Json(LazyLock::force(&DOCUMENT))
 }
 
 async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> Response {
@@ -224,6 +263,35 @@ fn avs_handle(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
     admin.avss.get(&path?)
 }
 
+/// Requests a task.
+///
+/// The command is `eigenshift task send`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/tasks",
+    operation_id = "createTask",
+    params(
+        TaskQuery,
+        (
+            "Idempotency-Key" = String,
+            Header,
+            description = "A repeated key does not create a second task.",
+            min_length = 1,
+            max_length = 128
+        ),
+    ),
+    request_body = TaskRequest,
+    responses(
+        (status = 200, description = "What the leader did about the request.", body = TaskReply),
+        (status = 400, description = "`malformed`, or `no-idempotency-key`.", body = ErrorBody),
+        (
+            status = 422,
+            description = "The plugin, the contract or the cluster rejects the request: fix it.",
+            body = ErrorBody
+        ),
+        (status = 503, description = "The failure is transient: retry with the same key.", body = ErrorBody),
+    )
+)]
 async fn create_task(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -249,8 +317,23 @@ async fn create_task(
     Ok(Json(TaskReply { triggered, task }))
 }
 
-/// Waits until the leader replaces a task creation transaction, and returns the hashes of the replacement transactions. This is a long
-/// poll: the ledger drops the replacements once one is confirmed, so a client that polled periodically could miss them.
+/// Waits until the leader replaces a `planned` transaction.
+///
+/// This is a long poll: the ledger drops the replacements once one is confirmed, so a client that polled periodically could miss them.
+/// `eigenshift task send --wait` uses it.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/replacements/{tx}",
+    operation_id = "awaitReplacements",
+    params(("tx" = String, Path, description = "The transaction's hash.", pattern = "^0x[0-9a-fA-F]{64}$")),
+    responses(
+        (
+            status = 200,
+            description = "The hashes of the replacements, or none after 30 seconds.",
+            body = Vec<schemas::Hex32>
+        ),
+    )
+)]
 async fn replacements(
     State(admin): State<Admin>,
     path: Result<Path<(String, B256)>, PathRejection>,
@@ -273,6 +356,20 @@ async fn replacements(
     }
 }
 
+/// Proposes a bundle.
+///
+/// The command is `eigenshift plugin deploy`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/bundles",
+    operation_id = "proposeBundle",
+    params(DeployQuery),
+    request_body(content = schemas::Bundle, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, description = "The bundle is proposed.", body = Deployed),
+        (status = 422, description = "The bundle or its signature is refused.", body = ErrorBody),
+    )
+)]
 async fn deploy(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -287,6 +384,19 @@ async fn deploy(
     Ok(Json(Deployed { digest }))
 }
 
+/// Proposes a previous bundle.
+///
+/// The command is `eigenshift plugin rollback`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/bundles/rollback",
+    operation_id = "proposeRollback",
+    request_body = RollbackRequest,
+    responses(
+        (status = 200, description = "The bundle is proposed.", body = schemas::Null),
+        (status = 422, description = "The bundle or its signature is refused.", body = ErrorBody),
+    )
+)]
 async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: RollbackRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -294,7 +404,26 @@ async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiR
     Ok(Json(avs.propose_former(request.digest, publication).await?))
 }
 
-/// Approves a bundle. Rereads the configuration first, because the operator may have added what the bundle needs.
+/// Lets this node run a bundle that awaits its operator's approval.
+///
+/// The node rereads the plugin's configuration first, because the operator may have added what the bundle needs. The command is
+/// `eigenshift plugin approve`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/bundles/approve",
+    operation_id = "approveBundle",
+    request_body = ApproveRequest,
+    responses(
+        (status = 200, description = "The bundle is approved.", body = schemas::Null),
+        (status = 409, description = "Another operation on the AVS is in progress.", body = ErrorBody),
+        (
+            status = 422,
+            description = "The configuration is invalid, or the bundle is unknown or untrusted.",
+            body = ErrorBody
+        ),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -302,41 +431,146 @@ async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
     Ok(Json(avs.approve_bundle(request.digest).await?))
 }
 
-/// Proposes a settings change. Other operators approve it by posting the reply body to `settings/approve`.
+/// Proposes new settings.
+///
+/// Other operators approve them by posting the reply to `settings/approve`. The commands are `eigenshift cluster set` and
+/// `eigenshift cluster upgrade`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/settings",
+    operation_id = "proposeSettings",
+    request_body = schemas::Proposal,
+    responses(
+        (status = 200, description = "The proposal's digest.", body = ApproveRequest),
+        (status = 409, description = "The revision is outdated, or nothing would change.", body = ErrorBody),
+        (status = 422, description = "The settings are invalid, or this change is not allowed.", body = ErrorBody),
+    )
+)]
 async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<ApproveRequest> {
     let avs = avs_handle(&admin, path)?;
     let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS_BYTES).await?;
     Ok(Json(ApproveRequest { digest: avs.propose_settings(proposal).await? }))
 }
 
+/// Approves proposed settings.
+///
+/// The command is `eigenshift cluster approve`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/settings/approve",
+    operation_id = "approveSettings",
+    request_body = ApproveRequest,
+    responses(
+        (status = 200, description = "The approval is recorded.", body = schemas::Null),
+        (status = 404, description = "There is no such proposal, AVS or path.", body = ErrorBody),
+        (status = 409, description = "The revision is outdated, or nothing would change.", body = ErrorBody),
+        (status = 422, description = "The settings are invalid, or this change is not allowed.", body = ErrorBody),
+    )
+)]
 async fn approve_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.approve_settings(request.digest).await?))
 }
 
+/// Withdraws this node's approval of proposed settings.
+///
+/// The command is `eigenshift cluster withdraw`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/settings/withdraw",
+    operation_id = "withdrawSettings",
+    responses((status = 200, description = "This node approves no proposal.", body = schemas::Null))
+)]
 async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(avs_handle(&admin, path)?.withdraw_settings().await?))
 }
 
+/// Removes a member whose operator is no longer registered.
+///
+/// The command is `eigenshift cluster remove`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/members/remove",
+    operation_id = "removeMember",
+    request_body = RemoveMemberRequest,
+    responses(
+        (status = 200, description = "The member is removed.", body = schemas::Null),
+        (
+            status = 422,
+            description = "There is no such member, or its operator is still registered.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.remove_member(request.node).await?))
 }
 
+/// Skips the backoff of a waiting question, or of all if the body is `null`.
+///
+/// The command is `eigenshift task retry`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/questions/retry",
+    operation_id = "retryQuestions",
+    request_body = Option<schemas::QuestionName>,
+    responses(
+        (status = 200, description = "The number of questions that are now due.", body = Retried),
+        (
+            status = 422,
+            description = "`unknown-question`: no such question waits, or the ledger version is below 4.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
     let avs = avs_handle(&admin, path)?;
     let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Retried { questions: avs.retry_questions(name).await? }))
 }
 
+/// Commits this voter's vote to abandon a waiting question.
+///
+/// The command is `eigenshift task abandon`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/questions/abandon",
+    operation_id = "abandonQuestion",
+    request_body = schemas::QuestionName,
+    responses(
+        (status = 200, description = "The number of further voters that must abandon it.", body = Abandoned),
+        (
+            status = 422,
+            description = "`unknown-question`, or `invalid-question`: this node is not a voter, or the wait has just ended.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
     let avs = avs_handle(&admin, path)?;
     let name: QuestionName = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Abandoned { voters_missing: avs.abandon_question(name).await? }))
 }
 
+/// Transfers leadership, or the aggregator's role, to the next operator.
+///
+/// The command is `eigenshift cluster rotate`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/rotate",
+    operation_id = "rotate",
+    responses(
+        (status = 200, description = "The rotation is committed.", body = schemas::Null),
+        (
+            status = 422,
+            description = "The cluster refuses, for example because no other member can take over.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn rotate(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(avs_handle(&admin, path)?.rotate().await?))
 }

@@ -15,8 +15,12 @@ use futures::future::{join, join_all};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
+use crate::error::ErrorBody;
 use crate::{ApiError, Avss};
 
 /// Below this much free disk space, a node will soon be unable to persist what it acknowledges.
@@ -78,7 +82,7 @@ pub(crate) struct HealthChecker {
 }
 
 /// The reply to `GET /readyz`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Ready {
     /// True if the node and all its AVSs have no problems.
     pub ready: bool,
@@ -86,9 +90,11 @@ pub struct Ready {
     #[serde(default)]
     pub node: Vec<String>,
     /// Health issues of each AVS on this node. Paused AVSs have none.
+    #[schema(value_type = BTreeMap<String, Vec<String>>)]
     pub problems: BTreeMap<AvsId, Vec<String>>,
     /// Conditions that need the operator's attention, although the AVS still works.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, Vec<String>>)]
     pub warnings: BTreeMap<AvsId, Vec<String>>,
 }
 
@@ -141,12 +147,38 @@ impl HealthChecker {
     }
 }
 
-/// The liveness probe.
-pub(crate) async fn alive() -> &'static str {
+pub(crate) fn routes() -> OpenApiRouter<HealthChecker> {
+    OpenApiRouter::new()
+        .routes(routes!(alive))
+        .routes(routes!(ready))
+        .routes(routes!(node))
+        .routes(routes!(node_health))
+        .routes(routes!(services))
+        .routes(routes!(service_health))
+}
+
+/// Reports that the process is alive.
+#[utoipa::path(
+    get,
+    path = "/healthz",
+    operation_id = "getLiveness",
+    responses((status = 200, description = "The text `ok`.", body = String))
+)]
+async fn alive() -> &'static str {
     "ok"
 }
 
-pub(crate) async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, Json<Ready>) {
+/// Lists the health issues of this node and its AVSs.
+#[utoipa::path(
+    get,
+    path = "/readyz",
+    operation_id = "getReadiness",
+    responses(
+        (status = 200, description = "Every AVS that is not paused is healthy.", body = Ready),
+        (status = 503, description = "The node or an AVS has a health issue.", body = Ready),
+    )
+)]
+async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, Json<Ready>) {
     let report = checker.check().await;
     let node = report.node_problems();
     let mut problems = BTreeMap::new();
@@ -164,14 +196,21 @@ pub(crate) async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, 
 }
 
 /// The reply to `GET /eigen/node`.
-#[derive(Serialize)]
-pub(crate) struct NodeInfo {
+#[derive(Serialize, ToSchema)]
+struct NodeInfo {
     node_name: &'static str,
     spec_version: &'static str,
     node_version: &'static str,
 }
 
-pub(crate) async fn node() -> Json<NodeInfo> {
+/// Names the node's software, for EigenLayer's AVS Node API.
+#[utoipa::path(
+    get,
+    path = "/eigen/node",
+    operation_id = "getNode",
+    responses((status = 200, description = "Name and version.", body = NodeInfo))
+)]
+async fn node() -> Json<NodeInfo> {
     Json(NodeInfo { node_name: "eigenshift", spec_version: SPEC_VERSION, node_version: env!("CARGO_PKG_VERSION") })
 }
 
@@ -186,27 +225,48 @@ fn status_code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
     }
 }
 
-pub(crate) async fn node_health(State(checker): State<HealthChecker>) -> StatusCode {
+/// Reports the node's health, for EigenLayer's AVS Node API.
+#[utoipa::path(
+    get,
+    path = "/eigen/node/health",
+    operation_id = "getNodeHealth",
+    responses(
+        (status = 200, description = "Healthy."),
+        (status = 206, description = "Partly healthy, or starting."),
+        (status = 503, description = "Unhealthy."),
+    )
+)]
+async fn node_health(State(checker): State<HealthChecker>) -> StatusCode {
     let report = checker.check().await;
     if report.node_problems().is_empty() { status_code(report.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
 /// An AVS, which EigenLayer's API calls a service.
-#[derive(Serialize)]
-pub(crate) struct NodeService {
+#[derive(Serialize, ToSchema)]
+struct NodeService {
+    #[schema(value_type = String)]
     id: AvsId,
+    #[schema(value_type = String)]
     name: AvsId,
     /// The health issues of the node and the AVS, separated by semicolons.
     description: String,
+    /// `Up`, `Down` or `Initializing`.
     status: &'static str,
 }
 
-#[derive(Serialize)]
-pub(crate) struct NodeServices {
+#[derive(Serialize, ToSchema)]
+struct NodeServices {
     services: Vec<NodeService>,
 }
 
-pub(crate) async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
+/// Lists the AVSs, for EigenLayer's AVS Node API.
+#[utoipa::path(
+    get,
+    path = "/eigen/node/services",
+    operation_id = "listServices",
+    responses((status = 200, description = "All AVSs of this node.", body = NodeServices))
+)]
+async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
     let report = checker.check().await;
     let node = report.node_problems();
     let service = |(avs, state): (AvsId, AvsHealth)| {
@@ -225,7 +285,20 @@ pub(crate) async fn services(State(checker): State<HealthChecker>) -> Json<NodeS
     Json(NodeServices { services: report.avss.into_iter().map(service).collect() })
 }
 
-pub(crate) async fn service_health(
+/// Reports an AVS's health, for EigenLayer's AVS Node API.
+#[utoipa::path(
+    get,
+    path = "/eigen/node/services/{avs}/health",
+    operation_id = "getServiceHealth",
+    responses(
+        (status = 200, description = "Healthy."),
+        (status = 206, description = "Starting."),
+        (status = 400, description = "The path is not valid UTF-8.", body = String),
+        (status = 503, description = "Unhealthy."),
+        (status = 404, description = "`unknown-avs`: this node has no such AVS.", body = ErrorBody),
+    )
+)]
+async fn service_health(
     State(checker): State<HealthChecker>,
     extract::Path(avs): extract::Path<String>,
 ) -> Result<StatusCode, ApiError> {

@@ -4,22 +4,24 @@
 //! configuration, so a request cannot make the node read other files.
 
 use async_trait::async_trait;
+use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use eigenshift_engine::AvsHandle;
 use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::{AvsId, Bytes, ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
-use crate::error::ApiResult;
+use crate::error::{ApiResult, ErrorBody};
 use crate::logs::Page;
-use crate::{ApiError, body};
+use crate::{ApiError, body, schemas};
 
 /// The operations on AVSs that the admin listener starts on the node. The node finishes an operation even if the
 /// request's connection breaks.
@@ -73,63 +75,83 @@ pub trait Hosting: Send + Sync + 'static {
 }
 
 /// The body of `POST /v1/avs/{avs}/recover`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub struct RecoverRequest {
     /// The public API URL of a member of the successor cluster. If omitted, this node bootstraps the successor.
+    #[serde(default)]
     pub join: Option<String>,
     /// The id that the successor at `join` must have.
+    #[serde(default)]
+    #[schema(value_type = Option<schemas::Hex32>)]
     pub cluster_id: Option<ClusterId>,
     /// Whether to only check that a recovery is possible, without changing anything.
+    #[serde(default)]
     pub dry_run: bool,
 }
 
 /// The reply to `POST /v1/avs/{avs}/recover`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Recovering {
     /// The successor's epoch.
+    #[schema(value_type = u64)]
     pub epoch: Epoch,
     /// The questions (contract events that become tasks) that were unanswered when the majority was lost. Only the node that bootstraps the
     /// successor reports them.
+    #[schema(value_type = Option<schemas::OpenAtLoss>)]
     pub open: Option<OpenAtLoss>,
 }
 
 /// Maximum size of a [`RecoverRequest`].
 const MAX_RECOVER_BYTES: usize = 4096;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct AddQuery {
+    /// Whether this node bootstraps the AVS's cluster.
     #[serde(default)]
     found: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct RemoveQuery {
+    /// Whether to remove the AVS locally, without asking the cluster.
     #[serde(default)]
     force: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct LogsQuery {
     /// Only lines with a line number greater than this are returned.
     #[serde(default)]
     after: u64,
 }
 
-pub(crate) fn routes() -> Router<Admin> {
-    Router::new()
-        .route("/v1/avs", get(list))
-        .route("/v1/avs/{avs}/add", post(add))
-        .route("/v1/avs/{avs}/pause", post(pause))
-        .route("/v1/avs/{avs}/resume", post(resume))
-        .route("/v1/avs/{avs}/remove", post(remove))
-        .route("/v1/avs/{avs}/recover", post(recover))
-        .route("/v1/avs/{avs}/logs", get(logs))
+pub(crate) fn routes() -> OpenApiRouter<Admin> {
+    OpenApiRouter::new()
+        .routes(routes!(list))
+        .routes(routes!(add))
+        .routes(routes!(pause))
+        .routes(routes!(resume))
+        .routes(routes!(remove))
+        .routes(routes!(recover))
+        .routes(routes!(logs))
 }
 
+/// Lists all AVSs of the node with their phase.
+///
+/// The command is `eigenshift avs list`.
+#[utoipa::path(
+    get,
+    path = "/v1/avs",
+    operation_id = "listAvss",
+    responses((status = 200, description = "The AVSs.", body = Vec<AvsEntry>))
+)]
 async fn list(State(admin): State<Admin>) -> Json<Vec<AvsEntry>> {
     Json(admin.avss.entries())
 }
@@ -138,6 +160,26 @@ fn parse_avs_id(path: AvsPath) -> Result<AvsId, ApiError> {
     path?.parse().map_err(|error: InvalidId| ApiError::malformed(error.to_string()))
 }
 
+/// Starts an AVS that is in the configuration.
+///
+/// The command is `eigenshift avs add`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/add",
+    operation_id = "addAvs",
+    params(AddQuery),
+    responses(
+        (status = 200, description = "The AVS is starting. `GET /v1/avs` shows the progress.", body = schemas::Null),
+        (status = 404, description = "The configuration has no such AVS.", body = ErrorBody),
+        (
+            status = 409,
+            description = "Another operation is in progress, or the AVS's phase does not allow this one.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn add(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -147,14 +189,68 @@ async fn add(
     Ok(Json(admin.hosting.add(&parse_avs_id(path)?, found).await?))
 }
 
+/// Pauses the AVS on this node.
+///
+/// The command is `eigenshift avs pause`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/pause",
+    operation_id = "pauseAvs",
+    responses(
+        (status = 200, description = "The AVS has stopped.", body = schemas::Null),
+        (
+            status = 409,
+            description = "Another operation is in progress, or the AVS's phase does not allow this one.",
+            body = ErrorBody
+        ),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn pause(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(admin.hosting.pause(&parse_avs_id(path)?).await?))
 }
 
+/// Starts a paused or failed AVS.
+///
+/// The command is `eigenshift avs resume`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/resume",
+    operation_id = "resumeAvs",
+    responses(
+        (status = 200, description = "The AVS is starting. `GET /v1/avs` shows the progress.", body = schemas::Null),
+        (
+            status = 409,
+            description = "Another operation is in progress, or the AVS's phase does not allow this one.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn resume(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(admin.hosting.resume(&parse_avs_id(path)?).await?))
 }
 
+/// Leaves the cluster of a paused or failed AVS, and erases the AVS's data.
+///
+/// The command is `eigenshift avs remove`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/remove",
+    operation_id = "removeAvs",
+    params(RemoveQuery),
+    responses(
+        (status = 200, description = "The AVS is removed.", body = schemas::Null),
+        (
+            status = 409,
+            description = "The AVS is not paused, another operation is in progress, or this node is the last member.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn remove(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -164,12 +260,45 @@ async fn remove(
     Ok(Json(admin.hosting.remove(&parse_avs_id(path)?, force).await?))
 }
 
+/// Moves to the successor of a cluster that has lost its majority.
+///
+/// The command is `eigenshift cluster recover`.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/recover",
+    operation_id = "recoverCluster",
+    request_body = RecoverRequest,
+    responses(
+        (
+            status = 200,
+            description = "The checks have passed. Without `dry_run`, the AVS restarts.",
+            body = Recovering
+        ),
+        (
+            status = 409,
+            description = "A check failed (`no-recovery`), or another operation is in progress. Nothing has changed.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+)]
 async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Recovering> {
     let avs = parse_avs_id(path)?;
     let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
     Ok(Json(admin.hosting.recover(&avs, request).await?))
 }
 
+/// Returns the AVS's newest log lines.
+///
+/// The command is `eigenshift avs logs`.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/logs",
+    operation_id = "getLogs",
+    params(LogsQuery),
+    responses((status = 200, description = "The lines, oldest first.", body = Page))
+)]
 async fn logs(
     State(admin): State<Admin>,
     path: AvsPath,

@@ -1,12 +1,14 @@
-//! Serves a node's two HTTP listeners: the public one, and the admin one for the node's operator.
+//! Serves a node's HTTP listeners: the public one, the admin one for the node's operator, and the one for applications.
 //!
-//! `eigenshift-node` starts both.
+//! `eigenshift-node` starts them.
 //!
 //! # Layout
 //! - [`public`]: joining, responses, status, tasks, certificates, evidence and metrics; [`health`]: health checks.
 //! - `page`: the status page at `/`.
 //! - [`admin`]: creating tasks, rotating the leader or aggregator, and managing plugin bundles; only on loopback, with a token.
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
+//! - [`applications`]: requesting tasks and following results, with an API key.
+//! - `openapi`: what the OpenAPI documents share; [`schemas`]: the schemas of other crates' types.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
 //! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.
 //!
@@ -14,12 +16,14 @@
 //! - Bodies, headers, connections and wait times are limited. A request over a limit is rejected with an error code.
 //! - A client that hoards connections, or does not read its replies, cannot lock others out.
 //! - Every error has a 4xx or 5xx status and the body `{"code": ..., "message": ...}`, even for unknown paths and methods.
+//! - Each listener serves an OpenAPI document at `/openapi.json`, generated from its handlers.
 //! - The admin token is compared in constant time and never printed.
 //!
 //! # Not here
 //! `eigenshift-engine` validates joins and responses. TLS for the public listener is left to a reverse proxy.
 
 pub mod admin;
+pub mod applications;
 pub mod avss;
 pub mod body;
 pub mod error;
@@ -27,8 +31,10 @@ pub mod health;
 pub mod hosting;
 pub mod logs;
 pub mod metrics;
+mod openapi;
 mod page;
 pub mod public;
+pub mod schemas;
 pub mod serve;
 
 pub use avss::Avss;

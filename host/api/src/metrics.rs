@@ -23,10 +23,10 @@ use prometheus_client::registry::Registry;
 use crate::Avss;
 use crate::health::HealthReport;
 
-/// Returns the metrics of the node and of all its AVSs.
-pub(crate) fn text(avss: &Avss, report: &HealthReport) -> String {
+/// Returns the metrics of the node and of all its AVSs. `now` is the time since 1970.
+pub(crate) fn text(avss: &Avss, report: &HealthReport, now: Duration) -> String {
     let mut registry = Registry::with_prefix("eigenshift");
-    registry.register_collector(Box::new(NodeMetrics(avss.clone(), report.clone())));
+    registry.register_collector(Box::new(NodeMetrics { avss: avss.clone(), report: report.clone(), now }));
     let mut text = String::new();
     // Writing to a string does not fail.
     let _ = prometheus_text::encode(&mut text, &registry);
@@ -124,7 +124,12 @@ fn ether(amount: Amount) -> f64 {
 }
 
 /// Collects the metrics of the node and its AVSs on each scrape.
-struct NodeMetrics(Avss, HealthReport);
+struct NodeMetrics {
+    avss: Avss,
+    report: HealthReport,
+    /// Time since 1970.
+    now: Duration,
+}
 
 impl fmt::Debug for NodeMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -135,7 +140,7 @@ impl fmt::Debug for NodeMetrics {
 impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
-        let Self(avss, report) = self;
+        let Self { avss, report, now } = self;
         let version = ("version", env!("CARGO_PKG_VERSION").to_owned());
         gauge(encoder, "build", "The version of the node", std::iter::once(([version], 1_u64)))?;
         let free = report.disk_free.map(|free| ([], free));
@@ -180,6 +185,7 @@ impl Collector for NodeMetrics {
             "Whether an endpoint of the AVS's chain responds and is up to date",
             endpoints,
         )?;
+        source_chains(encoder, &statuses, *now)?;
         let signers = statuses.iter().flat_map(|([avs], status)| {
             status
                 .signers
@@ -236,6 +242,30 @@ impl Collector for NodeMetrics {
 
 /// A metric's labels.
 type Labels<const N: usize> = [(&'static str, String); N];
+
+/// Encodes the gauges of the source chains.
+fn source_chains(
+    encoder: &mut DescriptorEncoder<'_>,
+    statuses: &[(Labels<1>, AvsStatus)],
+    now: Duration,
+) -> fmt::Result {
+    let mut ages = Vec::new();
+    let mut waits = Vec::new();
+    for ([avs], status) in statuses {
+        for chain in &status.source_chains {
+            let labels = [avs.clone(), ("chain", chain.id.to_string())];
+            // The timestamp is 0 until the endpoint has replied.
+            if chain.head_time > 0 {
+                ages.push((labels.clone(), now.as_secs().saturating_sub(chain.head_time)));
+            }
+            waits.push((labels, u64::from(chain.waiting.is_some())));
+        }
+    }
+    let help = "Time since the timestamp of the newest known block of a source chain";
+    gauge(encoder, "source_chain_head_age_seconds", help, ages.into_iter())?;
+    let help = "Whether questions and reads of a source chain wait for its next block or its endpoint";
+    gauge(encoder, "source_chain_waiting", help, waits.into_iter())
+}
 
 /// Encodes the duration histograms of the task steps.
 fn steps(encoder: &mut DescriptorEncoder<'_>, handles: &[AvsHandle]) -> fmt::Result {

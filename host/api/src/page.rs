@@ -2,14 +2,14 @@
 //!
 //! The files in `page/` are embedded in the binary. The page is read-only.
 
-use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::header;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
-/// Path, content type and content.
-const FILES: [(&str, &str, &str); 5] = [
-    ("/", "text/html; charset=utf-8", include_str!("../page/index.html")),
+/// The files that the page loads: path, content type and content. They are not part of the API, so the OpenAPI document omits them.
+const FILES: [(&str, &str, &str); 4] = [
     ("/page/style.css", "text/css; charset=utf-8", include_str!("../page/style.css")),
     ("/page/app.js", "text/javascript; charset=utf-8", include_str!("../page/app.js")),
     ("/page/preact.js", "text/javascript; charset=utf-8", include_str!("../page/preact.js")),
@@ -31,8 +31,20 @@ fn reply(content_type: &'static str, content: &'static str) -> Response {
     (headers, content).into_response()
 }
 
-pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    FILES.into_iter().fold(Router::new(), |router, (path, content_type, content)| {
+/// Shows the status page: operators, tasks and plugin.
+#[utoipa::path(
+    get,
+    path = "/",
+    operation_id = "getPage",
+    responses((status = 200, description = "The page.", body = String, content_type = "text/html"))
+)]
+async fn index() -> Response {
+    reply("text/html; charset=utf-8", include_str!("../page/index.html"))
+}
+
+pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> OpenApiRouter<S> {
+    let page = OpenApiRouter::<S>::new().routes(routes!(index));
+    FILES.into_iter().fold(page, |router, (path, content_type, content)| {
         router.route(path, get(async move || reply(content_type, content)))
     })
 }

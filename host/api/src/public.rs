@@ -1,14 +1,14 @@
 //! The public listener: joining, responses, status, tasks, certificates, evidence and metrics.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
@@ -21,11 +21,15 @@ use eigenshift_types::{Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIn
 use http::header;
 use serde::Deserialize;
 use tokio::sync::Mutex;
+use utoipa::openapi::OpenApi;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
 
 use crate::admin::AvsPath;
-use crate::error::{ApiResult, ListenerError, unknown_path, wrong_method};
+use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::health::{self, HealthChecker, HealthReport};
-use crate::{ApiError, Avss, body, metrics, page};
+use crate::openapi::complete;
+use crate::{ApiError, Avss, body, metrics, page, schemas};
 
 /// Maximum size of a join request.
 const MAX_JOIN_BYTES: usize = 16 * 1024;
@@ -63,46 +67,80 @@ impl From<Rejection> for ApiError {
     }
 }
 
+/// The listener's routes, grouped by the middleware that they need.
+struct Routes {
+    health: OpenApiRouter<HealthChecker>,
+    /// Throttled, and in need of a health check.
+    reports: OpenApiRouter<Public>,
+    /// Throttled.
+    queries: OpenApiRouter<Public>,
+    others: OpenApiRouter<Public>,
+}
+
+fn all_routes() -> Routes {
+    Routes {
+        health: health::routes(),
+        reports: OpenApiRouter::new().routes(routes!(status)).routes(routes!(metrics_text)),
+        queries: OpenApiRouter::new()
+            .routes(routes!(document))
+            .routes(routes!(list))
+            .routes(routes!(tasks))
+            .routes(routes!(task))
+            .routes(routes!(observations))
+            .routes(routes!(open_questions))
+            .routes(routes!(certificates))
+            .routes(routes!(evidence)),
+        others: page::routes::<Public>()
+            .routes(routes!(answers))
+            .routes(routes!(challenge))
+            .routes(routes!(join))
+            .routes(routes!(join_with_statement))
+            .routes(routes!(response)),
+    }
+}
+
 /// Builds the public listener's routes.
 pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -> Router {
+    let Routes { health, reports, queries, others } = all_routes();
     let checker = HealthChecker::new(env.clone(), avss.clone(), data_dir, io_pool);
-    let health = Router::new()
-        .route("/healthz", get(health::alive))
-        .route("/readyz", get(health::ready))
-        .route("/eigen/node", get(health::node))
-        .route("/eigen/node/health", get(health::node_health))
-        .route("/eigen/node/services", get(health::services))
-        .route("/eigen/node/services/{avs}/health", get(health::service_health))
-        .with_state(checker.clone());
+    let health: Router = Router::<HealthChecker>::from(health).with_state(checker.clone());
     let public = Public { env, avss, checker, query_lock: Arc::default(), peer_query_lock: Arc::default() };
     // These routes wait for a health check before they take the throttle lock: the wait uses no CPU, and must not block other queries.
-    let reports = Router::new()
-        .route("/v1/avs/{avs}/status", get(status))
-        .route("/metrics", get(metrics))
+    let reports = Router::<Public>::from(reports)
         .route_layer(middleware::from_fn_with_state(public.clone(), throttle))
         .route_layer(middleware::from_fn_with_state(public.clone(), with_health_report));
-    let queries = Router::new()
-        .route("/v1/avs", get(list))
-        .route("/v1/avs/{avs}/tasks", get(tasks))
-        .route("/v1/avs/{avs}/tasks/{index}", get(task))
-        .route("/v1/avs/{avs}/tasks/{index}/observations", get(observations))
-        .route("/v1/avs/{avs}/questions", get(open_questions))
-        .route("/v1/avs/{avs}/certificates", get(certificates))
-        .route("/v1/avs/{avs}/evidence", get(evidence))
-        .route_layer(middleware::from_fn_with_state(public.clone(), throttle));
-    Router::new()
-        .route("/v1/avs/{avs}/tasks/{index}/answers", get(answers))
-        .route("/v1/avs/{avs}/join/challenge", post(challenge))
-        .route("/v1/avs/{avs}/join", post(join))
-        .route("/v1/avs/{avs}/join/statement", post(join_with_statement))
-        .route("/v1/avs/{avs}/responses", post(response))
+    let queries = Router::<Public>::from(queries).route_layer(middleware::from_fn_with_state(public.clone(), throttle));
+    Router::<Public>::from(others)
         .merge(queries)
         .merge(reports)
-        .merge(page::routes())
         .with_state(public)
         .merge(health)
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
+}
+
+/// Describes the public listener's routes.
+#[must_use]
+pub fn openapi() -> OpenApi {
+    let Routes { health, reports, queries, others } = all_routes();
+    let described = others.merge(queries).merge(reports).into_openapi().merge_from(health.into_openapi());
+    complete(
+        described,
+        "EigenShift public listener",
+        "For the other operators, monitoring and the public. It is open to all.",
+    )
+}
+
+/// Returns this listener's OpenAPI document.
+#[utoipa::path(
+    get,
+    path = "/openapi.json",
+    operation_id = "getOpenApi",
+    responses((status = 200, description = "An OpenAPI 3.1 document.", body = Object))
+)]
+async fn document() -> Json<&'static OpenApi> {
+    static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(openapi);
+    Json(LazyLock::force(&DOCUMENT))
 }
 
 /// Serves one query at a time, then idles for as long as it took. Queries therefore use at most half a core, which leaves the rest to
@@ -127,23 +165,50 @@ async fn with_health_report(State(public): State<Public>, mut request: Request, 
     next.run(request).await
 }
 
+/// Lists the running AVSs.
+#[utoipa::path(
+    get,
+    path = "/v1/avs",
+    operation_id = "listAvss",
+    responses((status = 200, description = "Their ids.", body = Vec<String>))
+)]
 async fn list(State(public): State<Public>) -> Json<Vec<String>> {
     Json(public.avss.handles().iter().map(|avs| avs.service().avs.to_string()).collect())
 }
 
+/// Returns the leader, members, settings, bundles and counters.
+///
+/// `eigenshift status --json` prints the same data.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/status",
+    operation_id = "getStatus",
+    responses((status = 200, description = "This node's view of the AVS.", body = AvsStatus))
+)]
 async fn status(State(public): State<Public>, avs: AvsPath) -> ApiResult<AvsStatus> {
     Ok(Json(public.avss.get(&avs?)?.status()))
 }
 
+/// Lists the open questions, and the last ones that were closed without a result.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/questions",
+    operation_id = "listQuestions",
+    responses((status = 200, description = "Both lists, oldest first.", body = Questions))
+)]
 async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult<Questions> {
     Ok(Json(public.avss.get(&avs?)?.questions()))
 }
 
 /// Pagination: selects up to `limit` tasks with an index below `before`, newest first.
-#[derive(Deserialize)]
+#[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct PageQuery {
+    /// Selects only entries with an index below this one.
+    #[param(value_type = Option<u32>)]
     before: Option<TaskIndex>,
+    /// The maximum number of entries: at most 100, which is the default.
     limit: Option<usize>,
 }
 
@@ -155,6 +220,14 @@ impl PageQuery {
 
 type Page = Result<Query<PageQuery>, QueryRejection>;
 
+/// Lists the newest tasks.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/tasks",
+    operation_id = "listTasks",
+    params(PageQuery),
+    responses((status = 200, description = "The tasks, newest first.", body = Vec<TaskStatus>))
+)]
 async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<TaskStatus>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
@@ -163,11 +236,43 @@ async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiRes
 
 type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
 
+/// Returns one task.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/tasks/{index}",
+    operation_id = "getTask",
+    params(("index" = u32, Path, description = "The task's index.")),
+    responses(
+        (status = 200, description = "The task.", body = TaskStatus),
+        (
+            status = 404,
+            description = "`unknown-task`, `unknown-avs` or `unknown-path`: this node has no such task, AVS or path.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskStatus> {
     let Path((avs, index)) = path?;
     Ok(Json(public.avss.get(&avs)?.task(index).ok_or(ListenerError::UnknownTask { index })?))
 }
 
+/// Lists the observations in a task.
+///
+/// The operators are known to have checked them only if the task has a certificate.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/tasks/{index}/observations",
+    operation_id = "listObservations",
+    params(("index" = u32, Path, description = "The task's index.")),
+    responses(
+        (status = 200, description = "The observations.", body = Vec<ObservationStatus>),
+        (
+            status = 404,
+            description = "`unknown-task`, `unknown-avs` or `unknown-path`: this node has no such task, AVS or path.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult<Vec<ObservationStatus>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
@@ -175,8 +280,23 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
     Ok(Json(avs.observations(index)))
 }
 
-/// Asks all members whether and how their operators responded to a task. Serves one request at a time, so that unauthenticated clients
-/// cannot make the node flood its peers.
+/// Returns each operator's response to a task, or why it is missing.
+///
+/// The node asks all members. It serves one request at a time, so that unauthenticated clients cannot make it flood its peers.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/tasks/{index}/answers",
+    operation_id = "getAnswers",
+    params(("index" = u32, Path, description = "The task's index.")),
+    responses(
+        (status = 200, description = "The reports, by node id.", body = BTreeMap<String, schemas::Answer>),
+        (
+            status = 404,
+            description = "`unknown-task`, `unknown-avs` or `unknown-path`: this node has no such task, AVS or path.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTreeMap<NodeId, Answer>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
@@ -185,13 +305,32 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
     Ok(Json(avs.answers(index).await))
 }
 
+/// Lists the certificates of the newest tasks.
+///
+/// `before` and `limit` select tasks, and a task can have several certificates.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/certificates",
+    operation_id = "listCertificates",
+    params(PageQuery),
+    responses((status = 200, description = "The certificates, newest first.", body = Vec<schemas::Certificate>))
+)]
 async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Certificate>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
     Ok(Json(avs.tasks(page.before, page.limit()).into_iter().flat_map(|task| task.certificates).collect()))
 }
 
-/// Returns evidence, newest first. For this route, `before` is a position in the evidence list, counted from the oldest entry.
+/// Lists the evidence of operators that signed conflicting responses.
+///
+/// `before` is a position in the list, counted from the oldest entry. A reply has at most 16 entries.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/evidence",
+    operation_id = "listEvidence",
+    params(PageQuery),
+    responses((status = 200, description = "The evidence, newest first.", body = Vec<schemas::Evidence>))
+)]
 async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Evidence>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
@@ -202,6 +341,21 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
     Ok(Json(pieces))
 }
 
+/// Issues a challenge for a joining operator.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/join/challenge",
+    operation_id = "createChallenge",
+    request_body = Option<schemas::ChallengeRequest>,
+    responses(
+        (status = 200, description = "The challenge.", body = schemas::Challenge),
+        (
+            status = 409,
+            description = "The joining node does not support the cluster's ledger version.",
+            body = ErrorBody
+        ),
+    )
+)]
 async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Challenge> {
     let avs = public.avss.get(&avs?)?;
     let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN_BYTES).await?);
@@ -210,6 +364,28 @@ async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> Ap
     Ok(Json(avs.challenge()))
 }
 
+/// Adds an operator's node to the cluster.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/join",
+    operation_id = "join",
+    request_body = schemas::SignedJoin,
+    responses(
+        (status = 200, description = "The node is a member.", body = schemas::Joined),
+        (
+            status = 403,
+            description = "The challenge or a signature is invalid, or the operator is not registered.",
+            body = ErrorBody
+        ),
+        (
+            status = 409,
+            description = "The request is stale, is for another cluster, or conflicts with the ledger.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "A URL of the node is invalid or unreachable.", body = ErrorBody),
+        (status = 429, description = "`too-many-joins`: retry.", body = ErrorBody),
+    )
+)]
 async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let signed: SignedJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
@@ -218,6 +394,28 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
     Ok(Json(avs.join(signed).await?))
 }
 
+/// Adds a node that does not hold its operator's key, using a join authorization.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/join/statement",
+    operation_id = "joinWithStatement",
+    request_body = schemas::ProvenJoin,
+    responses(
+        (status = 200, description = "The node is a member.", body = schemas::Joined),
+        (
+            status = 403,
+            description = "The challenge or a signature is invalid, or the operator is not registered.",
+            body = ErrorBody
+        ),
+        (
+            status = 409,
+            description = "The request is stale, is for another cluster, or conflicts with the ledger.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "A URL of the node is invalid or unreachable.", body = ErrorBody),
+        (status = 429, description = "`too-many-joins`: retry.", body = ErrorBody),
+    )
+)]
 async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let proven: ProvenJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
@@ -226,6 +424,25 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
     Ok(Json(avs.join_with_statement(proven).await?))
 }
 
+/// Delivers an operator's signed response to the task's aggregator.
+#[utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/responses",
+    operation_id = "postResponse",
+    request_body = schemas::ResponseEnvelope,
+    responses(
+        (status = 200, description = "The response is counted or buffered.", body = schemas::Ack),
+        (status = 403, description = "`not-a-member`, `bad-envelope` or `not-in-operator-set`.", body = ErrorBody),
+        (status = 409, description = "`wrong-cluster` or `not-aggregator`.", body = ErrorBody),
+        (status = 410, description = "`task-ended`.", body = ErrorBody),
+        (
+            status = 422,
+            description = "`wrong-digest`, a code for an invalid signature, or one of the plugin's own codes.",
+            body = ErrorBody
+        ),
+        (status = 429, description = "`too-many-responses`.", body = ErrorBody),
+    )
+)]
 async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Ack> {
     let avs = public.avss.get(&avs?)?;
     let envelope: ResponseEnvelope = body::json(&public.env, body, MAX_RESPONSE_BYTES).await.inspect_err(|error| {
@@ -234,6 +451,14 @@ async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> Api
     Ok(Json(avs.receive(envelope).await?))
 }
 
-async fn metrics(State(public): State<Public>, Extension(report): Extension<HealthReport>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(&public.avss, &report))
+/// Returns the metrics in Prometheus's text format.
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    operation_id = "getMetrics",
+    responses((status = 200, description = "The metrics, each with a help line.", body = String))
+)]
+async fn metrics_text(State(public): State<Public>, Extension(report): Extension<HealthReport>) -> impl IntoResponse {
+    let now = Duration::from_millis(public.env.clock.unix_ms());
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(&public.avss, &report, now))
 }

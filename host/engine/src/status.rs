@@ -1,11 +1,13 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
 mod rollout;
+pub mod schemas;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_chain::EndpointStatus;
+use eigenshift_chain::source::SourceStatus;
 use eigenshift_ledger::apply::bundles::dissents;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::queue::Closing;
@@ -17,6 +19,7 @@ use eigenshift_types::{
     Service, TaskIndex, U256,
 };
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
@@ -25,9 +28,11 @@ use crate::telemetry::times::{TaskTimes, millis};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, ProposedStatus, Readiness};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberStatus {
+    #[schema(value_type = u64)]
     pub node: NodeId,
+    #[schema(value_type = schemas::Address)]
     pub operator: Address,
     /// The member's public API URL.
     pub http_url: String,
@@ -38,6 +43,7 @@ pub struct MemberStatus {
     /// Whether it is healthy, and so eligible to lead and aggregate.
     pub fit: bool,
     /// Its health issues, by reporter: the member itself, or a voter.
+    #[schema(value_type = BTreeMap<String, schemas::HealthIssue>)]
     pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// Its share of the stake in the first quorum. None if the operator has no stake.
     #[serde(default)]
@@ -140,25 +146,31 @@ impl<'a> Signers<'a> {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskStatus {
+    #[schema(value_type = u32)]
     pub index: TaskIndex,
-    /// `open`, `submitting`, `finalized`, `done`, `expired` or `failed`.
+    /// `open`, `submitting`, `finalized`, `done`, `answered` (on chain, by somebody else), `expired` or `failed`.
     pub phase: String,
+    #[schema(value_type = u64)]
     pub aggregator: NodeId,
     /// Number of times that the task was reassigned to another aggregator.
     pub assignment_epoch: u64,
     /// Index of the log entry that created the task.
     pub created_at: u64,
     /// Chain reads for the task see the state after this block.
+    #[schema(value_type = schemas::BlockRef)]
     pub reference_block: BlockRef,
     /// The cluster's quorums and thresholds when the task was created. Nodes of release 0.1 do not report this.
     #[serde(default)]
+    #[schema(value_type = Option<schemas::Quorums>)]
     pub quorums: Option<Quorums>,
     /// How many response keys must be certified.
     pub keys_expected: u32,
+    #[schema(value_type = Vec<schemas::Certificate>)]
     pub certificates: Vec<Certificate>,
     /// None while the task is live.
+    #[schema(value_type = Option<schemas::Outcome>)]
     pub outcome: Option<Outcome>,
     /// Whether more than half of the members cannot find the receipt of the task's transaction.
     pub disputed: bool,
@@ -170,12 +182,15 @@ pub struct TaskStatus {
     pub signed: usize,
     /// The signers' accounts. Empty in task lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<schemas::Address>)]
     pub signers: Vec<Address>,
     /// The transaction whose event created the task. None for other triggers.
     #[serde(default)]
+    #[schema(value_type = Option<schemas::Hex32>)]
     pub event_tx: Option<B256>,
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
+    #[schema(value_type = Option<schemas::TaskTimes>)]
     pub times: Option<TaskTimes>,
 }
 
@@ -222,19 +237,24 @@ impl TaskStatus {
 
 /// One operator's observation for a task, as the leader recorded it in the ledger. The task's certificate attests that operators verified
 /// it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ObservationStatus {
+    #[schema(value_type = u64)]
     pub node: NodeId,
+    #[schema(value_type = schemas::Address)]
     pub operator: Address,
+    #[schema(value_type = schemas::Hex32)]
     pub operator_id: OperatorId,
     /// One for each of the task's quorums.
+    #[schema(value_type = Vec<schemas::Quantity>)]
     pub stakes: Vec<U256>,
     /// In the AVS's own encoding.
+    #[schema(value_type = schemas::Hex)]
     pub value: Bytes,
 }
 
 /// Progress of a shadow run, which compares a proposed bundle with the active one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ShadowStatus {
     /// Number of tasks on which this node must compare the two.
     pub tasks: u32,
@@ -248,9 +268,10 @@ pub struct ShadowStatus {
     pub example: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BundlesStatus {
     /// The bundle that runs new tasks.
+    #[schema(value_type = schemas::Hex32)]
     pub active: B256,
     /// How long ago this node saw it become active. None if that was before the node's start.
     #[serde(default)]
@@ -263,6 +284,7 @@ pub struct BundlesStatus {
     pub active_tasks: u32,
     /// Name and version of the bundles that are loaded on this node.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
     pub names: BTreeMap<B256, String>,
     /// The plugin's description of how the active bundle encodes requests and results.
     #[serde(default)]
@@ -273,29 +295,38 @@ pub struct BundlesStatus {
     /// Number of activations so far. The next publisher signature must include this number.
     pub activations: u64,
     /// Previously active bundles, newest last.
+    #[schema(value_type = Vec<schemas::Hex32>)]
     pub former: Vec<B256>,
     /// Bundles that are loaded on this node.
+    #[schema(value_type = Vec<schemas::Hex32>)]
     pub loaded: Vec<B256>,
     pub proposed: Vec<ProposedStatus>,
     /// Bundles that await approval by this node's operator. This node runs none of their code, even if the cluster has activated one.
+    #[schema(value_type = Vec<schemas::Hex32>)]
     pub unapproved: Vec<B256>,
     /// The permissions and limits that each unapproved bundle requests.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, schemas::Asks>)]
     pub asks: BTreeMap<B256, Asks>,
     /// What this node's configuration lacks for each bundle that waits. A bundle may also be unapproved.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
     pub waiting: BTreeMap<B256, String>,
     /// The former bundles that this node saw rolled back.
     #[serde(default)]
+    #[schema(value_type = Vec<schemas::Hex32>)]
     pub rolled_back: Vec<B256>,
     /// None if this node follows no release channel.
     #[serde(default)]
     pub channel: Option<ChannelStatus>,
     /// Proposed bundles that are in a shadow run on this node.
+    #[schema(value_type = BTreeMap<String, ShadowStatus>)]
     pub shadows: BTreeMap<B256, ShadowStatus>,
     /// Members for which the active bundle produced no response, with the reasons.
+    #[schema(value_type = BTreeMap<String, String>)]
     pub no_answers: BTreeMap<NodeId, String>,
     /// Members whose responses differed from the others' since the last activation, with the number of tasks.
+    #[schema(value_type = BTreeMap<String, usize>)]
     pub disagreements: BTreeMap<NodeId, usize>,
 }
 
@@ -323,12 +354,14 @@ impl BundlesStatus {
 }
 
 /// A proposed settings change. The cluster adopts it when a majority of voters approves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProposedSettings {
     /// Identifies the proposal in `eigenshift cluster approve`.
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
     /// Human-readable differences from the current settings.
     pub changes: Vec<String>,
+    #[schema(value_type = Vec<u64>)]
     pub approved_by: Vec<NodeId>,
     /// How many more voters must approve.
     pub voters_missing: usize,
@@ -338,13 +371,15 @@ pub struct ProposedSettings {
 }
 
 /// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuestionStatus {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
     /// The transaction that emitted the event.
+    #[schema(value_type = schemas::Hex32)]
     pub tx: B256,
     /// The question's task. None until a task has been created for it.
+    #[schema(value_type = Option<u32>)]
     pub task: Option<TaskIndex>,
     /// Time since the block that contains its event.
     pub age_seconds: u64,
@@ -355,20 +390,24 @@ pub struct QuestionStatus {
     /// Why it has no result yet. The text may come from another member.
     pub reason: String,
     /// Voters whose operators want to abandon it.
+    #[schema(value_type = Vec<u64>)]
     pub abandoned_by: Vec<NodeId>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClosedQuestion {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
+    #[schema(value_type = schemas::Hex32)]
     pub tx: B256,
+    #[schema(value_type = Option<u32>)]
     pub task: Option<TaskIndex>,
+    #[schema(value_type = schemas::Closing)]
     pub why: Closing,
 }
 
 /// Both lists are sorted oldest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Questions {
     pub open: Vec<QuestionStatus>,
     /// The last 256 questions that were closed without a result from this cluster.
@@ -376,7 +415,7 @@ pub struct Questions {
 }
 
 /// Summary of the open questions: contract events that the plugin turns into tasks, and that have no result yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuestionsStatus {
     /// Total number, including `waiting` and `backlog`.
     pub open: usize,
@@ -405,15 +444,20 @@ pub fn archive_advice(block: u64) -> String {
 }
 
 /// One AVS on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AvsStatus {
+    #[schema(value_type = schemas::Service)]
     pub service: Service,
+    #[schema(value_type = u64)]
     pub node: NodeId,
+    #[schema(value_type = schemas::Hex32)]
     pub cluster_id: ClusterId,
+    #[schema(value_type = u64)]
     pub epoch: Epoch,
     /// Raft term.
     pub term: u64,
     /// None if there is no leader, if the leader does not reply to this node, or if this node reaches too few voters to know.
+    #[schema(value_type = Option<u64>)]
     pub leader: Option<NodeId>,
     /// Whether this node leads and a majority has confirmed it.
     pub leads: bool,
@@ -421,6 +465,7 @@ pub struct AvsStatus {
     pub applied: u64,
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
+    #[schema(value_type = Option<schemas::Settings>)]
     pub settings: Option<Settings>,
     /// Number of times that the settings have changed.
     #[serde(default)]
@@ -429,6 +474,7 @@ pub struct AvsStatus {
     pub proposed_settings: Vec<ProposedSettings>,
     pub bundles: BundlesStatus,
     /// The target of the pending leadership transfer, if there is one.
+    #[schema(value_type = Option<u64>)]
     pub hand_over_due: Option<NodeId>,
     pub live_tasks: usize,
     /// Ended tasks that the ledger still retains.
@@ -441,16 +487,23 @@ pub struct AvsStatus {
     pub halted: Option<String>,
     /// What this node has spent on the AVS's transactions. Earlier releases do not report this.
     #[serde(default)]
+    #[schema(value_type = schemas::SpendingStatus)]
     pub spending: SpendingStatus,
     /// The newest block of the AVS's chain that this node knows.
     #[serde(default)]
+    #[schema(value_type = schemas::BlockRef)]
     pub head: BlockRef,
     /// Time since this node last saw a new block.
     #[serde(default)]
     pub head_age_ms: u64,
     /// The endpoints of the AVS's chain.
     #[serde(default)]
+    #[schema(value_type = Vec<schemas::EndpointStatus>)]
     pub endpoints: Vec<EndpointStatus>,
+    /// The other chains that the active bundle reads.
+    #[serde(default)]
+    #[schema(value_type = Vec<schemas::SourceStatus>)]
+    pub source_chains: Vec<SourceStatus>,
     /// Offset of this node's clock from the majority's: positive if ahead, negative if behind. None if it is within tolerance.
     #[serde(default)]
     pub clock_error_ms: Option<i64>,

@@ -1,6 +1,6 @@
 //! The documentation: pages made from the sources, and checks of all pages.
 //!
-//! - `configuration`, `errors` with `message`, `manifest`, `interfaces`: a page of `docs/reference` each.
+//! - `configuration`, `errors` with `message`, `manifest`, `interfaces`, `routes`: a page of `docs/reference` each.
 //! - `links`: checks that all references in Markdown files resolve. `rust` reads the host's sources.
 //! - `guarantees`: checks that each test cited by the security model exists.
 
@@ -11,6 +11,7 @@ mod interfaces;
 mod links;
 mod manifest;
 mod message;
+mod routes;
 mod rust;
 
 use std::path::Path;
@@ -34,15 +35,17 @@ const MDBOOK: Tool = Tool {
 type Page = fn(&Path) -> Result<String>;
 
 /// The pages that are made from files of the repository.
-const PAGES: [(&str, Page); 4] = [
+const PAGES: [(&str, Page); 5] = [
     ("docs/reference/avs-toml.md", manifest::page),
     ("docs/reference/wit.md", interfaces::page),
     ("docs/reference/errors.md", errors::page),
     ("docs/reference/configuration.md", configuration::page),
+    ("docs/reference/routes.md", routes::page),
 ];
 
 /// Regenerates all pages of `docs/reference`.
 pub fn write(workspace: &Workspace) -> Result<()> {
+    routes::write_documents(workspace)?;
     for (path, page) in PAGES {
         put(workspace, path, &page(&workspace.root)?)?;
     }
@@ -77,8 +80,8 @@ fn help(workspace: &Workspace, words: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Compares the committed pages with the sources, and checks all references. The command-line page is checked by a test of `eigenshift`
-/// instead.
+/// Compares the committed pages with the sources, and checks all references. Tests of the first tier check the command-line page and the
+/// OpenAPI documents instead.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     links::check(&workspace.root)?;
     guarantees::check(&workspace.root)?;

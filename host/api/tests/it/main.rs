@@ -8,6 +8,7 @@
 )]
 
 mod connections;
+mod openapi;
 mod replies;
 
 use std::io;

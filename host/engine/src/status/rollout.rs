@@ -6,6 +6,9 @@ use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
 use eigenshift_types::{B256, NodeId};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::schemas;
 
 /// Longer reasons are truncated for display.
 const MAX_REASON_CHARS: usize = 256;
@@ -17,7 +20,7 @@ fn printable(text: &str) -> String {
 }
 
 /// Whether a member can run a proposed bundle. The reasons are the member's own words.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Readiness {
     Ready,
@@ -36,20 +39,26 @@ pub enum Readiness {
 }
 
 /// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProposedStatus {
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
     /// The member that proposed it.
+    #[schema(value_type = u64)]
     pub by: NodeId,
     /// Members that have it loaded.
+    #[schema(value_type = Vec<u64>)]
     pub ready: Vec<NodeId>,
     /// Members that refuse to run it, with their reasons.
+    #[schema(value_type = BTreeMap<String, String>)]
     pub refused: BTreeMap<NodeId, String>,
     /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none, and from release 0.2 or earlier.
     #[serde(default)]
+    #[schema(value_type = Vec<schemas::ReadyStake>)]
     pub stakes: Vec<ReadyStake>,
     /// All members. Empty from release 0.2 or earlier.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, Readiness>)]
     pub members: BTreeMap<NodeId, Readiness>,
 }
 
@@ -109,7 +118,7 @@ fn describe_stake(stake: &ReadyStake, names_quorum: bool) -> String {
 }
 
 /// The release channel that this node follows. Anybody can read it, so it must not contain credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelStatus {
     /// A registry reference or a URL.
     pub source: String,
@@ -129,16 +138,17 @@ impl ChannelStatus {
 }
 
 /// Why the last check of a channel failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelError {
     pub code: String,
     pub message: String,
 }
 
 /// A release that a channel offered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChannelRelease {
     /// The digest of its bundle.
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
     /// The number of activations for which it is signed.
     pub sequence: u64,
