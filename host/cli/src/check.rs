@@ -56,6 +56,11 @@ pub(crate) fn node_section_errors(text: &str, node: &NodeConfig) -> Vec<String> 
         .collect()
 }
 
+/// Returns why the files that `[applications]` names cannot be used. Blocks.
+pub(crate) fn tls_error(config: &Config) -> Option<String> {
+    config.applications.as_ref()?.tls().err().map(|why| format!("[applications]: {why}"))
+}
+
 /// Why the files of an AVS cannot be used. Each message begins with its configuration key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilesError {
@@ -63,6 +68,8 @@ pub(crate) enum FilesError {
     Unusable { key: &'static str, error: Box<CliError> },
     #[error("grants: the plugin needs {0}: add it to grants")]
     MissingGrant(Import),
+    #[error("the plugin reads chain {0}, which has no endpoint: add `[[avs.chain]]` with `id = {0}` and `rpc`")]
+    MissingChain(u64),
     #[error("bls-key: {0} has the same key: give each AVS its own, or set share-bls-key = true for both")]
     SharedBlsKey(AvsId),
     #[error("signing-key: shared-signing-key: {0} has the same ECDSA key: give each AVS its own")]
@@ -217,7 +224,11 @@ fn manifest_errors(avs: &AvsConfig, text: &str) -> Vec<FilesError> {
     match Manifest::parse_new(text) {
         Ok(manifest) => {
             let missing = manifest.imports.iter().filter(|import| !avs.grants.contains(import));
-            missing.map(|import| FilesError::MissingGrant(*import)).collect()
+            let chains: Vec<FilesError> = match manifest.check_own_chain(avs.chain_id) {
+                Ok(()) => avs.missing_chains(&manifest).into_iter().map(FilesError::MissingChain).collect(),
+                Err(error) => vec![FilesError::Refused(Box::new(error))],
+            };
+            missing.map(|import| FilesError::MissingGrant(*import)).chain(chains).collect()
         }
         Err(error) => {
             let (key, path) = avs.manifest.as_ref().map_or(("component", &avs.component), |path| ("manifest", path));
@@ -269,8 +280,10 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     errors.extend(validate::find_legacy(&text, &config, |_| false));
     errors.extend(validate::find_minor(&text, &config));
     errors.extend(node_section_errors(&text, &config.node));
+    errors.extend(tls_error(&config));
     // Warnings do not prevent a node from starting.
     let mut warnings = BTreeSet::new();
+    warnings.extend(config.applications.iter().filter_map(|section| world_readable_warning(section.tls_key.as_ref()?)));
     for (index, (avs, files)) in config.avss.iter().zip(read_all_avs_files(&config)).enumerate() {
         warnings.extend(avs.secret_files().into_iter().filter_map(world_readable_warning));
         let mut avs_warnings: Vec<String> =

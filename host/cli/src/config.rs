@@ -3,6 +3,7 @@
 //! The configuration reference is generated from the doc comments of these fields. Unknown keys are rejected.
 //!
 //! - this module: the keys of the node and of its AVSs.
+//! - `applications`: the keys under `[applications]`.
 //! - `cluster`: the keys under `[avs.cluster]`, and their conversion to settings.
 //! - `connections`: endpoints, their headers, and proxies.
 //! - `edit`: changes the file, and keeps its comments.
@@ -10,6 +11,7 @@
 //! - `provided`: the values, secrets and permissions that a plugin receives.
 //! - `validate`: the rules for valid values.
 
+mod applications;
 mod cluster;
 mod connections;
 pub(crate) mod edit;
@@ -29,7 +31,7 @@ use eigenshift_env::files::FileError;
 use eigenshift_node::Approval;
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
-use eigenshift_plugin::{Import, files};
+use eigenshift_plugin::{Import, Manifest, files};
 use eigenshift_release::Source;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{
@@ -39,6 +41,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Deserializer, de};
 
 use crate::logs::LogFormat;
+pub use applications::{ApplicationsConfig, ClientConfig, client_name};
 pub use cluster::{ClusterConfig, ClusterError, contradiction};
 pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
@@ -61,6 +64,7 @@ pub struct Config {
     pub node: NodeConfig,
     #[serde(default, rename = "avs")]
     pub avss: Vec<AvsConfig>,
+    pub applications: Option<ApplicationsConfig>,
 }
 
 /// Placeholder for a missing `raft` key: an address that cannot be bound.
@@ -184,12 +188,12 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `chain-id = 1`
     pub chain_id: u64,
-    /// How often the node polls the endpoint for a new block.
+    /// How often the node polls the endpoint, and that of each `[[avs.chain]]`, for a new block.
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,
-    /// HTTP proxy for `rpc`, `source-rpc`, `sender-signer`, `signing-signer` and `channel`: its URL, or `environment` to follow
-    /// `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+    /// HTTP proxy for `rpc`, `source-rpc`, `[[avs.chain]]`, `sender-signer`, `signing-signer` and `channel`: its URL, or `environment` to
+    /// follow `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
     /// Default: none, even if these variables are set.
     /// Example: `proxy = "http://proxy.example.org:3128"`
     pub proxy: Option<ProxySetting>,
@@ -288,7 +292,7 @@ pub struct AvsConfig {
     /// Example: `channel-addresses = ["registry.internal=10.1.0.0/16"]`
     #[serde(default, with = "text")]
     pub channel_addresses: Vec<AddressException>,
-    /// Host interfaces that the plugin may use: `chain`, `log`, `config`, `keyvalue`, `http`, `secrets`. The node
+    /// Host interfaces that the plugin may use: `chain`, `chains`, `log`, `config`, `keyvalue`, `http`, `secrets`. The node
     /// refuses a plugin whose manifest requests any other interface.
     /// Required.
     /// Example: `grants = ["chain", "log"]`
@@ -470,11 +474,29 @@ pub struct AvsConfig {
     /// Default: `10m`.
     /// Example: `settings-pause = "1d"`
     pub settings_pause: Option<Span>,
+    #[serde(default, rename = "chain")]
+    pub chains: Vec<ChainConfig>,
     #[serde(default, rename = "timer")]
     pub timers: Vec<TimerConfig>,
     #[serde(default)]
     pub transactions: Vec<TransactionConfig>,
     pub cluster: Option<ClusterConfig>,
+}
+
+/// `[[avs.chain]]`: the endpoints of a source chain, which the plugin's `avs.toml` declares in a `[[chain]]`. An AVS may have 8. A version
+/// of the plugin waits until each of its source chains has a section.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ChainConfig {
+    /// EIP-155 id of the chain. The node refuses an endpoint that serves another chain.
+    /// Required.
+    /// Example: `id = 8453`
+    pub id: u64,
+    /// JSON-RPC endpoint of the chain, or a list of endpoints, written like the AVS's own `rpc`. It must have the state of blocks that are
+    /// older than the plugin's `lag`, which usually takes an archive node.
+    /// Required.
+    /// Example: `rpc = "https://base.example.org"`
+    pub rpc: Endpoints,
 }
 
 /// `[[avs.timer]]`: a timer that asks the plugin to create a task. It runs only while this node is the leader. In contrast, a timer in the
@@ -486,7 +508,7 @@ pub struct TimerConfig {
     /// Required.
     /// Example: `name = "hourly"`
     pub name: String,
-    /// Interval at which the timer fires.
+    /// Interval at which the timer fires, such as `30s` or `1d`.
     /// Required.
     /// Example: `every = "1h"`
     pub every: Span,
@@ -546,6 +568,12 @@ impl AvsConfig {
             Some(manifest) => files::bundle(&self.component, manifest),
             None => files::release(&self.component),
         }
+    }
+
+    /// Returns the ids of the source chains that a manifest declares, and that have no `[[avs.chain]]`.
+    pub fn missing_chains(&self, manifest: &Manifest) -> Vec<u64> {
+        let declared = manifest.chains.iter().map(|chain| chain.id);
+        declared.filter(|id| self.chains.iter().all(|chain| chain.id != *id)).collect()
     }
 
     /// Returns how often the node polls the channel.
@@ -657,6 +685,32 @@ mod tests {
             let error = config.unwrap_err();
             assert!(error.starts_with("line ") && error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn each_source_chain_is_another_chain_and_its_access_key_is_never_shown() {
+        let with_chains = |ids: &[u64]| {
+            let section = |id: &u64| format!("\n[[avs.chain]]\nid = {id}\nrpc = \"https://a.example/s3cr3t\"\n");
+            parse(&format!("{EXAMPLE}{}", ids.iter().map(section).collect::<Vec<_>>().concat()))
+        };
+        let config = with_chains(&[1, 2, 3, 4, 5, 6, 7, 8]).unwrap();
+        assert_eq!(config.avss[0].endpoints().count(), 9);
+        assert!(!format!("{config:?}").contains("s3cr3t"));
+        for (config, expected) in [
+            (with_chains(&[1, 1]), "(id): another [[avs.chain]] has the id 1"),
+            (with_chains(&[31_337]), "(id): this is the AVS's own chain"),
+            (with_chains(&[0]), "(id): give the chain's number"),
+            (with_chains(&[1, 2, 3, 4, 5, 6, 7, 8, 9]), "(id): an AVS has at most 8 source chains"),
+        ] {
+            let error = config.unwrap_err();
+            assert!(error.starts_with("line ") && error.contains(expected) && error.lines().count() == 1, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_timer_may_fire_every_few_days() {
+        let config = parse(&format!("{EXAMPLE}\n[[avs.timer]]\nname = \"weekly\"\nevery = \"7d\"\n")).unwrap();
+        assert_eq!(config.avss[0].timers.last().unwrap().every, Span(Duration::from_secs(7 * 86_400)));
     }
 
     #[test]

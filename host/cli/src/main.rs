@@ -5,6 +5,7 @@ macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
 
+mod applications;
 mod authorize;
 mod avs;
 mod channel;
@@ -29,6 +30,7 @@ mod recover;
 mod run;
 mod settings;
 mod shutdown;
+mod source_chains;
 mod status;
 mod systemd;
 mod task;
@@ -99,7 +101,7 @@ enum Command {
         #[command(subcommand)]
         command: operator::OperatorCommand,
     },
-    /// Generate and inspect key files, and encrypt unencrypted keys.
+    /// Generate and inspect key files, encrypt unencrypted keys, and generate API keys.
     Keys {
         #[command(subcommand)]
         command: keys::KeysCommand,

@@ -12,7 +12,7 @@ use eigenshift_consensus::Timing;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::spending::default_limit;
 use eigenshift_engine::{AvsHandle, Timeouts, Timer};
-use eigenshift_env::real::{ignore_hangups, termination};
+use eigenshift_env::real::termination;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
     AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions,
@@ -23,6 +23,7 @@ use eigenshift_plugin::{Compiler, Manifest, TenantOptions, compile};
 use eigenshift_types::{Address, AvsId, Bundle, SignedJoin, U256};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::config::{self, AvsConfig, NodeConfig, has_run, provided};
@@ -30,7 +31,7 @@ use crate::keys::SigningKey;
 use crate::logs::audit::Trail;
 use crate::operator::{Operator, sorted};
 use crate::shutdown::Shutdown;
-use crate::{CliError, channel, keys, systemd};
+use crate::{CliError, applications, channel, keys, source_chains, systemd};
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
@@ -297,6 +298,7 @@ async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> 
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     setup.first_bundle = avs.first_bundle;
+    setup.source_chains = source_chains::connect(avs, &shared.endpoints, &shared.env).await?;
     // Sending fails only while the node shuts down.
     let _ = shared.starts.send(avs.clone());
     Ok(setup)
@@ -411,10 +413,12 @@ impl Source for ConfigSource {
         };
         let (section, mut options) = self.section(avs, read).await?;
         options.http.own_hosts.extend_from_slice(&self.shared.own_hosts);
+        let source_chains = source_chains::connect(&section, &self.shared.endpoints, &self.shared.env).await?;
         // The follower must trust the same publishers as the AVS.
         let _ = self.shared.starts.send(section.clone());
         let grants = provided::grants(&section);
-        Ok(Some(Provided { grants, options, publishers: section.publishers(), first_bundle: section.first_bundle }))
+        let publishers = section.publishers();
+        Ok(Some(Provided { grants, options, publishers, first_bundle: section.first_bundle, source_chains }))
     }
 
     fn found(&self, avs: &AvsId) {
@@ -465,7 +469,8 @@ async fn start_all(
 
 /// Runs the node until the process receives a signal or a fatal error occurs.
 pub async fn run(args: RunArgs) -> Result<(), CliError> {
-    ignore_hangups().map_err(RunError::Signals)?;
+    // Subscribe before reading the file: SIGHUP must neither end the process, nor be lost while the node starts.
+    let hangups = signal(SignalKind::hangup()).map_err(RunError::Signals)?;
     // Start before decrypting the keys: with many AVSs, that takes longer than the watchdog timeout.
     systemd::start_watchdog();
     let config = config::read(&args.config)?;
@@ -501,6 +506,10 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(RunError::OwnPath)?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
     let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
+    let clients = match &config.applications {
+        Some(section) => Some(applications::serve(&node, section).await?),
+        None => None,
+    };
     let (starts, started) = mpsc::unbounded_channel();
     let followers =
         channel::follow_all(node.clone(), env.clone(), files.clone(), config.node.data_dir.clone(), started);
@@ -514,7 +523,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         registering: Arc::default(),
         starts,
     };
-    let source = ConfigSource { path: args.config, files, shared: shared.clone() };
+    let source = ConfigSource { path: args.config.clone(), files: files.clone(), shared: shared.clone() };
     node.configured_by(Arc::new(source));
     let admin = node.admin_addr().map_or("none".to_owned(), |address| address.to_string());
     tracing::info!(raft = node.raft_url(), http = node.http_url(), admin, "listening");
@@ -524,6 +533,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         () = shutdown.begun() => None,
         // Never completes, because `shared` holds a sender. The followers stop when this `select!` ends.
         () = followers => None,
+        () = applications::reload_on_hangups(hangups, &args.config, &files, clients) => None,
         why = fatal.wait_for(Option::is_some) => {
             let why = why.ok().and_then(|why| why.clone()).unwrap_or_default();
             shutdown.begin();

@@ -214,6 +214,12 @@ pub fn members_on_release_0_1(status: &AvsStatus) -> Option<String> {
     join_node_ids(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
 }
 
+/// Lists the members that run release 0.1 or 0.2, if there are any.
+pub fn members_before_release_0_3(status: &AvsStatus) -> Option<String> {
+    let is_earlier = |release: &str| EARLIER_RELEASES.iter().any(|(prefix, _)| release.starts_with(*prefix));
+    join_node_ids(status.members.iter().filter(|member| member.release.as_deref().is_some_and(is_earlier)))
+}
+
 fn join_node_ids<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
     members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
 }

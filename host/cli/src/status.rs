@@ -60,6 +60,12 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
     for endpoint in &status.endpoints {
         println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "healthy".to_owned()));
     }
+    for chain in &status.source_chains {
+        println!("source chain {} is at block {}, and is read with a lag of {} s", chain.id, chain.head, chain.lag_seconds);
+        if let Some(why) = &chain.waiting {
+            println!("  WAITING: {why}");
+        }
+    }
     if let Some(error) = status.clock_error_ms {
         println!("WRONG CLOCK: {}", describe_clock_skew(error));
     }

@@ -27,7 +27,7 @@ pub trait Source: Send + Sync + 'static {
     }
 
     /// Returns what the operator now provides to the AVS's plugin. The node calls this method whenever the operator approves a bundle, so it
-    /// must not decrypt keys or wait for a chain. With `None`, the AVS keeps what it has.
+    /// must not decrypt keys or wait long for a chain. With `None`, the AVS keeps what it has.
     #[cfg(feature = "wasm")]
     async fn provided(&self, _avs: &AvsId) -> Result<Option<crate::plugins::Provided>, NodeError> {
         Ok(None)

@@ -85,6 +85,9 @@ pub enum NodeError {
     /// The chain endpoint is unreachable, or returns an error.
     #[error("the chain: {0}")]
     Chain(String),
+    /// The configured plugin reads another chain, and the operator has given the node no endpoint for it.
+    #[error("the plugin reads chain {0}, which has no endpoint: add `[[avs.chain]]` with `id = {0}` and `rpc`")]
+    NoSourceChain(u64),
     /// The bootstrap node's `[avs.cluster]` section has an invalid value.
     #[error("invalid cluster settings: {0}")]
     Settings(&'static str),
@@ -257,6 +260,7 @@ impl NodeError {
             Self::Engine(StartError::Evidence(_)) => "evidence",
             Self::Engine(StartError::Closed) => "stopping",
             Self::Chain(_) => "chain",
+            Self::NoSourceChain(_) => "source-chain-missing",
             Self::Settings(_) => "settings",
             Self::Join(_) => "join",
             Self::OtherService { .. } => "other-service",
@@ -316,6 +320,7 @@ impl NodeError {
             | Self::Listen { .. }
             | Self::AdminOffLoopback(_)
             | Self::Engine(_)
+            | Self::NoSourceChain(_)
             | Self::Settings(_)
             | Self::Join(_)
             | Self::OtherService { .. }
@@ -371,6 +376,7 @@ impl NodeError {
             | Self::Consensus(_)
             | Self::Engine(_)
             | Self::Chain(_)
+            | Self::NoSourceChain(_)
             | Self::Settings(_)
             | Self::Join(_)
             | Self::OtherService { .. }

@@ -419,7 +419,7 @@ impl Inner {
             if let (None, Some(store)) = (bundles.keyvalue(), &provided.options.keyvalue) {
                 node.watch_keyvalue(&slot.avs, store, ended);
             }
-            bundles.provide(provided.grants, provided.options);
+            bundles.provide(provided.grants, provided.options, provided.source_chains);
             handle.configuration_changed(provided.publishers, provided.first_bundle);
             tracing::info!("reread the plugin's configuration");
             Ok(())

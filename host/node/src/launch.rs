@@ -129,8 +129,19 @@ impl Start {
 
     /// Starts an AVS. After an error, the caller must close `resources`.
     pub async fn run(&self, setup: AvsSetup, resources: &mut AvsResources) -> Result<(AvsHandle, Record), NodeError> {
-        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline, first_bundle } =
-            setup;
+        let AvsSetup {
+            options,
+            cluster_id,
+            raft_urls,
+            settings_pause,
+            statement,
+            events_only,
+            deadline,
+            first_bundle,
+            source_chains,
+        } = setup;
+        #[cfg(not(feature = "wasm"))]
+        drop(source_chains);
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
         let folder = directory.clone();
@@ -168,7 +179,8 @@ impl Start {
             #[cfg(feature = "wasm")]
             Logic::Plugin(plugin) => {
                 let is_member = pending.is_some() || known.as_ref().is_some_and(|record| !record.removed);
-                self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, is_member, resources).await?
+                let chain = Arc::clone(&options.chain);
+                self.load_plugin(&options.service, chain, source_chains, *plugin, is_member, resources).await?
             }
         };
         // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
@@ -318,6 +330,7 @@ impl Start {
         &self,
         service: &eigenshift_types::Service,
         chain: Arc<dyn eigenshift_chain::Chain>,
+        source_chains: crate::plugins::SourceChains,
         mut options: crate::plugins::PluginOptions,
         is_member: bool,
         resources: &mut AvsResources,
@@ -326,7 +339,7 @@ impl Start {
         // Keep the permit until the plugin is loaded.
         let _loading = self.unless_cancelled(node.plugins.permit_to_load()).await?;
         node.open_granted_keyvalue(&service.avs, &options.grants, &mut options.provided).await?;
-        let files = Arc::new(crate::plugins::BundleFiles::new(node, service.clone(), chain, &options));
+        let files = Arc::new(crate::plugins::BundleFiles::new(node, service.clone(), chain, source_chains, &options));
         resources.bundles = Some(Arc::clone(&files));
         let callbacks = self.unless_cancelled(files.start(options.bundle, is_member)).await?;
         Ok(LoadedLogic { callbacks, bundles: Some(files) })

@@ -4,6 +4,43 @@ use eigenshift_engine::logic::versions::LoadFailure;
 use eigenshift_plugin::{GoldenError, LoadError};
 use eigenshift_types::logic::CallError;
 
+use crate::NodeError;
+
+/// Why a bundle does not load on this node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BundleError {
+    #[error(transparent)]
+    Plugin(#[from] LoadError),
+    #[error("chain {0} has no endpoint: add `[[avs.chain]]` with `id = {0}`")]
+    NoSourceChain(u64),
+}
+
+impl BundleError {
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Plugin(error) => error.code(),
+            Self::NoSourceChain(id) => NodeError::NoSourceChain(*id).code(),
+        }
+    }
+
+    /// See [`load_failure`].
+    pub fn failure(&self) -> LoadFailure {
+        match self {
+            Self::Plugin(error) => load_failure(error),
+            Self::NoSourceChain(_) => LoadFailure::Waiting(format!("{self}, then run `eigenshift plugin approve`")),
+        }
+    }
+}
+
+impl From<BundleError> for NodeError {
+    fn from(error: BundleError) -> Self {
+        match error {
+            BundleError::Plugin(error) => Self::Plugin(error),
+            BundleError::NoSourceChain(id) => Self::NoSourceChain(id),
+        }
+    }
+}
+
 /// Classifies an error. The cluster publishes the reason for a wait, so it holds only names from the bundle's manifest: no value and no
 /// path of this node.
 pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
@@ -36,6 +73,8 @@ pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
         // Only the publisher can fix these. No setting of a node raises the limits among them.
         LoadError::Manifest(_)
         | LoadError::TriggerWithoutSource
+        | LoadError::ChainTriggerWithoutEvents
+        | LoadError::SourceChainIsOwn { .. }
         | LoadError::ObserveWithoutObserver
         | LoadError::ObserverWithoutObserve
         | LoadError::TooLarge { .. }
@@ -78,6 +117,12 @@ mod tests {
             let published: String = why.chars().take(256).collect();
             assert!(published.contains(fix) && !why.contains("/home"), "{why}");
         }
+    }
+
+    #[test]
+    fn a_bundle_whose_source_chain_has_no_endpoint_waits_and_names_the_table() {
+        let failure = BundleError::NoSourceChain(10).failure();
+        assert!(matches!(&failure, LoadFailure::Waiting(why) if why.contains("`[[avs.chain]]` with `id = 10`")), "{failure}");
     }
 
     #[test]

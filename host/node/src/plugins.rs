@@ -1,6 +1,7 @@
 //! The plugins of an AVS: their bundles (manifest and component) on disk, and the callbacks that are compiled from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::NodeError;
 use crate::error::{directory_error, transient_disk_error};
 use crate::launch::{BUNDLES, KEYVALUE};
-use crate::load_failure::load_failure;
+use crate::load_failure::{BundleError, load_failure};
 use crate::node::Inner;
 use crate::requests::LoadedPlugins;
 
@@ -51,6 +52,9 @@ const MAX_QUEUED_JOBS: usize = 256;
 /// Maximum number of AVSs that load their plugins concurrently.
 const MAX_CONCURRENT_LOADS: usize = 4;
 
+/// The operator's source chains, by chain id.
+pub(crate) type SourceChains = BTreeMap<u64, Arc<dyn Chain>>;
+
 /// A plugin, and what the operator lets it use.
 #[derive(Clone)]
 pub struct PluginOptions {
@@ -75,7 +79,7 @@ impl PluginOptions {
 }
 
 /// The part of an AVS's options that the operator can change while the AVS runs. See [`Source::provided`](crate::Source::provided).
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Provided {
     /// Replaces [`PluginOptions::grants`].
     pub grants: Grants,
@@ -85,6 +89,20 @@ pub struct Provided {
     pub publishers: Vec<Address>,
     /// Replaces [`AvsSetup::first_bundle`](crate::AvsSetup::first_bundle).
     pub first_bundle: Option<B256>,
+    /// Replaces [`AvsSetup::source_chains`](crate::AvsSetup::source_chains). A loaded version keeps the chains that it has.
+    pub source_chains: BTreeMap<u64, Arc<dyn Chain>>,
+}
+
+impl fmt::Debug for Provided {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Provided")
+            .field("grants", &self.grants)
+            .field("options", &self.options)
+            .field("publishers", &self.publishers)
+            .field("first_bundle", &self.first_bundle)
+            .field("source_chains", &self.source_chains.keys())
+            .finish()
+    }
 }
 
 /// Which new versions of a plugin need the operator's approval.
@@ -180,6 +198,20 @@ struct Provision {
     /// All versions of the plugin share the limits of one tenant.
     tenant: Tenant,
     grants: Grants,
+    source_chains: SourceChains,
+}
+
+impl Provision {
+    /// Fails if the manifest declares a source chain that has no endpoint.
+    fn check_source_chains(&self, manifest: &Manifest) -> Result<(), BundleError> {
+        let missing = manifest.chains.iter().find(|chain| !self.source_chains.contains_key(&chain.id));
+        missing.map_or(Ok(()), |chain| Err(BundleError::NoSourceChain(chain.id)))
+    }
+}
+
+/// Gives all versions of the plugin one RPC quota on each chain.
+fn for_plugin(chains: SourceChains) -> SourceChains {
+    chains.into_iter().map(|(id, chain)| (id, chain.for_plugin().unwrap_or(chain))).collect()
 }
 
 fn bundle_path(directory: &Path, digest: B256) -> PathBuf {
@@ -203,22 +235,29 @@ fn texts(asks: &[Ask]) -> Vec<String> {
     asks.iter().map(Ask::to_string).collect()
 }
 
-fn disk_error(error: impl std::fmt::Display) -> LoadFailure {
+fn disk_error(error: impl fmt::Display) -> LoadFailure {
     LoadFailure::NotNow(format!("the disk failed: {error}"))
 }
 
 impl BundleFiles {
     /// Creates the store for an AVS's directory. Call [`BundleFiles::start`] next.
-    pub fn new(node: &Inner, service: Service, chain: Arc<dyn Chain>, options: &PluginOptions) -> Self {
+    pub fn new(
+        node: &Inner,
+        service: Service,
+        chain: Arc<dyn Chain>,
+        source_chains: SourceChains,
+        options: &PluginOptions,
+    ) -> Self {
         let host = &node.plugins.host;
         let tenant = host.tenant_with(options.provided.clone());
+        let source_chains = for_plugin(source_chains);
         Self {
             env: node.env.clone(),
             directory: node.directory(&service.avs).join(BUNDLES),
             io_pool: node.io_pool.clone(),
             host: host.clone(),
             loaded: Arc::clone(&node.plugins.loaded),
-            provision: RwLock::new(Provision { tenant, grants: options.grants.clone() }),
+            provision: RwLock::new(Provision { tenant, grants: options.grants.clone(), source_chains }),
             approval: options.approval,
             approved: RwLock::default(),
             configured: RwLock::new(Some(options.bundle.digest())),
@@ -236,7 +275,7 @@ impl BundleFiles {
         self.read_approvals().await.map_err(failed)?;
         let previous = self.read_last_configured().await;
         let loaded = self.callbacks(bundle.clone()).await;
-        if !loaded.as_ref().is_err_and(|error| matches!(load_failure(error), LoadFailure::Refused(_))) {
+        if !loaded.as_ref().is_err_and(|error| matches!(error.failure(), LoadFailure::Refused(_))) {
             self.write(&bundle).await.map_err(failed)?;
             if !self.approved.read().contains(&digest) {
                 self.warn_of_new_asks(&bundle, previous).await;
@@ -325,21 +364,24 @@ impl BundleFiles {
     }
 
     /// Replaces what versions get that are loaded from now on.
-    pub fn provide(&self, grants: Grants, options: TenantOptions) {
+    pub fn provide(&self, grants: Grants, options: TenantOptions, source_chains: SourceChains) {
+        let source_chains = for_plugin(source_chains);
         let mut provision = self.provision.write();
-        *provision = Provision { tenant: provision.tenant.with_options(options), grants };
+        *provision = Provision { tenant: provision.tenant.with_options(options), grants, source_chains };
     }
 
     /// Checks a manifest against the configuration, without running any code.
     fn check(&self, bundle: &Bundle, manifest: &Manifest) -> Result<(), LoadFailure> {
-        let Provision { tenant, grants } = self.provision.read().clone();
-        let checked = self.host.check_manifest(&tenant, bundle.manifest(), &grants.declared_by(manifest));
-        checked.map(drop).map_err(|error| load_failure(&error))
+        manifest.check_own_chain(self.service.chain_id).map_err(|error| load_failure(&error))?;
+        let provision = self.provision.read().clone();
+        let grants = provision.grants.declared_by(manifest);
+        self.host.check_manifest(&provision.tenant, bundle.manifest(), &grants).map_err(|error| load_failure(&error))?;
+        provision.check_source_chains(manifest).map_err(|error| error.failure())
     }
 
     /// Classifies an error of a load. The public reason for a wait omits the details, so they are logged here.
-    fn failure(&self, digest: B256, error: &LoadError) -> LoadFailure {
-        match load_failure(error) {
+    fn failure(&self, digest: B256, error: &BundleError) -> LoadFailure {
+        match error.failure() {
             // The node has no operator to wait for.
             LoadFailure::Waiting(_) if self.approval == Approval::Unneeded => LoadFailure::Refused(error.to_string()),
             waiting @ LoadFailure::Waiting(_) => {
@@ -395,15 +437,19 @@ impl BundleFiles {
     }
 
     /// Compiles a bundle and wraps it in callbacks.
-    async fn callbacks(&self, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
+    async fn callbacks(&self, bundle: Bundle) -> Result<Arc<WasmCallbacks>, BundleError> {
         let provision = self.provision.read().clone();
         self.callbacks_for(&provision, bundle).await.inspect(|logic| self.loaded.add(&self.service.avs, logic))
     }
 
-    async fn callbacks_for(&self, provision: &Provision, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
-        let grants = provision.grants.declared_by(&Manifest::parse(bundle.manifest())?);
+    async fn callbacks_for(&self, provision: &Provision, bundle: Bundle) -> Result<Arc<WasmCallbacks>, BundleError> {
+        let manifest = Manifest::parse(bundle.manifest()).map_err(LoadError::from)?;
+        manifest.check_own_chain(self.service.chain_id)?;
+        provision.check_source_chains(&manifest)?;
+        let grants = provision.grants.declared_by(&manifest);
         let plugin = self.host.load_for(&provision.tenant, bundle, &grants).await?;
-        Ok(Arc::new(WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain))))
+        let logic = WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain));
+        Ok(Arc::new(logic.with_source_chains(&provision.source_chains, &self.env.clock)))
     }
 
     async fn read(&self, digest: B256) -> Result<Bundle, LoadFailure> {
@@ -486,19 +532,25 @@ impl BundleStore for BundleFiles {
         }
     }
 
+    async fn changed_lag(&self, manifest: &str, active: B256) -> Option<u64> {
+        let manifest = Manifest::parse(manifest).ok().filter(|manifest| !manifest.chains.is_empty())?;
+        let before = self.read(active).await.ok()?;
+        manifest.changed_lag(&parse_manifest(&before).ok()?)
+    }
+
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
         Ok(self.callbacks(self.read(digest).await?).await.map_err(|error| self.failure(digest, &error))?)
     }
 
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
-        let Provision { tenant, grants } = self.provision.read().clone();
+        let Provision { tenant, grants, source_chains } = self.provision.read().clone();
         let mut provided = tenant.options().clone();
         if let Some(store) = &provided.keyvalue {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
             provided.keyvalue = Some(copy.map_err(disk_error)?);
         }
         // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
-        let shadow = Provision { tenant: self.host.shadow_tenant(provided, is_new), grants };
+        let shadow = Provision { tenant: self.host.shadow_tenant(provided, is_new), grants, source_chains };
         let loaded = self.callbacks_for(&shadow, self.read(digest).await?).await;
         Ok(loaded.map_err(|error| self.failure(digest, &error))?)
     }

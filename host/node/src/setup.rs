@@ -1,8 +1,10 @@
 //! Advanced options, which few nodes need.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::Chain;
 use eigenshift_engine::{BlsKey, settings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
@@ -49,6 +51,9 @@ pub struct AvsSetup {
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
     /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.
     pub first_bundle: Option<B256>,
+    /// The other chains that the plugin may read, by chain id. A version that declares a chain without an entry here waits. Native logic
+    /// does not use them.
+    pub source_chains: BTreeMap<u64, Arc<dyn Chain>>,
 }
 
 /// How long a question is retried, measured from the block that contains its event. Ledger versions before 4 give each question one
@@ -92,7 +97,15 @@ impl AvsSetup {
             events_only: false,
             deadline: Deadline::Default,
             first_bundle: None,
+            source_chains: BTreeMap::new(),
         }
+    }
+
+    /// Adds a chain to [`AvsSetup::source_chains`].
+    #[must_use]
+    pub fn with_source_chain(mut self, chain: Arc<dyn Chain>) -> Self {
+        self.source_chains.insert(chain.chain_id(), chain);
+        self
     }
 }
 

@@ -4,6 +4,7 @@ pub mod anvil;
 mod convert;
 mod failover;
 mod headers;
+mod lazy;
 mod offers;
 mod permits;
 mod poll;
@@ -37,6 +38,7 @@ use self::offers::Offers;
 use self::replies::{METHOD_NOT_FOUND, is_request_at_fault};
 use self::spans::Spans;
 
+pub use self::lazy::LazyChain;
 pub use self::shared::Endpoints;
 use self::transport::BoundedHttp;
 pub use self::url::RpcUrl;

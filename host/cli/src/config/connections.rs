@@ -170,9 +170,11 @@ impl AvsConfig {
         EthereumChain::connect(&url, options, env).await
     }
 
-    /// Returns the endpoints of `rpc` and `source-rpc`, each with its configuration key.
+    /// Returns the endpoints of `rpc`, `source-rpc` and `[[avs.chain]]`, each with its configuration key.
     pub fn endpoints(&self) -> impl Iterator<Item = (&'static str, &Endpoints)> {
-        std::iter::once(("rpc", &self.rpc)).chain(self.source_rpc.iter().map(|endpoints| ("source-rpc", endpoints)))
+        std::iter::once(("rpc", &self.rpc))
+            .chain(self.source_rpc.iter().map(|endpoints| ("source-rpc", endpoints)))
+            .chain(self.chains.iter().map(|chain| ("chain", &chain.rpc)))
     }
 
     /// Returns a note if proxy environment variables are set but the AVS ignores them.

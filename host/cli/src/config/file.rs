@@ -68,10 +68,14 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
     let base = path.parent().unwrap_or(Path::new("."));
     let resolve = |path: &mut PathBuf| *path = resolve_path(base, path);
     resolve(&mut config.node.data_dir);
+    if let Some(applications) = &mut config.applications {
+        applications.tls_certificate.iter_mut().chain(&mut applications.tls_key).for_each(resolve);
+    }
     for avs in &mut config.avss {
         resolve(&mut avs.component);
         avs.secrets.values_mut().for_each(resolve);
-        let endpoints = avs.source_rpc.iter_mut().chain([&mut avs.rpc]).flat_map(|list| &mut list.0);
+        let source_chains = avs.chains.iter_mut().map(|chain| &mut chain.rpc);
+        let endpoints = avs.source_rpc.iter_mut().chain([&mut avs.rpc]).chain(source_chains).flat_map(|list| &mut list.0);
         endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
         let passwords =
             [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password, &mut avs.signing_password];

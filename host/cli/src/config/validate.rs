@@ -18,19 +18,28 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
-use super::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig, contradiction, provided};
+use super::{
+    ApplicationsConfig, AvsConfig, ChainConfig, ClientConfig, ClusterConfig, Config, NodeConfig, TimerConfig,
+    TransactionConfig, contradiction, provided,
+};
 
 /// The allowed values of `channel-every`.
 const CHANNEL_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60);
 
+/// As many as a manifest may declare.
+const MAX_SOURCE_CHAINS: usize = 8;
+
 /// Returns the keys of each section.
-pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
+pub fn sections() -> [(&'static str, &'static [&'static str]); 8] {
     [
         ("[node]", keys::<NodeConfig>()),
         ("[[avs]]", keys::<AvsConfig>()),
         ("[avs.cluster]", keys::<ClusterConfig>()),
         ("[[avs.timer]]", keys::<TimerConfig>()),
         ("[[avs.transactions]]", keys::<TransactionConfig>()),
+        ("[[avs.chain]]", keys::<ChainConfig>()),
+        ("[applications]", keys::<ApplicationsConfig>()),
+        ("[[applications.client]]", keys::<ClientConfig>()),
     ]
 }
 
@@ -68,6 +77,11 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
             errors.push(format!("id: another AVS is called {}; give each its own id", avs.id));
         }
         found.extend(errors.iter().map(|why| prefix_with_avs_line(text, index, avs, why)));
+        let earlier_chains = config.avss.iter().take(index).flat_map(|avs| &avs.chains).count();
+        for (position, chain) in avs.chains.iter().enumerate() {
+            let error = chain_error(avs, position, chain.id);
+            found.extend(error.map(|why| prefix_with_line(text, "[[avs.chain]]", earlier_chains + position, &why)));
+        }
         let mut names = BTreeSet::new();
         let earlier_timers = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
         for (TimerConfig { name, every }, number) in avs.timers.iter().zip(earlier_timers..) {
@@ -82,7 +96,44 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
             );
         }
     }
+    found.extend(application_errors(text, config));
     found
+}
+
+/// Returns the error in the id of the AVS's source chain at `position`.
+fn chain_error(avs: &AvsConfig, position: usize, id: u64) -> Option<ConfigError> {
+    if id == 0 {
+        Some("id: give the chain's number, for example 1 for Ethereum".to_owned())
+    } else if id == avs.chain_id {
+        Some("id: this is the AVS's own chain, whose endpoint is in `rpc`; delete this [[avs.chain]]".to_owned())
+    } else if avs.chains.iter().take(position).any(|other| other.id == id) {
+        Some(format!("id: another [[avs.chain]] has the id {id}; list all endpoints of a chain in one `rpc`"))
+    } else if position >= MAX_SOURCE_CHAINS {
+        Some(format!("id: an AVS has at most {MAX_SOURCE_CHAINS} source chains; delete those that its plugin does not use"))
+    } else {
+        None
+    }
+}
+
+fn application_errors(text: &str, config: &Config) -> Vec<String> {
+    let Some(applications) = &config.applications else { return Vec::new() };
+    let node = &config.node;
+    let others = [(!node.outbound_only).then_some(node.raft), Some(node.http), node.admin];
+    let is_taken = others.into_iter().flatten().any(|other| addresses_overlap(applications.listen, other));
+    let mut found: Vec<String> =
+        applications.errors(is_taken).into_iter().map(|why| prefix_with_line(text, "[applications]", 0, why)).collect();
+    let avss: Vec<_> = config.avss.iter().map(|avs| &avs.id).collect();
+    for (index, client) in applications.clients.iter().enumerate() {
+        let errors = client.errors(applications.clients.get(..index).unwrap_or_default(), &avss);
+        found.extend(errors.iter().map(|why| prefix_with_line(text, "[[applications.client]]", index, why)));
+    }
+    found
+}
+
+/// Whether two listeners cannot both bind their addresses.
+fn addresses_overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+    one.port() != 0 && one.port() == other.port() && (one == other || covers(one, other) || covers(other, one))
 }
 
 /// Prefixes an error in an AVS's section with the line of its key. `index` is the AVS's position among the `[[avs]]` sections.
@@ -137,10 +188,6 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());
     }
-    let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
-    let addresses_overlap = |one: SocketAddr, other: SocketAddr| {
-        one.port() != 0 && one.port() == other.port() && (one == other || covers(one, other) || covers(other, one))
-    };
     if addresses_overlap(node.raft, node.http) {
         found.push("http: raft has the same address; give each listener its own port".to_owned());
     }

@@ -1,7 +1,7 @@
 //! `eigenshift doctor`: check everything that a node needs, and suggest fixes.
 //!
-//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `scheme`, `batch` and `cluster`
-//! have the other checks. `finding` shows their outcomes. `report` collects diagnostics for a support request.
+//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `sources`, `scheme`, `batch` and
+//! `cluster` have the other checks. `finding` shows their outcomes. `report` collects diagnostics for a support request.
 
 mod batch;
 mod chain;
@@ -12,6 +12,7 @@ mod machine;
 mod plugin;
 mod report;
 mod scheme;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -159,6 +160,7 @@ async fn check_avs(
     match Operator::connect(env, avs.clone(), files.keys(), node, quorums).await {
         Ok(operator) => {
             chain::check_endpoints(&operator, report).await;
+            sources::check(&operator, &files, report).await;
             let cluster_quorums = settings.map(|settings| settings.quorums.numbers.as_slice()).unwrap_or_default();
             chain::check_registration(&operator, cluster_quorums, report).await;
             let configured = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
@@ -197,13 +199,15 @@ fn is_reported(warning: &str, findings: &str) -> bool {
 pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let path = &args.node.config;
     let config = config::read(path)?;
-    let Config { node, avss } = config.clone();
+    let Config { node, avss, applications } = config.clone();
     let env = Env::real();
     let mut report = Report::default();
     report.add("configuration", Passed(format!("{} can be read", path.display())));
     for error in config::tolerated_errors(path)
         .into_iter()
         .chain(check::node_section_errors(&config::read_unchecked(path)?.0, &node))
+        .chain(tokio::task::block_in_place(|| check::tls_error(&config)))
+        .chain(applications.as_ref().and_then(|section| world_readable_warning(section.tls_key.as_ref()?)))
     {
         report.add("configuration", Failed(error));
     }
@@ -220,7 +224,8 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
         }
     } else {
         let raft = (!node.outbound_only).then_some(node.raft);
-        for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
+        let listen = applications.as_ref().map(|section| section.listen);
+        for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin), ("listen", listen)] {
             if let Some(address) = address {
                 report.add("ports", machine::check_port(key, address));
             }

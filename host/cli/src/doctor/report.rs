@@ -6,6 +6,7 @@ use std::path::Path;
 use eigenshift_api::logs::Page;
 use eigenshift_env::files::read_bounded;
 use eigenshift_plugin::manifest::ConfigValue;
+use eigenshift_types::B256;
 use serde_json::Value;
 
 use crate::client::NodeClient;
@@ -27,6 +28,10 @@ fn append_section(report: &mut String, title: &str, text: impl std::fmt::Display
 fn format_redacted(mut config: Config) -> String {
     for value in config.avss.iter_mut().flat_map(|avs| avs.config.values_mut()) {
         *value = ConfigValue::Text("not shown".to_owned());
+    }
+    // The hash of a key that a person chose could be reversed by guessing.
+    for client in config.applications.iter_mut().flat_map(|section| &mut section.clients) {
+        client.key_sha256 = B256::ZERO;
     }
     format!("{config:#?}")
 }

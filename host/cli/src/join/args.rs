@@ -19,6 +19,10 @@ pub struct JoinArgs {
     /// JSON-RPC endpoint of the AVS's chain. Repeat the flag to add fallbacks.
     #[arg(long, value_name = "URL", required = true)]
     pub(super) rpc: Vec<String>,
+    /// JSON-RPC endpoint of a source chain that the plugin reads, after the chain's id. Repeat the flag for other chains and for
+    /// fallbacks.
+    #[arg(long, value_name = "ID=URL")]
+    pub(super) chain_rpc: Vec<String>,
     /// How often the node polls the endpoint for a new block. [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) poll: Option<String>,

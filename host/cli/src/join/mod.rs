@@ -92,8 +92,20 @@ async fn configure(
     let mut section = block_in_place(|| Section::new(args, descriptor, &folder))?;
     let review = review::run(env, args, descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
+    review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
+    let missing = section.parse()?.missing_chains(&review.manifest);
+    let needs_endpoints = (!missing.is_empty()).then(|| {
+        let flags: Vec<String> = missing.iter().map(|id| format!("--chain-rpc {id}=URL")).collect();
+        format!("the plugin reads other chains: name your endpoints with {}", flags.join(" "))
+    });
     if args.check {
+        if let Some(what) = needs_endpoints {
+            eprintln!("warning: {what}");
+        }
         return Ok(false);
+    }
+    if let Some(what) = needs_endpoints {
+        return Err(JoinError::Flags(what).into());
     }
     section.complete(args, descriptor, &review)?;
     let avs = section.parse()?;

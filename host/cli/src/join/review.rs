@@ -111,6 +111,9 @@ async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<(), JoinError> {
         Some(rpc) => (avs.connect(rpc, None, env).await.map_err(failed("--source-rpc"))?, "--source-rpc"),
         None => (chain.clone(), "--rpc"),
     };
+    for other in &avs.chains {
+        avs.connect(&other.rpc, Some(other.id), env).await.map_err(failed("--chain-rpc"))?;
+    }
     if !source.has_code(avs.registry).await.map_err(failed(source_flag))? {
         return Err(JoinError::NoContract { key: "registry", address: avs.registry });
     }

@@ -1,5 +1,6 @@
 //! Composes the `[[avs]]` section and `[node]` from the descriptor, the release and the flags. Writes nothing.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use eigenshift_config::toml::from_str;
@@ -96,6 +97,9 @@ impl Section {
         }
         table.insert("grants", value(Array::new()));
         args.provided.apply(&mut table)?;
+        if !args.chain_rpc.is_empty() {
+            table.insert("chain", Item::ArrayOfTables(source_chains(&args.chain_rpc)?));
+        }
         Ok(Self(table))
     }
 
@@ -182,6 +186,24 @@ fn set_node(document: &mut Document, flags: &NodeFlags) -> Result<(), CliError> 
     Ok(())
 }
 
+/// Returns the `[[avs.chain]]` for the values of `--chain-rpc`. The error omits the value, which may hold an access key.
+fn source_chains(flags: &[String]) -> Result<ArrayOfTables, JoinError> {
+    let mut urls: BTreeMap<i64, Vec<&str>> = BTreeMap::new();
+    for flag in flags {
+        let pair = flag.split_once('=').and_then(|(id, url)| Some((id.parse::<i64>().ok().filter(|id| *id > 0)?, url)));
+        let (id, url) = pair.ok_or_else(|| flags_error("--chain-rpc: write the chain's id, = and the endpoint's URL"))?;
+        urls.entry(id).or_default().push(url);
+    }
+    let mut tables = ArrayOfTables::new();
+    for (id, urls) in urls {
+        let mut table = Table::new();
+        table.insert("id", value(id));
+        table.insert("rpc", list(urls));
+        tables.push(table);
+    }
+    Ok(tables)
+}
+
 /// Returns the `[[avs.transactions]]` that grant the rules of a manifest. `contracts` are the operator's choices for `any`.
 fn transactions(
     manifest: &str,
@@ -236,7 +258,7 @@ mod tests {
     use eigenshift_plugin::Manifest;
 
     use super::*;
-    use crate::config::TransactionConfig;
+    use crate::config::{ChainConfig, TransactionConfig};
 
     fn granted(rules: &str, contracts: &[Address], is_registry: bool) -> Result<Vec<TransactionRule>, JoinError> {
         let text = format!("name = \"a\"\nversion = \"1\"\nworld = \"0.1\"\n{rules}");
@@ -246,6 +268,18 @@ mod tests {
             TransactionRule { receiver: contract, functions, max_value }
         };
         Ok(tables.iter().map(rule).collect())
+    }
+
+    #[test]
+    fn the_endpoints_of_a_source_chain_share_one_section_and_no_error_shows_them() {
+        let flags = ["10=https://a.example/?key=1", "1=https://b.example", "10=https://c.example"].map(str::to_owned);
+        let summary = |table: &Table| {
+            let ChainConfig { id, rpc } = from_str(&table.to_string()).unwrap();
+            (id, rpc.0.len())
+        };
+        assert_eq!(source_chains(&flags).unwrap().iter().map(summary).collect::<Vec<_>>(), [(1, 1), (10, 2)]);
+        let error = source_chains(&["https://a.example/?key=s3cr3t".to_owned()]).unwrap_err();
+        assert!(error.code() == "join-flags" && !error.to_string().contains("s3cr3t"), "{error}");
     }
 
     #[test]

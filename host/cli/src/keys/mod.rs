@@ -1,7 +1,9 @@
 //! `eigenshift keys`: generate, import and inspect key files. The other commands open their key files through this module.
 //!
+//! - `api` generates the API keys of applications.
 //! - `open` opens key files, `password` obtains their passwords, `signing` holds an opened signing key, and `error` defines the errors and their codes.
 
+mod api;
 mod error;
 mod open;
 mod password;
@@ -53,6 +55,8 @@ pub enum KeysCommand {
         #[command(flatten)]
         password: PasswordArgs,
     },
+    /// Generate an API key for an application. Prints the key once, and the section to add to the configuration.
+    Api(api::ApiKeyArgs),
 }
 
 #[derive(Args, Debug)]
@@ -164,6 +168,10 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
             Ok(encrypt(&to, &key, &env)?)
         }
         KeysCommand::Show { file, password } => Ok(show(&file, &password)?),
+        KeysCommand::Api(args) => {
+            api::generate(&args, &env);
+            Ok(())
+        }
     }
 }
 

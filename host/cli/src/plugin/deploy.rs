@@ -9,6 +9,7 @@ use eigenshift_devkit::author::parse_import;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_ledger::command::activation_hash;
 use eigenshift_plugin::files::NoRelease;
+use eigenshift_plugin::manifest::Trigger;
 use eigenshift_plugin::{Import, Manifest};
 use eigenshift_release::{Publication, Release, ReleaseError, Shadow, Source, SourceError, Standing};
 use eigenshift_types::{AvsId, B256};
@@ -95,11 +96,8 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     let urls = vec![format!("http://{}", node.config.node.http)];
     let deployed: Deployed = node.admin()?.post_bytes(&path, release.bundle.to_bytes()).await?;
     println!("proposed {}", deployed.digest);
-    let observes = Manifest::parse(release.bundle.manifest()).is_ok_and(|manifest| manifest.observe.is_some());
-    if let Some(old) = crate::settings::members_on_release_0_1(&status).filter(|_| observes) {
-        println!(
-            "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
-        );
+    if let Ok(manifest) = Manifest::parse(release.bundle.manifest()) {
+        print_needed_upgrades(&manifest, &status);
     }
     if args.waiting.wait {
         let members = Members { urls, avs, service: None, cluster_id: None };
@@ -107,6 +105,34 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     }
     println!("it becomes active when enough operators have loaded it: `eigenshift plugin list` shows the progress");
     Ok(())
+}
+
+/// Names the members that are too old for a manifest, and the ledger version that it needs.
+fn print_needed_upgrades(manifest: &Manifest, status: &AvsStatus) {
+    if let Some(old) = crate::settings::members_on_release_0_1(status).filter(|_| manifest.observe.is_some()) {
+        println!(
+            "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
+        );
+    }
+    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), crate::settings::members_before_release_0_3(status)) {
+        println!("releases before 0.3 refuse a plugin with {what}; ask the operators to upgrade node {old}");
+    }
+    let has_chain_events = manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::ChainEvent { .. }));
+    if has_chain_events && status.settings.as_ref().is_some_and(|settings| settings.ledger_version < 4) {
+        println!("events of other chains need ledger version 4, so this version waits for `eigenshift cluster upgrade`");
+    }
+}
+
+/// Returns the first part of a manifest that release 0.2 does not know.
+fn new_in_release_0_3(manifest: &Manifest) -> Option<&'static str> {
+    let has_schedule =
+        manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::Cron { .. } | Trigger::Blocks { .. }));
+    let parts = [
+        (!manifest.chains.is_empty(), "[[chain]]"),
+        (has_schedule, "a cron or blocks trigger"),
+        (manifest.applications.is_some(), "[applications]"),
+    ];
+    parts.into_iter().find(|(is_used, _)| *is_used).map(|(_, what)| what)
 }
 
 /// Signs the version for the node's next activation.

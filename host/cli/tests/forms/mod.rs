@@ -549,7 +549,7 @@ fn the_reference_has_exactly_the_keys_that_a_configuration_may_have() {
         let mut documented: Vec<&str> = rows.filter_map(|row| Some(row.split_once('`')?.0)).collect();
         let mut keys = keys.to_vec();
         // These have sections of their own.
-        keys.retain(|key| !["timer", "transactions", "cluster"].contains(key));
+        keys.retain(|key| !["timer", "transactions", "cluster", "chain", "client"].contains(key));
         keys.sort_unstable();
         documented.sort_unstable();
         assert_eq!(documented, keys, "{section}");

@@ -17,13 +17,14 @@ use super::attendance::down_members;
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::shadow::{Shadows, Verdict};
+use super::sources::obstacle;
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::rpc::requests;
-use crate::rpc::requests::RequestError;
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::util::json_file::JsonFile;
 
 /// Minimum time between two reports of this node that a bundle waits.
@@ -42,7 +43,7 @@ struct LocalState {
     loading: BTreeSet<B256>,
     /// Bundles that this node will never run, with the reason.
     refused: BTreeMap<B256, String>,
-    /// Bundles that wait for this node's operator, with the reason.
+    /// Bundles that wait for this node's operator, and loaded ones that must not become active, with the reason.
     waiting: BTreeMap<B256, String>,
     /// Proposed bundles that are in a shadow run: they run alongside the active bundle, and their responses are compared.
     in_shadow_run: BTreeSet<B256>,
@@ -127,8 +128,11 @@ fn report(state: &State, local: &LocalState, digest: B256, has_shadow: bool) -> 
     if let Some(why) = local.refused.get(&digest) {
         return refuse(why);
     }
+    if let Some(why) = local.waiting.get(&digest) {
+        return wait(why);
+    }
     if !local.loaded.contains(&digest) {
-        return wait(local.waiting.get(&digest)?);
+        return None;
     }
     match (has_shadow, local.verdicts.get(&digest)) {
         (true, None) if has_reported => None,
@@ -154,8 +158,9 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
     };
-    let candidates =
-        || proposed(state).into_iter().filter(|digest| !awaits_shadow_verdict(digest) && !is_revoked(state, *digest));
+    let is_held = |digest: &B256| local.loaded.contains(digest) && local.waiting.contains_key(digest);
+    let is_candidate = |digest: &B256| !awaits_shadow_verdict(digest) && !is_held(digest) && !is_revoked(state, *digest);
+    let candidates = || proposed(state).into_iter().filter(is_candidate);
     let ready = candidates().find(|digest| rules::is_ready(state, *digest, set));
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
@@ -385,8 +390,11 @@ impl Driver {
         let signatures: BTreeMap<B256, _> =
             wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature(digest))).collect();
         let before = last_approved(bundles, self.store.as_ref());
+        let held = |digest: B256| Some((digest, obstacle(&self.ctx, digest)?.to_string()));
+        let held: BTreeMap<B256, String> = self.ctx.ledger.read(proposed).into_iter().filter_map(held).collect();
         let mut waiting = bundles.waiting.lock();
         waiting.retain(&signatures, before);
+        waiting.hold(held);
         waiting.collect(|wait| Some(wait.reason()))
     }
 
@@ -489,6 +497,10 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
 /// Runs at a voter: approves a bundle's activation, based on the stakes at this node's chain head, and on which members reply to it.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSignature, RequestError> {
     let Bundles { ctx, shadows, .. } = bundles;
+    // The ledger may still count a report from before the active bundle was loaded here, or from an earlier proposal.
+    if let Some(why) = obstacle(ctx, digest) {
+        return Err(RequestCode::NotApproved.error(why));
+    }
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let down = down_members(ctx, digest, &set).await;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);

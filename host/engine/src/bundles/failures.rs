@@ -6,6 +6,7 @@ use eigenshift_ledger::Command;
 use eigenshift_types::TaskSpec;
 use eigenshift_types::logic::Blame;
 
+use super::sources::are_readable;
 use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
@@ -32,6 +33,11 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     // Report in the background: the task's worker ends when the task ends, and the report must still be committed.
     ctx.spawn(async move {
         let ctx = &bundles.ctx;
+        let time = ctx.task(&spec).reference_time;
+        // A plugin may trap on a read that failed.
+        if !are_readable(ctx, digest, time).await {
+            return ctx.counters.count("no-answer", "source-chain");
+        }
         if !previous_version_responds(&bundles, &spec).await {
             return ctx.counters.count("no-answer", "as-before");
         }

@@ -6,6 +6,7 @@
 //! - [`trust`]: whose bundles the operator trusts. [`waiting`]: the bundles that wait for the operator.
 //! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
 //! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
+//! - `sources`: what source chains demand of a new bundle, and when their outage excuses its failures.
 //! - `attendance`: a voter checks who is down before it approves an activation without them.
 //! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when the bundle produces no
 //!   response.
@@ -21,6 +22,7 @@ pub(crate) mod fetch;
 mod load;
 pub(crate) mod propose;
 pub(crate) mod shadow;
+mod sources;
 pub(crate) mod trial;
 pub(crate) mod trust;
 pub(crate) mod waiting;

@@ -6,6 +6,7 @@ use eigenshift_ledger::Command;
 use eigenshift_ledger::command::{ProposeBundle, Publication};
 use eigenshift_types::{B256, Bundle, Bytes};
 
+use super::sources::Obstacle;
 use super::{Bundles, wanted};
 use crate::logic::versions::BundleStore;
 use crate::replication::ledger::{CommandError, LedgerClient};
@@ -38,6 +39,11 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
             .error("invalid bundle: expected a 4-byte manifest length, the manifest, then the component")
     })?;
     let store = store(bundles)?;
+    let active = bundles.ctx.ledger.read(|state| state.bundle);
+    if let Some(chain) = store.changed_lag(bundle.manifest(), active).await {
+        let why = Obstacle::ChangedLag(chain);
+        return Err(RequestCode::ChangedLag.error(format_args!("no member would activate this bundle, because {why}")));
+    }
     let digest = bundle.digest();
     let size = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
     let proposal = ProposeBundle {

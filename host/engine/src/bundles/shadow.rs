@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Bundles;
+use super::sources::are_readable;
 use crate::context::AvsContext;
 use crate::logic::versions::ShadowLogic;
 use crate::signing::guard::SignedResponse;
@@ -143,13 +144,39 @@ fn difference(sample: &Sample, responses: Result<Vec<Signable>, CallError>) -> R
             let signed = |response: Signable| (response.key, sample.domain.signed_digest(response.digest));
             responses.into_iter().map(signed).collect()
         }
-        Err(error @ (CallError::Busy | CallError::Deadline | CallError::Internal(_) | CallError::RetryAfter(_))) => {
+        Err(
+            error @ (CallError::Busy
+            | CallError::Deadline
+            | CallError::Internal(_)
+            | CallError::RetryAfter(_)
+            | CallError::Unavailable(_)),
+        ) => {
             return Err(error);
         }
         Err(error) => return Ok(Some(format!("it has no response to task {index}: {error}"))),
     };
     let first = responses.symmetric_difference(&sample.responses).next();
     Ok(first.map(|(key, _)| format!("the first difference is in task {index}, under key {key}")))
+}
+
+/// Runs a shadow on a sample. A plugin may turn a failed read into any result, so a difference counts only if its source chains were
+/// readable before and after the call.
+async fn compare(
+    ctx: &AvsContext,
+    digest: B256,
+    logic: &dyn ShadowLogic,
+    sample: &Sample,
+) -> Result<Option<String>, CallError> {
+    let time = sample.task.reference_time;
+    let unreadable = || CallError::Unavailable("a source chain has halted, or its endpoint is down".to_owned());
+    if !are_readable(ctx, digest, time).await {
+        return Err(unreadable());
+    }
+    let difference = difference(sample, logic.answers_to_observed(&sample.task, &sample.seen).await)?;
+    if difference.is_some() && !are_readable(ctx, digest, time).await {
+        return Err(unreadable());
+    }
+    Ok(difference)
 }
 
 /// Runs the shadows on the queued tasks until the AVS stops.
@@ -162,7 +189,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
             continue;
         }
         for (digest, logic) in shadows.unfinished() {
-            match difference(&sample, logic.answers_to_observed(&sample.task, &sample.seen).await) {
+            match compare(ctx, digest, logic.as_ref(), &sample).await {
                 Ok(difference) => {
                     let outcome = if difference.is_some() { "different" } else { "same" };
                     ctx.counters.count("shadow", outcome);
@@ -218,6 +245,7 @@ mod tests {
         let trapped = difference(&signed, Err(CallError::Trap("unreachable".to_owned()))).unwrap().unwrap();
         assert!(trapped.contains("unreachable"), "{trapped}");
         assert_eq!(difference(&signed, Err(CallError::Busy)), Err(CallError::Busy), "says nothing about the bundle");
+        assert!(difference(&signed, Err(CallError::Unavailable("down".to_owned()))).is_err());
     }
 
     #[test]

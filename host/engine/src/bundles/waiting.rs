@@ -12,7 +12,7 @@ use crate::logic::versions::Asks;
 pub(crate) struct Wait {
     /// What the bundle requests, if it needs the operator's approval.
     pub asks: Option<Asks>,
-    /// What the operator's configuration lacks.
+    /// What the operator's configuration lacks, or why a loaded bundle must not become active.
     pub missing: Option<String>,
 }
 
@@ -37,6 +37,8 @@ pub(crate) struct Waiting {
     /// Counts the operator's changes, so that a change during a load is not lost.
     generation: u64,
     bundles: BTreeMap<B256, (Attempt, Wait)>,
+    /// Proposed bundles that are loaded, but must not become active now.
+    held: BTreeMap<B256, Wait>,
 }
 
 impl Waiting {
@@ -49,6 +51,11 @@ impl Waiting {
         if attempt.generation == self.generation {
             self.bundles.insert(digest, (attempt, wait));
         }
+    }
+
+    /// Replaces the bundles that are loaded but held back, each with its reason.
+    pub(super) fn hold(&mut self, reasons: BTreeMap<B256, String>) {
+        self.held = reasons.into_iter().map(|(digest, why)| (digest, Wait { asks: None, missing: Some(why) })).collect();
     }
 
     pub(super) fn retry_all(&mut self) {
@@ -69,9 +76,10 @@ impl Waiting {
         self.bundles.get(&digest).map(|(_, wait)| wait.clone())
     }
 
-    /// Applies `part` to each waiting bundle, and omits those for which it returns None.
+    /// Applies `part` to each waiting or held bundle, and omits those for which it returns None.
     pub fn collect<T>(&self, part: impl Fn(&Wait) -> Option<T>) -> BTreeMap<B256, T> {
-        self.bundles.iter().filter_map(|(digest, (_, wait))| Some((*digest, part(wait)?))).collect()
+        let unloaded = self.bundles.iter().map(|(digest, (_, wait))| (digest, wait));
+        unloaded.chain(&self.held).filter_map(|(digest, wait)| Some((*digest, part(wait)?))).collect()
     }
 }
 

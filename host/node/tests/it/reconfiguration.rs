@@ -27,8 +27,13 @@ struct Configuration(Mutex<Option<Provided>>);
 impl Configuration {
     fn set(&self, grants: &Grants, options: &TenantOptions) {
         let publishers = vec![publisher().address()];
-        *self.0.lock() =
-            Some(Provided { grants: grants.clone(), options: options.clone(), publishers, first_bundle: None });
+        *self.0.lock() = Some(Provided {
+            grants: grants.clone(),
+            options: options.clone(),
+            publishers,
+            first_bundle: None,
+            source_chains: Default::default(),
+        });
     }
 }
 

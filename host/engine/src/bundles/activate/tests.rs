@@ -282,6 +282,16 @@ fn a_waiting_member_never_refuses_and_reports_each_reason_once_from_version_4() 
 }
 
 #[test]
+fn a_loaded_bundle_that_is_held_back_is_neither_reported_ready_nor_activated() {
+    let held = |local: LocalState| LocalState { waiting: new_waits("another lag"), ..local };
+    let mut state = ready_on(4);
+    assert_eq!(next(&state, &held(leading(&[OLD, NEW]))), [Action::ReportWaiting(NEW, "another lag".to_owned())]);
+    state = ready_on(3);
+    state.bundle_reports.remove(&NEW);
+    assert_eq!(next(&state, &held(local(&[OLD, NEW]))), [], "a report would be final");
+}
+
+#[test]
 fn a_member_that_refused_reports_ready_only_from_version_4() {
     let actions = [3, 4].map(|version| {
         let mut state = ready_on(version);

@@ -1,0 +1,48 @@
+//! Starts the listener for applications, and reloads its clients.
+
+use std::path::Path;
+
+use eigenshift_api::applications::Clients;
+use eigenshift_env::Pool;
+use eigenshift_env::files::FileError;
+use eigenshift_node::Node;
+use tokio::signal::unix::Signal;
+
+use crate::CliError;
+use crate::config::{self, ApplicationsConfig};
+
+/// Starts the listener, and returns the handle that replaces its clients.
+pub(crate) async fn serve(node: &Node, config: &ApplicationsConfig) -> Result<Clients, CliError> {
+    let tls = tokio::task::block_in_place(|| config.tls())?;
+    let clients = Clients::new(config.allowed_clients());
+    let address = node.serve_applications(config.listen, tls, clients.clone()).await?;
+    tracing::info!(%address, clients = config.clients.len(), "serving applications");
+    Ok(clients)
+}
+
+/// Replaces the clients with those in the file, and returns their number. Without `[applications]` there are none. Blocks.
+fn reload(path: &Path, clients: &Clients) -> Result<usize, FileError> {
+    let allowed = config::read(path)?.applications.map(|section| section.allowed_clients()).unwrap_or_default();
+    let count = allowed.len();
+    clients.replace(allowed);
+    Ok(count)
+}
+
+/// Reloads the clients at each SIGHUP. `clients` is `None` if the node has no listener for applications. Never returns.
+pub(crate) async fn reload_on_hangups(mut hangups: Signal, path: &Path, files: &Pool, clients: Option<Clients>) {
+    while hangups.recv().await.is_some() {
+        let Some(clients) = clients.clone() else {
+            tracing::info!("ignoring SIGHUP: the node started without [applications]; SIGTERM stops it");
+            continue;
+        };
+        let path = path.to_owned();
+        match files.run(move || reload(&path, &clients)).await {
+            Ok(Ok(clients)) => tracing::info!(clients, "reloaded the clients of applications"),
+            Ok(Err(why)) => {
+                tracing::error!("the previous API keys stay valid: correct the file, and send SIGHUP again: {why}");
+            }
+            Err(why) => tracing::error!("the previous API keys stay valid: send SIGHUP again: {why}"),
+        }
+    }
+    std::future::pending().await
+}
