@@ -44,9 +44,9 @@ const FIND_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_ROTATE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
-struct TaskRequest {
-    key: String,
-    payload: Bytes,
+pub(super) struct TaskRequest {
+    pub key: String,
+    pub payload: Bytes,
 }
 
 impl AvsHandle {
@@ -278,6 +278,10 @@ impl AvsHandle {
             requests::CREATE_TASK => {
                 let TaskRequest { key, payload } = read(body)?;
                 json(&self.creator.request(key, payload).await.map_err(RequestError::from)?)
+            }
+            requests::APPLICATION_TASK => {
+                let TaskRequest { key, payload } = read(body)?;
+                json(&self.intake.admit(&key, payload).await.map_err(RequestError::from)?)
             }
             requests::ROTATE => json(&self.rotate_for_member(from).await.map_err(RequestError::from)?),
             requests::JOIN => json(&self.joins.admit(read(body)?).await.map_err(refused)?),

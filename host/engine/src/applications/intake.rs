@@ -1,0 +1,260 @@
+//! Admits the requests of applications at the leader, and tracks them on every member.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::logic::Trigger;
+use eigenshift_types::{B256, Bytes};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::key_of;
+use super::rate::RecentRequests;
+use crate::context::AvsContext;
+use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
+
+/// How long a request waits for capacity, or for its turn to be sent to the leader.
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of requests that a member has at the leader. They share a connection with its responses to tasks.
+const MAX_SENT_REQUESTS: usize = 16;
+
+/// Maximum number of requests at the leader, from all members. Further ones are refused at once.
+const MAX_RECEIVED_REQUESTS: usize = 64;
+
+/// Half of the plans that the ledger holds.
+const MAX_PLANS: usize = 32;
+
+/// Number of transactions that create tasks on chain which a member remembers after their plans have closed.
+const MAX_REMEMBERED_TRANSACTIONS: usize = 1024;
+
+/// The leader's reply to a request.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Admission {
+    Admitted(Triggered),
+    NotAllowed,
+    OverRate { per_minute: u32, seconds: u64 },
+}
+
+/// Who uses the cluster's capacity.
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    max_open: usize,
+    /// All live tasks.
+    live: usize,
+    /// The live tasks of applications.
+    own_tasks: usize,
+    own_plans: usize,
+    /// Requests of applications that are becoming a task or a plan.
+    creating: usize,
+    /// Whether an event, a timer or an administrator's request is waiting.
+    is_contested: bool,
+}
+
+impl Load {
+    /// Applications get at most half of the open tasks, but at least one. While others wait, they get none of the second half.
+    const fn has_capacity(self) -> bool {
+        let half = self.max_open / 2;
+        let own = self.own_tasks + self.own_plans + self.creating;
+        (own < half || own == 0)
+            && self.own_plans + self.creating < MAX_PLANS
+            && (!self.is_contested || self.live + self.creating < half)
+    }
+}
+
+pub(crate) struct Intake {
+    ctx: Arc<AvsContext>,
+    creator: TaskCreator,
+    recent: Mutex<RecentRequests>,
+    /// The keys of the requests that are becoming a task or a plan. Two concurrent requests with one key would send two transactions.
+    creating: Mutex<BTreeSet<String>>,
+    /// The transactions of the latest plans, each with its request's key, oldest first.
+    transactions: Mutex<VecDeque<(B256, String)>>,
+    sent: Semaphore,
+    received: Semaphore,
+}
+
+/// Holds a key in [`Intake::creating`].
+struct Creating<'a>(&'a Intake, &'a str);
+
+impl Drop for Creating<'_> {
+    fn drop(&mut self) {
+        self.0.creating.lock().remove(self.1);
+    }
+}
+
+impl Intake {
+    pub fn new(ctx: Arc<AvsContext>, creator: TaskCreator) -> Self {
+        Self {
+            ctx,
+            creator,
+            recent: Mutex::default(),
+            creating: Mutex::default(),
+            transactions: Mutex::default(),
+            sent: Semaphore::new(MAX_SENT_REQUESTS),
+            received: Semaphore::new(MAX_RECEIVED_REQUESTS),
+        }
+    }
+
+    /// The AVS's limit of tasks per minute. None if it takes no requests from applications.
+    pub fn allowed_rate(&self) -> Result<Option<u32>, TriggerError> {
+        let logic = self.ctx.active_logic();
+        let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
+        Ok(logic.applications().map(|settings| settings.tasks_per_minute))
+    }
+
+    /// Waits until this member may send another request to the leader.
+    pub async fn turn_to_send(&self) -> Result<SemaphorePermit<'_>, TriggerError> {
+        let permit = self.ctx.env.timeout(CAPACITY_TIMEOUT, self.sent.acquire()).await;
+        permit.and_then(Result::ok).ok_or(TriggerError::NoRoom(CAPACITY_TIMEOUT))
+    }
+
+    /// The transactions that were sent to create a request's task on chain, oldest first.
+    pub fn transactions(&self, key: &str) -> Vec<B256> {
+        self.transactions.lock().iter().filter(|(_, known)| known == key).map(|(tx, _)| *tx).collect()
+    }
+
+    /// Creates the task of a request, as the leader.
+    pub async fn admit(&self, key: &str, payload: Bytes) -> Result<Admission, TriggerError> {
+        let ctx = &self.ctx;
+        let id = TriggerId::Request { key: key.to_owned() };
+        if !ctx.leads() {
+            return Err(TriggerError::NotLeader);
+        }
+        if key_of(&id).is_none() {
+            return Err(TriggerError::Invalid("the idempotency key is not that of an application"));
+        }
+        if ctx.events_only {
+            return Err(TriggerError::Invalid(
+                "the leader has `events-only` set, so only contract events create tasks",
+            ));
+        }
+        let Some(per_minute) = self.allowed_rate()? else { return Ok(Admission::NotAllowed) };
+        if ctx.ledger.read(|state| state.is_used(&id)) {
+            return Ok(Admission::Admitted(Triggered::Used));
+        }
+        let _permit = self.received.try_acquire().map_err(|_| TriggerError::NoRoom(Duration::ZERO))?;
+        let admitted = self.recent.lock().admit(key, per_minute, ctx.now());
+        if let Err(delay) = admitted {
+            return Ok(Admission::OverRate { per_minute, seconds: delay.as_secs() + 1 });
+        }
+        let created = self.create(key, &id, &Trigger::Request(payload)).await;
+        // After `NotNow`, the task may still be committed.
+        if !matches!(created, Ok(Triggered::Task { .. } | Triggered::Planned { .. }) | Err(TriggerError::NotNow(_))) {
+            ctx.ledger.read(|state| {
+                if !state.is_used(&id) {
+                    self.recent.lock().refund(key);
+                }
+            });
+        }
+        created.map(Admission::Admitted)
+    }
+
+    async fn create(&self, key: &str, id: &TriggerId, trigger: &Trigger) -> Result<Triggered, TriggerError> {
+        let ctx = &self.ctx;
+        let deadline = ctx.now() + CAPACITY_TIMEOUT;
+        let mut changes = ctx.ledger.changes();
+        loop {
+            changes.mark_unchanged();
+            if !ctx.leads() {
+                return Err(TriggerError::NotLeader);
+            }
+            if ctx.ledger.read(|state| state.is_used(id)) {
+                return Ok(Triggered::Used);
+            }
+            if let Some(_creating) = self.start_creating(key) {
+                match self.creator.create(id, trigger, None, Duration::ZERO).await {
+                    Err(TriggerError::NoRoom(_)) => {}
+                    done => return done,
+                }
+            }
+            if ctx.now() >= deadline {
+                return Err(TriggerError::NoRoom(CAPACITY_TIMEOUT));
+            }
+            // Other triggers can stop waiting without a change of the ledger.
+            if matches!(ctx.env.timeout(ctx.timeouts.tick, changes.changed()).await, Some(Err(_))) {
+                return Err(TriggerError::NotLeader);
+            }
+        }
+    }
+
+    fn start_creating<'a>(&'a self, key: &'a str) -> Option<Creating<'a>> {
+        let is_contested = self.creator.is_contested();
+        let may_start = self.ctx.ledger.read(|state| {
+            let mut creating = self.creating.lock();
+            let load = Load {
+                max_open: state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize),
+                live: state.live_tasks().count(),
+                own_tasks: state.live_tasks().filter_map(|task| key_of(&task.trigger)).count(),
+                own_plans: state.plans.keys().filter_map(key_of).count(),
+                creating: creating.len(),
+                is_contested,
+            };
+            load.has_capacity() && creating.insert(key.to_owned())
+        });
+        may_start.then(|| Creating(self, key))
+    }
+
+    /// Notes the applications' tasks and plans as they enter the ledger.
+    pub async fn run(self: Arc<Self>) {
+        let ledger = &self.ctx.ledger;
+        let mut changes = ledger.changes();
+        let mut seen = ledger.read(|state| (state.applied, state.ends));
+        while changes.changed().await.is_ok() {
+            seen = ledger.read(|state| {
+                self.note_since(state, seen);
+                (state.applied, state.ends)
+            });
+        }
+    }
+
+    fn note_since(&self, state: &State, (applied, ends): (u64, u64)) {
+        let now = self.ctx.now();
+        let new_tasks = state.live_tasks().chain(state.ended_since(ends)).filter(|task| task.created_at > applied);
+        for key in new_tasks.filter_map(|task| key_of(&task.trigger)) {
+            self.recent.lock().note(key, now);
+        }
+        for (key, plan) in state.plans.iter().filter_map(|(id, plan)| Some((key_of(id)?, plan))) {
+            let mut transactions = self.transactions.lock();
+            for tx in &plan.txs {
+                if transactions.iter().any(|(known, _)| known == tx) {
+                    continue;
+                }
+                if transactions.len() >= MAX_REMEMBERED_TRANSACTIONS {
+                    transactions.pop_front();
+                }
+                transactions.push_back((*tx, key.to_owned()));
+                self.recent.lock().note(key, now);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn applications_get_half_of_the_capacity_and_yield_to_other_triggers() {
+        let eight = Load { max_open: 8, ..Load::default() };
+        let one = Load { max_open: 1, ..Load::default() };
+        let cases = [
+            (Load { live: 7, own_tasks: 3, ..eight }, true),
+            (Load { live: 4, own_tasks: 4, ..eight }, false),
+            (Load { live: 2, own_tasks: 2, own_plans: 1, creating: 1, ..eight }, false),
+            (Load { live: 3, is_contested: true, ..eight }, true),
+            (Load { live: 4, is_contested: true, ..eight }, false),
+            (one, true),
+            (Load { creating: 1, ..one }, false),
+            (Load { is_contested: true, ..one }, false),
+            (Load { max_open: 256, own_plans: MAX_PLANS, ..eight }, false),
+        ];
+        for (load, expected) in cases {
+            assert_eq!(load.has_capacity(), expected, "{load:?}");
+        }
+    }
+}

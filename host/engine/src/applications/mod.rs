@@ -1,0 +1,100 @@
+//! The tasks that applications request: the AVS's permission, the cluster's rate, and their share of the capacity.
+//!
+//! # Layout
+//! - this file: how a task is recognized as an application's, and why a request is refused.
+//! - `intake`: the leader admits requests. Every member counts the admitted ones, so that the rate survives a change of leader.
+//! - `rate`: the tasks of the last minute.
+//!
+//! # Guarantees
+//! - An honest leader creates at most `tasks-per-minute` such tasks in any minute.
+//! - A request creates its task or transaction like any other trigger, so the outbox applies the operator's spending limits.
+
+pub(crate) mod intake;
+mod rate;
+
+use eigenshift_ledger::TriggerId;
+use eigenshift_types::{B256, OperatorId, frame, keccak256};
+
+use crate::rpc::requests::RequestError;
+
+/// The ledger has no trigger of its own for applications. Their requests are those whose key has this prefix.
+const KEY_PREFIX: &str = "application/";
+
+/// The idempotency key in the ledger, of 78 bytes. Other members cannot predict it, and so cannot use it first, if `key` holds a secret.
+pub(crate) fn ledger_key(operator: OperatorId, key: B256) -> String {
+    format!("{KEY_PREFIX}{}", keccak256(frame::canonical(&(operator, key))))
+}
+
+/// The idempotency key of a trigger, if the trigger is an application's request.
+fn key_of(trigger: &TriggerId) -> Option<&str> {
+    match trigger {
+        TriggerId::Request { key } if key.starts_with(KEY_PREFIX) => Some(key),
+        _ => None,
+    }
+}
+
+/// Why an application's request returns no task.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ApplicationError {
+    /// All operators pay for tasks, so the AVS must allow applications in its manifest, which the operators approve.
+    #[error(
+        "this AVS takes no requests from applications; its developers must deploy a version with [applications] in avs.toml"
+    )]
+    NotAllowed,
+    /// The applications of all operators together have reached `tasks-per-minute` in the AVS's `avs.toml`.
+    #[error("applications have reached this AVS's limit of {per_minute} tasks per minute; retry in {seconds} s")]
+    OverRate { per_minute: u32, seconds: u64 },
+    /// The plugin's `on-trigger` wants no task for this payload.
+    #[error("the plugin creates no task for this request: {0}; correct the payload")]
+    Ignored(String),
+    /// The request was accepted, but its task did not appear within `wait`. Usually a transaction creates the task on chain, and is not
+    /// confirmed yet. If that transaction reverted, no task will appear.
+    #[error("the request was accepted, but {0}; repeat it with the same Idempotency-Key, or follow the results")]
+    Pending(String),
+    /// An earlier request with the same `Idempotency-Key` was accepted, and this node no longer knows its task.
+    #[error("this Idempotency-Key was used for a task that this node no longer has; use a new key for a new task")]
+    KeyUsed,
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl ApplicationError {
+    /// Stable machine-readable name.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::NotAllowed => "applications-not-allowed",
+            Self::OverRate { .. } => "cluster-rate-limit",
+            Self::Ignored(_) => "request-ignored",
+            Self::Pending(_) => "task-pending",
+            Self::KeyUsed => "idempotency-key-used",
+            Self::Request(error) => error.code(),
+        }
+    }
+
+    /// The HTTP status of the reply.
+    #[must_use]
+    pub fn status(&self) -> u16 {
+        match self {
+            Self::NotAllowed => 403,
+            Self::OverRate { .. } => 429,
+            Self::Ignored(_) => 422,
+            Self::Pending(_) | Self::KeyUsed => 409,
+            Self::Request(error) if error.is_transient() => 503,
+            Self::Request(_) => 422,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_scoped_to_its_operator_and_fits_the_ledger() {
+        let [first, second] = [1, 2].map(|byte| ledger_key(OperatorId(B256::repeat_byte(byte)), B256::ZERO));
+        assert_ne!(first, second);
+        assert_eq!(first.len(), 78);
+        assert!(key_of(&TriggerId::Request { key: first }).is_some());
+    }
+}

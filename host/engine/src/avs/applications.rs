@@ -1,0 +1,114 @@
+//! What the application listener asks of an AVS: request a task, wait for a result, follow all results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::{B256, Bytes, TaskIndex};
+use tracing::Instrument;
+
+use super::AvsHandle;
+use super::leader_requests::TaskRequest;
+use crate::applications::intake::Admission;
+use crate::applications::{ApplicationError, ledger_key};
+use crate::results::{Cursor, Feed, ResultError, TaskResult};
+use crate::rpc::requests::{self, RequestError};
+use crate::tasks::create::Triggered;
+
+/// How long this node may take to apply the task that the leader has just committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl AvsHandle {
+    /// Fails unless the active version of the AVS's logic takes requests from applications.
+    pub fn check_applications(&self) -> Result<(), ApplicationError> {
+        let rate = self.intake.allowed_rate().map_err(RequestError::from)?;
+        rate.map(drop).ok_or(ApplicationError::NotAllowed)
+    }
+
+    /// Creates a task for an application, and waits up to `wait` for its result. A repeated `key` returns the task of its first use. The
+    /// caller derives `key` from the client and the client's idempotency key.
+    pub async fn request_for_application(
+        &self,
+        key: B256,
+        payload: Bytes,
+        wait: Duration,
+    ) -> Result<TaskResult, ApplicationError> {
+        let deadline = self.ctx.now() + wait;
+        let request = TaskRequest { key: ledger_key(self.ctx.operator_id, key), payload };
+        let triggered = self.send_to_leader(&request).instrument(self.span.clone()).await;
+        match &triggered {
+            Ok(_) => self.ctx.counters.count("application-request", "accepted"),
+            // The code may be the leader's.
+            Err(error @ ApplicationError::Request(_)) => {
+                self.ctx.counters.count_foreign("application-request", error.code());
+            }
+            Err(error) => self.ctx.counters.count("application-request", error.code()),
+        }
+        let triggered = triggered?;
+        let left = || deadline.saturating_sub(self.ctx.now());
+        let find = |state: &State| {
+            let task = state.tasks.get(&self.task_of_request(state, &request.key, &triggered)?)?;
+            Some(task.spec.clone())
+        };
+        let Some(spec) = self.results.until(left().max(APPLY_TIMEOUT), find).await else {
+            return Err(self.missing_task(&request.key, &triggered));
+        };
+        match self.result(spec.index, left()).await {
+            Some(Ok(result)) => Ok(result),
+            // The task exists, so the client must get its index rather than an error that invites a second request.
+            Some(Err(_)) | None => {
+                self.results.open_result(&spec).map_err(|error| ApplicationError::Pending(error.to_string()))
+            }
+        }
+    }
+
+    async fn send_to_leader(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
+        self.check_applications()?;
+        let _permit = self.intake.turn_to_send().await.map_err(RequestError::from)?;
+        let local = || self.intake.admit(&request.key, request.payload.clone());
+        let admission: Admission = self.at_leader(requests::APPLICATION_TASK, request, local).await?;
+        match admission {
+            Admission::Admitted(Triggered::Ignored { reason }) => Err(ApplicationError::Ignored(reason)),
+            Admission::Admitted(triggered) => Ok(triggered),
+            Admission::NotAllowed => Err(ApplicationError::NotAllowed),
+            Admission::OverRate { per_minute, seconds } => {
+                Err(ApplicationError::OverRate { per_minute, seconds: seconds.clamp(1, 60) })
+            }
+        }
+    }
+
+    /// Finds the task of a request by its trigger. The leader's reply serves only as a hint.
+    fn task_of_request(&self, state: &State, key: &str, triggered: &Triggered) -> Option<TaskIndex> {
+        let txs = self.intake.transactions(key);
+        let is_caused = |trigger: &TriggerId| match trigger {
+            TriggerId::Request { key: known } => known == key,
+            TriggerId::Event { tx, .. } => txs.contains(tx),
+            TriggerId::Timer { .. } => false,
+        };
+        if let Triggered::Task { index } = triggered {
+            return state.tasks.get(index).filter(|task| is_caused(&task.trigger)).map(|task| task.spec.index);
+        }
+        let tasks = state.tasks.values().filter(|task| is_caused(&task.trigger));
+        Some(tasks.max_by_key(|task| task.created_at)?.spec.index)
+    }
+
+    fn missing_task(&self, key: &str, triggered: &Triggered) -> ApplicationError {
+        let id = TriggerId::Request { key: key.to_owned() };
+        match self.intake.transactions(key).last() {
+            Some(tx) => ApplicationError::Pending(format!("transaction {tx} has not created a task yet")),
+            None if *triggered == Triggered::Used && self.read(|state| state.is_used(&id)) => ApplicationError::KeyUsed,
+            None => ApplicationError::Pending("this node does not have its task yet".to_owned()),
+        }
+    }
+
+    /// Waits up to `wait` until a task has all its certificates or has ended, and returns it as it is then, with the proofs. None if this
+    /// node does not have the task.
+    pub async fn result(&self, index: TaskIndex, wait: Duration) -> Option<Result<TaskResult, ResultError>> {
+        self.results.wait(index, wait).instrument(self.span.clone()).await
+    }
+
+    /// Follows the results after `cursor`. Without a cursor, follows those of the tasks that have not ended yet.
+    pub async fn follow_results(&self, cursor: Option<Cursor>) -> Result<Feed, ResultError> {
+        Feed::open(Arc::clone(&self.results), cursor).await
+    }
+}

@@ -1,0 +1,272 @@
+//! Turns a task of the ledger into a [`TaskResult`].
+//!
+//! The ledger has verified that enough stake of the task's operator set signed each digest. It cannot know whether that set is genuine, or
+//! whether the digest belongs to the payload and the task. This node checks both before it hands out a proof.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_aggregation::{ContractParts, contract_parts};
+use eigenshift_ledger::{Phase, Settings, State, Task};
+use eigenshift_types::logic::{Blame, ProcessError};
+use eigenshift_types::{B256, Certificate, Outcome, SigningDomain, TaskIndex, TaskSpec};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
+use crate::context::AvsContext;
+use crate::logic::of_certified;
+use crate::tasks::common::certificate::certificate_fault;
+use crate::tasks::common::check::{NoResponse, check_operator_set};
+use crate::tasks::common::proofs::proof;
+use crate::tasks::submit::submission::is_complete;
+
+/// Number of tasks whose proofs are cached. Equals the default retention.
+const MAX_CACHED_TASKS: usize = 1024;
+
+/// Number of tasks that are verified at a time. Each holds at most one plugin call, one job of the BLS pool, or the RPC requests of one
+/// read, so readers leave the rest to the tasks that are running.
+const MAX_CONCURRENT_VERIFICATIONS: usize = 2;
+
+/// Timeout for verifying a task, including the wait for its turn.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a transient failure is cached.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the verdict that a result is invalid is cached.
+const INVALID_LIFETIME: Duration = Duration::from_secs(60);
+
+type Verdict = Result<Vec<ResultCertificate>, ResultError>;
+
+/// The verdict on one task's certificates. A task can be replaced or certified again under the same index.
+struct CachedProofs {
+    spec: TaskSpec,
+    certificates: Vec<Certificate>,
+    /// The verdict and its monotonic expiry time. Locked during the verification, so that concurrent readers share it.
+    verdict: tokio::sync::Mutex<Option<(Verdict, Duration)>>,
+}
+
+/// Builds the results of one AVS, for all its readers.
+pub(crate) struct ResultReader {
+    ctx: Arc<AvsContext>,
+    cache: Mutex<BTreeMap<TaskIndex, Arc<CachedProofs>>>,
+    verifications: Semaphore,
+}
+
+fn state_of(task: &Task) -> ResultState {
+    match &task.phase {
+        Phase::Open | Phase::Submitting if is_complete(task) => ResultState::Certified,
+        Phase::Open | Phase::Submitting => ResultState::Open,
+        Phase::Closed(Outcome::Done) => ResultState::Certified,
+        Phase::Closed(Outcome::Finalized { .. }) => ResultState::Answered,
+        Phase::Closed(outcome) if outcome.is_answered_elsewhere() => ResultState::Answered,
+        Phase::Closed(Outcome::Expired) => ResultState::Expired,
+        Phase::Closed(Outcome::Failed { .. }) => ResultState::Failed,
+    }
+}
+
+fn unverified(spec: &TaskSpec, why: impl Display) -> ResultError {
+    ResultError::Unverified { index: spec.index, why: why.to_string() }
+}
+
+fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
+    ResultError::Invalid { index: spec.index, why: why.to_string() }
+}
+
+impl ResultReader {
+    pub fn new(ctx: Arc<AvsContext>) -> Self {
+        Self { ctx, cache: Mutex::default(), verifications: Semaphore::new(MAX_CONCURRENT_VERIFICATIONS) }
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.ctx.stop.is_cancelled()
+    }
+
+    /// Waits until `find` returns a value for the ledger's state. Returns none when the AVS stops.
+    pub async fn until_stopped<T>(&self, mut find: impl FnMut(&State) -> Option<T>) -> Option<T> {
+        let mut changes = self.ctx.ledger.changes();
+        loop {
+            changes.mark_unchanged();
+            if let Some(found) = self.ctx.ledger.read(&mut find) {
+                return Some(found);
+            }
+            self.ctx.stop.run_until_cancelled(changes.changed()).await?.ok()?;
+        }
+    }
+
+    /// Like [`ResultReader::until_stopped`], but also returns none after `limit`.
+    pub async fn until<T>(&self, limit: Duration, find: impl FnMut(&State) -> Option<T>) -> Option<T> {
+        self.ctx.env.timeout(limit, self.until_stopped(find)).await.flatten()
+    }
+
+    /// Waits up to `wait` until a task has all its certificates or has ended, and returns it as it is then. None if this node does not
+    /// have the task.
+    pub async fn wait(&self, index: TaskIndex, wait: Duration) -> Option<Result<TaskResult, ResultError>> {
+        let deadline = self.ctx.now() + wait;
+        let is_settled = |state: &State| state.tasks.get(&index).map_or(index < state.index_floor, is_complete);
+        self.until(wait, |state| is_settled(state).then_some(())).await;
+        let task = self.ctx.ledger.read(|state| state.tasks.get(&index).cloned())?;
+        Some(self.result_within(&task, deadline.saturating_sub(self.ctx.now())).await)
+    }
+
+    /// Builds a task's result. Retries transient failures for `retry_timeout`.
+    pub async fn result_within(&self, task: &Task, retry_timeout: Duration) -> Result<TaskResult, ResultError> {
+        let deadline = self.ctx.now() + retry_timeout;
+        loop {
+            match self.result(task).await {
+                Err(error) if error.is_transient() && self.ctx.now() < deadline && !self.is_stopped() => {}
+                result => return result,
+            }
+            self.ctx.env.clock.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The task's result as it was before any certificate.
+    pub fn open_result(&self, spec: &TaskSpec) -> Result<TaskResult, ResultError> {
+        let ctx = &self.ctx;
+        let signing = ctx.setting(|settings| Some((settings.registry, settings.scheme())));
+        let (registry, scheme) = signing.ok_or_else(|| unverified(spec, "the ledger has no settings yet"))?;
+        Ok(TaskResult {
+            format: FORMAT,
+            chain_id: ctx.service.chain_id,
+            service: ctx.service.service_manager,
+            index: spec.index,
+            state: ResultState::Open,
+            request: ctx.task(spec).request,
+            reference_block: spec.reference_block,
+            reference_time: spec.reference_time,
+            table_time: spec.table_time,
+            registry,
+            scheme,
+            quorums: spec.quorums.numbers.clone(),
+            certificates: Vec::new(),
+        })
+    }
+
+    async fn result(&self, task: &Task) -> Result<TaskResult, ResultError> {
+        let state = state_of(task);
+        let result = TaskResult { state, ..self.open_result(&task.spec)? };
+        // The voters may have failed a task because they found it invalid.
+        if matches!(state, ResultState::Open | ResultState::Failed) || task.certificates.is_empty() {
+            return Ok(result);
+        }
+        Ok(TaskResult { certificates: self.verdict(task).await?, ..result })
+    }
+
+    fn cached(&self, task: &Task) -> Arc<CachedProofs> {
+        let mut cache = self.cache.lock();
+        if let Some(cached) = cache.get(&task.spec.index)
+            && cached.spec == task.spec
+            && cached.certificates.iter().eq(task.certificates.values())
+        {
+            return Arc::clone(cached);
+        }
+        if cache.len() >= MAX_CACHED_TASKS {
+            cache.pop_first();
+        }
+        let certificates = task.certificates.values().cloned().collect();
+        let cached = Arc::new(CachedProofs { spec: task.spec.clone(), certificates, verdict: Default::default() });
+        cache.insert(task.spec.index, Arc::clone(&cached));
+        cached
+    }
+
+    async fn verdict(&self, task: &Task) -> Verdict {
+        let ctx = &self.ctx;
+        let cached = self.cached(task);
+        let mut known = cached.verdict.lock().await;
+        if let Some((verdict, expires_at)) = known.as_ref()
+            && ctx.now() < *expires_at
+        {
+            return verdict.clone();
+        }
+        let verdict = ctx.env.timeout(VERIFY_TIMEOUT, Box::pin(self.verify(&cached.spec, &cached.certificates))).await;
+        let verdict = verdict.unwrap_or_else(|| Err(unverified(&task.spec, "the verification timed out")));
+        let lifetime = match &verdict {
+            Ok(_) => Duration::MAX,
+            Err(error) if error.is_transient() => RETRY_INTERVAL,
+            Err(_) => INVALID_LIFETIME,
+        };
+        ctx.counters.count("proof", verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
+        *known = Some((verdict.clone(), ctx.now().saturating_add(lifetime)));
+        verdict
+    }
+
+    async fn verify(&self, spec: &TaskSpec, certificates: &[Certificate]) -> Verdict {
+        let _permit = self.verifications.acquire().await.map_err(|error| unverified(spec, error))?;
+        self.check_set(spec).await?;
+        let mut verified = Vec::with_capacity(certificates.len());
+        for certificate in certificates {
+            let message = self.message(spec, certificate).await?;
+            let parts = self.parts(spec, certificate).await?;
+            let proof = proof(&self.ctx, spec, parts, message).await.map_err(|error| unverified(spec, error))?;
+            let Certificate { key, payload, digest, .. } = certificate.clone();
+            verified.push(ResultCertificate { key, payload, message, digest, proof });
+        }
+        Ok(verified)
+    }
+
+    /// Checks the task's operator set through this node's own endpoint.
+    async fn check_set(&self, spec: &TaskSpec) -> Result<(), ResultError> {
+        let ctx = &self.ctx;
+        let why = match check_operator_set(ctx, spec).await {
+            Ok(_) => return Ok(()),
+            Err(NoResponse::Invalid(why)) => return Err(invalid(spec, why)),
+            Err(NoResponse::Later(why, _)) => why,
+            Err(NoResponse::Final(why)) => return Err(unverified(spec, why)),
+            Err(_) => return Err(unverified(spec, "its chain endpoint does not know the reference block")),
+        };
+        // An endpoint may have pruned the state of an old block. A set that equals the current one is genuine all the same.
+        let settings = ctx.setting(|settings| Some(Settings { quorums: spec.quorums.clone(), ..settings.clone() }));
+        if let Some(settings) = settings
+            && ctx.operator_sets.newest(&settings).await.is_ok_and(|set| set.digest == spec.set_digest)
+        {
+            return Ok(());
+        }
+        Err(unverified(spec, format!("cannot read the operators at the reference block: {why}")))
+    }
+
+    /// Returns the digest that this node's plugin derives from the certified payload, if that digest is what the operators signed.
+    async fn message(&self, spec: &TaskSpec, certificate: &Certificate) -> Result<B256, ResultError> {
+        const NOT_LOADED: &str = "the task's plugin version is not loaded";
+        let ctx = &self.ctx;
+        // A replaced version is unloaded when its last task ends. The active version can confirm such a certificate, but not refute it.
+        let logic = ctx.logic_of(spec).or_else(|| ctx.active_logic()).ok_or_else(|| unverified(spec, NOT_LOADED))?;
+        let domain = ctx.signing_domain(spec);
+        let derived = of_certified(logic.as_ref(), &ctx.task(spec), &certificate.payload).await;
+        match derived {
+            Ok(derived)
+                if (derived.task_index, &derived.key, domain.signed_digest(derived.digest))
+                    == (spec.index, &certificate.key, certificate.digest) =>
+            {
+                return Ok(derived.digest);
+            }
+            Err(ProcessError::Call(error)) if error.blame() != Blame::Plugin => return Err(unverified(spec, error)),
+            _ if logic.bundle_digest() != spec.bundle_digest => return Err(unverified(spec, NOT_LOADED)),
+            _ => {}
+        }
+        let fault = certificate_fault(ctx, logic.as_ref(), spec, certificate).await;
+        match fault.map_err(|error| unverified(spec, error))? {
+            Some(fault) => Err(invalid(spec, fault)),
+            // The plugin needs more than a payload to derive a digest, so no node can check this certificate.
+            None if domain == SigningDomain::Plain => Ok(certificate.digest),
+            None => Err(unverified(spec, "the plugin derives no digest from the payload alone")),
+        }
+    }
+
+    async fn parts(&self, spec: &TaskSpec, certificate: &Certificate) -> Result<ContractParts, ResultError> {
+        let ctx = Arc::clone(&self.ctx);
+        let set_digest = spec.set_digest;
+        let quorums = spec.quorums.clone();
+        let certificate = certificate.clone();
+        let work = move || -> Option<ContractParts> {
+            let set = ctx.ledger.read(|state| state.sets.get(&set_digest).cloned())?;
+            let operators = ctx.operator_sets.decoded(&set)?;
+            contract_parts(&operators, &quorums, &certificate).ok()
+        };
+        let parts = self.ctx.bls_pool.run(work).await.map_err(|error| unverified(spec, error))?;
+        parts.ok_or_else(|| unverified(spec, "the task's operator set is no longer retained"))
+    }
+}
