@@ -1,4 +1,4 @@
-//! The HTTP server of both listeners. [`connections`] enforces the connection limits.
+//! The HTTP server of all listeners. [`connections`] enforces the connection limits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,13 +8,15 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Bytes, HttpBody};
 use eigenshift_env::connections::{self, ConnectionPermit, Origin};
-use eigenshift_env::{Env, Listener};
+use eigenshift_env::{Env, Listener, Stream};
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// Many systems give a process 1,024 file descriptors, and peer connections and storage need some of them.
@@ -23,33 +25,80 @@ const MAX_CONNECTIONS: usize = 256;
 /// Timeout for receiving a request's headers. It also closes idle connections.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Timeout for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The connection on which a request arrived. Every request has it as an extension.
+#[derive(Clone)]
+pub(crate) struct Connection(Arc<ConnectionPermit<Origin>>);
+
+impl Connection {
+    /// Protects the connection from eviction until the reply is sent. A streamed reply stays protected until the connection closes, so it
+    /// must have the header `Connection: close`. The caller limits how many connections it protects.
+    pub(crate) fn protect(&self) {
+        self.0.requested();
+    }
+}
+
 /// Serves `router` until `stop` is cancelled. Open connections are closed then.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
-    let service = TowerToHyperService::new(router);
+    serve_with(env, listener, None, router, stop).await;
+}
+
+/// Like [`serve`], but over TLS if there is an acceptor.
+pub(crate) async fn serve_with(
+    env: Env,
+    listener: Box<dyn Listener>,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    stop: CancellationToken,
+) {
     connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, permit| {
-        let service = service.clone();
-        let permit = Arc::new(permit);
-        let handler = service_fn(move |request: Request<Incoming>| {
-            let permit = Arc::clone(&permit);
-            let reply = service.call(request.map(|body| TrackedBody { body, permit: Arc::clone(&permit) }));
-            async move {
-                reply.await.inspect(|reply: &Response<_>| {
-                    let bytes = reply.body().size_hint().lower();
-                    permit.answered(usize::try_from(bytes).unwrap_or(usize::MAX));
-                })
-            }
-        });
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_READ_TIMEOUT)
-            .max_buf_size(64 * 1024)
-            .serve_connection(TokioIo::new(stream), handler);
+        let env = env.clone();
+        let tls = tls.clone();
+        let router = router.clone();
         async move {
-            // An error here means that the client closed the connection early: nothing to do.
-            let _ = connection.await;
+            let stream: Box<dyn Stream> = match tls {
+                Some(tls) => match env.timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+                    Some(Ok(stream)) => Box::new(stream),
+                    Some(Err(_)) | None => return,
+                },
+                None => stream,
+            };
+            serve_connection(stream, router, Arc::new(permit)).await;
         }
     })
     .await;
+}
+
+fn serve_connection(
+    stream: Box<dyn Stream>,
+    router: Router,
+    permit: Arc<ConnectionPermit<Origin>>,
+) -> BoxFuture<'static, ()> {
+    let service = TowerToHyperService::new(router);
+    let handler = service_fn(move |mut request: Request<Incoming>| {
+        let permit = Arc::clone(&permit);
+        request.extensions_mut().insert(Connection(Arc::clone(&permit)));
+        let reply = service.call(request.map(|body| TrackedBody { body, permit: Arc::clone(&permit) }));
+        async move {
+            reply.await.inspect(|reply: &Response<_>| {
+                // A streamed reply has no size.
+                if let Some(bytes) = reply.body().size_hint().upper() {
+                    permit.answered(usize::try_from(bytes).unwrap_or(usize::MAX));
+                }
+            })
+        }
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_READ_TIMEOUT)
+        .max_buf_size(64 * 1024)
+        .serve_connection(TokioIo::new(stream), handler);
+    Box::pin(async move {
+        // An error here means that the client closed the connection early: nothing to do.
+        let _ = connection.await;
+    })
 }
 
 /// A request body. Once it has been received in full, the client is waiting for this node, so its connection stays open.
