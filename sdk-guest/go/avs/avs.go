@@ -5,9 +5,9 @@
 //	func init() { avs.Register(logic.Plugin{}) }
 //	func main() {}
 //
-// The packages chain, config, log, secrets, state and wasihttp call the host; avs.toml must list what a plugin uses.
-// The packages observe, source, submit, rotation and directory each add one optional interface. Package avstest
-// replaces the host in go test.
+// The packages chain, chains, config, log, secrets, state and wasihttp call the host; avs.toml must list what a plugin
+// uses. The packages observe, source, chainevents, submit, rotation and directory each add one optional interface.
+// Package avstest replaces the host in go test.
 //
 // # Differences from a native program
 //

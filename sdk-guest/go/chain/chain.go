@@ -5,30 +5,22 @@
 package chain
 
 import (
-	"fmt"
 	"time"
 
 	"eigenshift/avs"
+	"eigenshift/internal/chainerr"
 )
 
 // A callback that returns or wraps one of these errors is retried after a second.
 var (
 	// ErrUnavailable means that the operator's RPC endpoint did not reply.
-	ErrUnavailable error = transientError("the chain is unavailable")
+	ErrUnavailable = chainerr.ErrUnavailable
 	// ErrUnknownBlock means that the block is above the block of the callback, or that the RPC endpoint lacks it.
-	ErrUnknownBlock error = transientError("the block is unknown or above the block of the call")
+	ErrUnknownBlock = chainerr.ErrUnknownBlock
 )
 
-type transientError string
-
-func (e transientError) Error() string { return string(e) }
-
-func (transientError) RetryDelay() time.Duration { return time.Second }
-
-// RevertError means that the contract reverted.
-type RevertError struct{ Data []byte }
-
-func (e *RevertError) Error() string { return fmt.Sprintf("the contract reverted with 0x%x", e.Data) }
+// RevertError means that the contract reverted. Its field Data has the revert data.
+type RevertError = chainerr.RevertError
 
 // Header is a block's header.
 type Header struct {

@@ -1,8 +1,6 @@
 package source
 
 import (
-	"errors"
-
 	"eigenshift/avs"
 	"eigenshift/internal/convert"
 	"eigenshift/internal/fault"
@@ -39,7 +37,7 @@ func exportOnTrigger(service wire.Service, block wire.BlockId, trigger wire.Trig
 	plan, err := guard.Run(func() (wire.Plan, error) {
 		return current().plan(convert.Service(service), convert.Block(block), toTrigger(trigger))
 	})
-	return wit.From(plan, err, toError)
+	return wit.From(plan, err, fault.Source)
 }
 
 func toTrigger(trigger wire.Trigger) Trigger {
@@ -52,32 +50,12 @@ func toTrigger(trigger wire.Trigger) Trigger {
 	return Request(trigger.Request())
 }
 
-func toError(err error) wire.SourceError {
-	if milliseconds, ok := fault.Retry(err); ok {
-		return wire.MakeSourceErrorRetryAfterMs(milliseconds)
-	}
-	if errors.Is(err, avs.ErrInvalidTask) {
-		return wire.MakeSourceErrorInvalidTrigger(fault.Reason(err, avs.ErrInvalidTask))
-	}
-	return wire.MakeSourceErrorOther(fault.Text(err))
-}
-
 type adapter[Req any] struct{ Source[Req] }
 
 func (a adapter[Req]) plan(service avs.Service, block avs.BlockID, trigger Trigger) (wire.Plan, error) {
 	plan, err := a.OnTrigger(service, block, trigger)
-	switch {
-	case err != nil:
+	if err != nil {
 		return wire.Plan{}, err
-	case plan.Task != nil && plan.Transaction != nil:
-		return wire.Plan{}, errors.New("the plan has both a task and a transaction: choose one")
-	case plan.Task != nil:
-		request, err := avs.Encode(plan.Task.Request)
-		task := wire.NewTask{Index: wit.Optional(plan.Task.Index), Request: request, KeysExpected: plan.Task.KeysExpected}
-		return wire.MakePlanCreate(task), err
-	case plan.Transaction != nil:
-		transaction, err := convert.Transaction(*plan.Transaction)
-		return wire.MakePlanTransact(transaction), err
 	}
-	return wire.MakePlanIgnore(fault.String(plan.Reason)), nil
+	return convert.Plan((*convert.NewTask[Req])(plan.Task), plan.Transaction, plan.Reason)
 }

@@ -110,6 +110,22 @@ mod tests {
     }
 
     #[test]
+    fn reads_and_events_of_source_chains_are_in_a_component_only_if_its_module_has_them() {
+        let reader = "eigenshift:chains/reader@0.1.0";
+        let source = "eigenshift:avs/task-source@0.1.0";
+        let events = "eigenshift:chains/events@0.1.0";
+
+        let header = format!(r#"(import "{reader}" "header" (func (param i64 i32 i64 i32)))"#);
+        let (imports, exports) = names(&encode(&module(&[LIFECYCLE], &header)).unwrap());
+        assert!(imports.iter().any(|name| name == reader), "{imports:?}");
+        assert_eq!(exports, [LIFECYCLE]);
+
+        let (imports, exports) = names(&encode(&module(&[LIFECYCLE, source, events], "")).unwrap());
+        assert_eq!(imports, ["eigenshift:avs/types@0.1.0"]);
+        assert_eq!(exports, [LIFECYCLE, source, events]);
+    }
+
+    #[test]
     fn an_import_that_no_node_has_is_named() {
         for (from, name) in [
             ("env", "solve"),

@@ -23,7 +23,7 @@ macro_rules! package {
 }
 
 /// Each package comes after those that it uses.
-const PACKAGES: [&[(&str, &str)]; 12] = [
+const PACKAGES: [&[(&str, &str)]; 13] = [
     package!("deps/io/io.wit"),
     package!("deps/clocks/clocks.wit"),
     package!("deps/random/random.wit"),
@@ -36,6 +36,7 @@ const PACKAGES: [&[(&str, &str)]; 12] = [
     package!("deps/secrets/secrets.wit"),
     package!("v0.1/imports.wit", "v0.1/lifecycle.wit", "v0.1/optional.wit", "v0.1/types.wit", "v0.1/world.wit"),
     package!("observation-v0.1/observer.wit"),
+    package!("chains-v0.1/chains.wit"),
 ];
 
 /// The functions that a module imports and exports.

@@ -9,11 +9,17 @@ import (
 	"eigenshift/avs"
 )
 
-// Host has the imports of a plugin. A nil block number stands for the block of the call.
-type Host interface {
+// Chain has the reads of one chain. A nil block number stands for the block of the call, or for the anchor.
+type Chain interface {
 	Call(to avs.Address, data []byte, block *uint64) ([]byte, error)
 	Logs(address avs.Address, topics0 []avs.Hash, start, end uint64) []avs.Log
 	Header(block *uint64) (avs.BlockID, time.Time, error)
+}
+
+// Host has the imports of a plugin.
+type Host interface {
+	Chain
+	SourceChain(id uint64) (Chain, bool)
 	Config(key string) (string, bool)
 	Secret(name string) (string, bool)
 	// State calls use with exclusive access to the store.

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	source "eigenshift/internal/wit/eigenshift_avs_task_source"
 	wire "eigenshift/internal/wit/eigenshift_avs_types"
 )
 
@@ -32,6 +33,17 @@ func Task(err error) wire.TaskError {
 		return wire.MakeTaskErrorNotApplicable(Reason(err, ErrNotApplicable))
 	}
 	return wire.MakeTaskErrorOther(Text(err))
+}
+
+// Source converts the error of OnTrigger or OnChainEvent.
+func Source(err error) source.SourceError {
+	if milliseconds, ok := Retry(err); ok {
+		return source.MakeSourceErrorRetryAfterMs(milliseconds)
+	}
+	if errors.Is(err, ErrInvalidTask) {
+		return source.MakeSourceErrorInvalidTrigger(Reason(err, ErrInvalidTask))
+	}
+	return source.MakeSourceErrorOther(Text(err))
 }
 
 // Retry returns the delay that err asks for, rounded up to milliseconds.
