@@ -12,7 +12,8 @@ const LANGUAGE_SUFFIXES: [&str; 4] = ["", "-go", "-js", "-py"];
 const PLUGIN_SUBFOLDERS: [&str; 5] = ["contracts", "logic", "src", "test", "tests"];
 
 /// Folders that projects vendor, with all their subfolders.
-const VENDORED: [&str; 5] = ["sdk-guest/go", "sdk-guest/rust/src", "wit/deps", "wit/observation-v0.1", "wit/v0.1"];
+const VENDORED: [&str; 6] =
+    ["sdk-guest/go", "sdk-guest/rust/src", "wit/chains-v0.1", "wit/deps", "wit/observation-v0.1", "wit/v0.1"];
 
 const EXTENSIONS: [&str; 14] =
     ["go", "js", "json", "md", "mod", "py", "rs", "s", "sol", "sum", "toml", "ts", "txt", "wit"];

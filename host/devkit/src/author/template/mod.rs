@@ -237,22 +237,25 @@ fn add_helpers(files: &mut Files, language: Language, recipe: &Recipe) {
     }
 }
 
+/// The project's own world is the root package, and all of ours are its dependencies.
 fn add_wit(files: &mut Files) {
-    files.vendor("wit/deps", "wit/deps");
     if let Some(world) = files.0.remove("world.wit") {
-        // The project's own world is the root package, and all of ours are its dependencies.
         files.add("wit/world.wit", &world);
-        files.vendor("wit/v0.1", "wit/deps/avs");
-        files.vendor("wit/observation-v0.1", "wit/deps/observation");
     } else {
-        files.vendor("wit/v0.1", "wit");
-        files.add("wit/services.wit", repository_file!("wit/services.wit"));
+        files.add("wit/world.wit", include_str!("plain.wit"));
+        // In the project's package, these worlds extend the project's own `avs-plugin`.
+        let services = repository_file!("wit/services.wit");
+        files.add("wit/services.wit", &services.replace("package eigenshift:avs@0.1.0;", "package local:plugin;"));
     }
+    files.vendor("wit/deps", "wit/deps");
+    files.vendor("wit/v0.1", "wit/deps/avs");
+    files.vendor("wit/chains-v0.1", "wit/deps/chains");
+    files.vendor("wit/observation-v0.1", "wit/deps/observation");
 }
 
 fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
     // The same folders as in this repository: the SDK finds the WIT files by a relative path.
-    for folder in ["sdk-guest/rust/src", "wit/v0.1", "wit/observation-v0.1", "wit/deps"] {
+    for folder in ["sdk-guest/rust/src", "wit/v0.1", "wit/chains-v0.1", "wit/observation-v0.1", "wit/deps"] {
         files.vendor(folder, &format!("{SDK_FOLDER}/{folder}"));
     }
     files.add(&format!("{SDK_FOLDER}/sdk-guest/rust/Cargo.toml"), repository_file!("sdk-guest/rust/Cargo.toml"));

@@ -67,6 +67,20 @@ fn a_project_has_the_files_of_its_language_and_no_build_output() {
 }
 
 #[test]
+fn every_project_can_use_source_chains_without_further_files() {
+    for (language, recipe, files) in all("a") {
+        let paths = match language {
+            Language::Rust => ["eigenshift/wit/chains-v0.1/chains.wit", "eigenshift/wit/v0.1/types.wit"],
+            Language::Js | Language::Python => ["wit/deps/chains/chains.wit", "wit/world.wit"],
+            Language::Go => ["eigenshift/chains/chains.go", "eigenshift/chainevents/bindings_wasip1.go"],
+        };
+        for path in paths {
+            assert!(files.contains_key(path), "{language:?} {}: {path}", recipe.plugin);
+        }
+    }
+}
+
+#[test]
 fn templates_decide_on_the_contract_and_on_observations() {
     for (language, recipe, files) in all("a") {
         let case = format!("{language:?} {}", recipe.plugin);
