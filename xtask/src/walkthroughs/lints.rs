@@ -1,4 +1,4 @@
-//! Lint, type-check and unit-test each template in TypeScript and Python.
+//! Lint, type-check and unit-test each template in TypeScript and Python, and the plugin in `testing/source-chains`.
 //!
 //! Templates share files, so only a generated project is complete. No component is built: the stage `templates` does that.
 
@@ -9,13 +9,15 @@ use eigenshift_testing::setup::workspace::Workspace;
 use super::run_script_in;
 use super::templates::TEMPLATES;
 
-/// Needs the variables `templates`, `settings`, `build_js`, `build_python`, `lint_js` and `lint_python`.
+/// Needs the variables `templates`, `settings`, `source_chains`, `build_js`, `build_python`, `lint_js` and `lint_python`.
 const SCRIPT: &str = r#"
 export PYTHONDONTWRITEBYTECODE=1
-for template in $templates; do
-    name=${template/,/-}
+for variant in $templates source-chains; do
+    name=${variant/,/-}
+    template=${variant/source-chains/plain}
     eigenshift plugin new "js-$name" --lang js --template "$template"
     cd "js-$name"
+    if [ "$variant" = source-chains ]; then cp "$source_chains/wit/world.wit" wit; cp "$source_chains/src/plugin.ts" src; fi
     ln -s "$build_js/node_modules" .
     npm run types
     npm run compile
@@ -27,6 +29,7 @@ for template in $templates; do
 
     eigenshift plugin new "python-$name" --lang python --template "$template"
     cd "python-$name"
+    if [ "$variant" = source-chains ]; then cp "$source_chains/wit/world.wit" wit; cp "$source_chains/src/plugin.py" src; fi
     # `fetch.py` needs `wasi:http`, which the plain template's world lacks. The other templates check it.
     if [ "$template" = plain ]; then rm src/fetch.py; fi
     "$build_python/bin/python3" "$build_python/bin/componentize-py" -d wit -w avs-plugin bindings types
@@ -50,6 +53,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
         ("lint_js", packages::npm(workspace, &settings, "lint-js", "oxlint and pyright (linters)")?),
         ("lint_python", packages::python(workspace, &settings, "lint-python", "ruff (a linter)")?),
         ("settings", settings),
+        ("source_chains", workspace.root.join("testing/source-chains")),
     ];
     let variables = folders.map(|(name, folder)| format!("{name}='{}'\n", folder.display())).concat();
     let what = "the templates in TypeScript and Python";

@@ -1,0 +1,54 @@
+//! Plugins in Go, TypeScript and Python read a source chain and handle its events. All three must give the results in
+//! `testing/source-chains/tasks.toml`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use eigenshift_testing::process::{Finished, finish};
+use eigenshift_testing::root;
+
+use crate::program::eigenshift;
+
+/// The first build installs the language's tools.
+const TIMEOUT: Duration = Duration::from_secs(2400);
+
+/// The number of tasks in `tasks.toml`.
+const TASKS: usize = 4;
+
+const WORLD: (&str, &str) = ("source-chains/wit/world.wit", "wit/world.wit");
+
+fn plugin(folder: &Path, words: &[&str]) -> Finished {
+    finish(eigenshift(folder, ["plugin"]).args(words), TIMEOUT)
+}
+
+/// Builds and tests a new project. `sources` has pairs of a path in `testing/` and the project's file that it replaces.
+fn handles_source_chains(language: &str, sources: &[(&str, &str)], run: fn(&Path, &[&str]) -> Finished) {
+    let workspace = tempfile::tempdir().unwrap();
+    run(workspace.path(), &["new", "deposits", "--lang", language]).success();
+    let project = workspace.path().join("deposits");
+    let shared = [("source-chains/avs.toml", "avs.toml"), ("source-chains/tasks.toml", "tasks.toml")];
+    for (from, to) in shared.iter().chain(sources) {
+        std::fs::copy(root().join("testing").join(from), project.join(to)).unwrap();
+    }
+    run(&project, &["build"]).success();
+    let out = run(&project, &["test"]).success();
+    assert_eq!(out.matches("as recorded").count(), TASKS, "{out}");
+}
+
+#[test]
+#[ignore = "needs Go: run `cargo xtask test go`"]
+fn go_reads_a_source_chain_and_handles_its_events() {
+    handles_source_chains("go", &[("go/source-chains/main.go", "main.go")], crate::go::plugin);
+}
+
+#[test]
+#[ignore = "needs packages from npm: run `cargo xtask test languages`"]
+fn typescript_reads_a_source_chain_and_handles_its_events() {
+    handles_source_chains("js", &[WORLD, ("source-chains/src/plugin.ts", "src/plugin.ts")], plugin);
+}
+
+#[test]
+#[ignore = "needs packages from PyPI: run `cargo xtask test languages`"]
+fn python_reads_a_source_chain_and_handles_its_events() {
+    handles_source_chains("python", &[WORLD, ("source-chains/src/plugin.py", "src/plugin.py")], plugin);
+}
