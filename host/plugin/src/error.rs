@@ -39,6 +39,17 @@ pub enum LoadError {
         "avs.toml has [[trigger]], but the component does not export `task-source`: export it, or remove [[trigger]]"
     )]
     TriggerWithoutSource,
+    /// `avs.toml` has a `[[trigger]]` for the events of a source chain, but the component does not export the interface
+    /// `eigenshift:chains/events`, which turns them into tasks.
+    #[error(
+        "avs.toml has a [[trigger]] with `chain`, but the component does not export `eigenshift:chains/events`: export it (in Rust: `export!(MyAvs; TaskSource, ChainEvents)`), or remove the trigger"
+    )]
+    ChainTriggerWithoutEvents,
+    /// A `[[chain]]` in `avs.toml` has the id of the chain on which the AVS runs. `[[chain]]` lists only other chains.
+    #[error(
+        "avs.toml has [[chain]] with id = {id}, which is the AVS's own chain: remove the table, and use the import `chain` and triggers without the key `chain`"
+    )]
+    SourceChainIsOwn { id: u64 },
     /// `avs.toml` has the table `[observe]`, but the component does not export the interface `observer`.
     #[error(
         "avs.toml has [observe], but the component does not export `observer`: export it (in Rust: `export!(MyAvs; Observe)`), or remove [observe]"
@@ -190,6 +201,8 @@ impl LoadError {
         match self {
             Self::Manifest(error) => error.code(),
             Self::TriggerWithoutSource => "trigger-without-source",
+            Self::ChainTriggerWithoutEvents => "chain-trigger-without-events",
+            Self::SourceChainIsOwn { .. } => "source-chain-is-own",
             Self::ObserveWithoutObserver => "observe-without-observer",
             Self::ObserverWithoutObserve => "observer-without-observe",
             Self::TooLarge { .. } => "component-too-large",

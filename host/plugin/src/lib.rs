@@ -10,7 +10,7 @@
 //! - `host`: [`Host`] checks, compiles and loads bundles.
 //! - `plugin`: [`Plugin`] is a loaded bundle, with one method for each callback.
 //! - `call`: runs one call. It takes a slot, sets fuel and deadline, and reports why a call failed.
-//! - [`capability`]: what a plugin may reach outside its sandbox: chain, log, configuration, key-value store, HTTP,
+//! - [`capability`]: what a plugin may reach outside its sandbox: chains, log, configuration, key-value store, HTTP,
 //!   secrets.
 //! - [`compile`]: compiles components in a child process, and caches the machine code.
 //! - `sandbox`: the engine's settings, the memory limit, call slots, and the threads that run guests.
@@ -34,6 +34,7 @@
 //! - A guest uses only imports that its manifest lists, the operator grants, and the running callback may use.
 //! - An HTTP request goes only to servers that both the manifest and the operator allow, and only to an address that was
 //!   checked. The same holds for each redirect, if the manifest asks the host to follow them.
+//! - A call that fails after a source chain was unavailable is blamed on the node, never on the plugin or the task.
 //! - Logs and errors about a guest do not contain its secrets.
 //! - The host checks the sizes of what a plugin returns: response keys have 1 to 64 bytes, digests have 32, and there
 //!   are no more items than the manifest allows.

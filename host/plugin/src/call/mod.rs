@@ -60,6 +60,8 @@ pub(crate) struct Program {
     pub limits: Limits,
     /// The imports that the manifest lists. A bundle is loaded only if the operator grants all of them.
     pub imports: BTreeSet<Import>,
+    /// Ids of the manifest's source chains. A manifest has some only if it lists `chains`.
+    pub source_chains: Vec<u64>,
     pub config: Config,
     pub keyvalue: keyvalue::Access,
     pub secrets: secrets::Access,
@@ -139,8 +141,8 @@ impl Program {
             _ => config::Access::default(),
         };
         let chain = match uses {
-            AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) if is_listed(Import::Chain) => {
-                chain::Access::new(reader, bound, hint.clone())
+            AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) => {
+                chain::Access::new(reader, bound, hint.clone(), is_listed(Import::Chain), &self.source_chains)
             }
             _ => chain::Access::default(),
         };
@@ -191,6 +193,7 @@ impl Program {
         let resources = &self.resources;
         let export = callback.export;
         let task = callback.task;
+        let hint = callback.hint.clone();
         let budget = Budget { fuel: self.limits.fuel, deadline: resources.deadline };
         let reuse = self.reuse.as_ref().map(|reuse| reuse.for_call(export));
         let run = run(self.pre.clone(), self.setup(callback), budget, reuse, body);
@@ -210,7 +213,7 @@ impl Program {
         let work = work.in_current_span();
         let end = resources.env.clock.monotonic().saturating_add(resources.deadline);
         let result = match resources.threads.run(&self.tenant, end, &self.usage.totals, work).await {
-            Ok(result) => result,
+            Ok(result) => result.map_err(|error| hint.blame(error)),
             Err(Unfinished::TimedOut) => Err(CallError::Deadline),
             Err(lost) => Err(CallError::Internal(lost.to_string())),
         };

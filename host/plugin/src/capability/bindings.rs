@@ -4,6 +4,7 @@ wasmtime::component::bindgen!({
     path: [
         "../../wit/v0.1",
         "../../wit/observation-v0.1",
+        "../../wit/chains-v0.1",
         "../../wit/deps/config",
         "../../wit/deps/keyvalue",
         "../../wit/deps/secrets",
@@ -13,6 +14,7 @@ wasmtime::component::bindgen!({
         world host {
             import eigenshift:avs/chain@0.1.0;
             import eigenshift:avs/log@0.1.0;
+            import eigenshift:chains/reader@0.1.0;
             import eigenshift:secrets/store@0.1.0;
             import wasi:config/store@0.2.0-rc.1;
             import wasi:keyvalue/store@0.2.0-draft2;
@@ -23,6 +25,7 @@ wasmtime::component::bindgen!({
             export eigenshift:avs/rotation@0.1.0;
             export eigenshift:avs/operator-directory@0.1.0;
             export eigenshift:observation/observer@0.1.0;
+            export eigenshift:chains/events@0.1.0;
         }
     ",
     world: "eigenshift:host/host",

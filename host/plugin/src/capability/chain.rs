@@ -1,8 +1,9 @@
-//! Let plugins read the AVS's chain.
+//! Let plugins read the AVS's chain and its source chains.
 //!
 //! The node implements [`ChainReader`]. This module checks a plugin's arguments, counts its reads and limits the size
 //! of results. An implementation of the trait therefore only has to perform the reads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -12,10 +13,12 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::bindings::eigenshift::avs::{chain as wit, types};
+use super::bindings::eigenshift::chains::reader as wit_sources;
 use super::{CallState, ErrorHint};
 use crate::manifest::Import;
 use crate::text::{MAX_TEXT_BYTES, clean};
 
+/// For all chains together.
 const MAX_READS_PER_CALL: u32 = 64;
 const MAX_CALLDATA_BYTES: usize = 128 * 1024;
 const MAX_RESULT_BYTES: usize = 1024 * 1024;
@@ -79,6 +82,13 @@ pub trait ChainReader: Send + Sync {
     /// Returns the block with this number on the chain that ends in `bound`. `number` is lower than the number of
     /// `bound`.
     async fn at_number(&self, number: u64, bound: BlockRef) -> Result<BlockRef, ChainReadError>;
+
+    /// Returns a reader of a source chain, and that chain's anchor for the block `bound` of this chain. The host asks only for chains that
+    /// the manifest lists, and once for each of them in a call.
+    async fn source(&self, chain_id: u64, bound: BlockRef) -> Result<(Arc<dyn ChainReader>, BlockRef), ChainReadError> {
+        let _ = bound;
+        Err(ChainReadError::Unavailable(format!("there is no endpoint for chain {chain_id}")))
+    }
 }
 
 impl From<ChainReadError> for wit::ChainError {
@@ -121,6 +131,8 @@ struct BoundReader {
     /// no runtime.
     runtime: Option<Handle>,
     hint: ErrorHint,
+    /// The chain's id, if it is a source chain.
+    source: Option<u64>,
 }
 
 impl BoundReader {
@@ -134,7 +146,19 @@ impl BoundReader {
                 .unwrap_or_else(|_| Err(ChainReadError::Other("the chain reader failed".to_owned()))),
             None => read.await,
         };
+        if let (Some(id), Err(ChainReadError::Unavailable(why))) = (self.source, &result) {
+            self.hint.set_source_unavailable(clean(&format!("source chain {id}: {why}"), MAX_TEXT_BYTES));
+        }
         result.inspect_err(|error| self.hint.set(&clean(&error.to_string(), MAX_TEXT_BYTES)))
+    }
+
+    /// Returns the reader of a source chain, limited to its anchor.
+    async fn open_source(&self, chain_id: u64) -> Result<Self, ChainReadError> {
+        let own = Arc::clone(&self.reader);
+        let bound = self.bound;
+        let lookup = Self { source: Some(chain_id), ..self.clone() };
+        let (reader, anchor) = lookup.read(async move { own.source(chain_id, bound).await }).await?;
+        Ok(Self { reader, bound: anchor, ..lookup })
     }
 
     async fn block(&self, at: Option<u64>) -> Result<BlockRef, ChainReadError> {
@@ -153,13 +177,26 @@ impl BoundReader {
 /// The chain reads of one call. By default, every read is denied.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
-    open: Option<BoundReader>,
+    /// The AVS's chain, if the callback may read chains. Source chains are found through it.
+    own: Option<BoundReader>,
+    /// Whether the manifest lists `chain`.
+    is_own_listed: bool,
+    /// The source chains of the manifest. The first read of each looks up its anchor, and the outcome holds for the whole call.
+    sources: BTreeMap<u64, Option<Result<BoundReader, ChainReadError>>>,
     reads: u32,
 }
 
 impl Access {
-    pub(crate) fn new(reader: Arc<dyn ChainReader>, bound: BlockRef, hint: ErrorHint) -> Self {
-        Self { open: Some(BoundReader { reader, bound, runtime: Handle::try_current().ok(), hint }), reads: 0 }
+    pub(crate) fn new(
+        reader: Arc<dyn ChainReader>,
+        bound: BlockRef,
+        hint: ErrorHint,
+        is_own_listed: bool,
+        source_chains: &[u64],
+    ) -> Self {
+        let own = BoundReader { reader, bound, runtime: Handle::try_current().ok(), hint, source: None };
+        let sources = source_chains.iter().map(|id| (*id, None)).collect();
+        Self { own: Some(own), is_own_listed, sources, reads: 0 }
     }
 }
 
@@ -179,22 +216,48 @@ pub(crate) fn from_log(log: &EventLog) -> types::EventLog {
 }
 
 impl CallState {
-    /// Counts a chain read and returns the reader.
-    fn count_chain_read(&mut self) -> Result<&BoundReader, wit::ChainError> {
-        let Some(chain) = &self.chain.open else {
-            self.log.hint.set_denied(Import::Chain);
-            return Err(wit::ChainError::AccessDenied);
-        };
+    fn count_chain_read(&mut self) -> Result<(), wit::ChainError> {
         if self.chain.reads >= MAX_READS_PER_CALL {
             return Err(wit::ChainError::Other(format!("a call may read the chain {MAX_READS_PER_CALL} times")));
         }
         self.chain.reads += 1;
         self.totals.chain_reads.fetch_add(1, Ordering::Relaxed);
-        Ok(chain)
+        Ok(())
     }
 
-    async fn chain_call(&mut self, to: &[u8], data: Vec<u8>, at: Option<u64>) -> Result<Vec<u8>, wit::ChainError> {
-        let chain = self.count_chain_read()?;
+    /// Counts a read, and returns the reader of a source chain, or of the AVS's chain for `None`.
+    async fn begin_chain_read(&mut self, source: Option<u64>) -> Result<BoundReader, wit::ChainError> {
+        let is_listed = source.map_or(self.chain.is_own_listed, |id| self.chain.sources.contains_key(&id));
+        let own = match (&self.chain.own, source) {
+            (Some(own), _) if is_listed => own.clone(),
+            (Some(_), Some(id)) => {
+                self.log.hint.set(&format!("the plugin read chain {id}, which avs.toml does not list under [[chain]]"));
+                return Err(wit::ChainError::AccessDenied);
+            }
+            _ => {
+                self.log.hint.set_denied(if source.is_some() { Import::Chains } else { Import::Chain });
+                return Err(wit::ChainError::AccessDenied);
+            }
+        };
+        self.count_chain_read()?;
+        let Some(id) = source else { return Ok(own) };
+        let known = self.chain.sources.get(&id).cloned().flatten();
+        let found = match known {
+            Some(found) => found,
+            None => own.open_source(id).await,
+        };
+        self.chain.sources.insert(id, Some(found.clone()));
+        Ok(found?)
+    }
+
+    async fn chain_call(
+        &mut self,
+        source: Option<u64>,
+        to: &[u8],
+        data: Vec<u8>,
+        at: Option<u64>,
+    ) -> Result<Vec<u8>, wit::ChainError> {
+        let chain = self.begin_chain_read(source).await?;
         let to = address(to)?;
         if data.len() > MAX_CALLDATA_BYTES {
             return Err(invalid(format!("calldata has {} bytes, at most {MAX_CALLDATA_BYTES}", data.len())));
@@ -207,12 +270,13 @@ impl CallState {
 
     async fn chain_logs(
         &mut self,
+        source: Option<u64>,
         emitter: &[u8],
         topics0: &[Vec<u8>],
         start: u64,
         end: u64,
     ) -> Result<Vec<types::EventLog>, wit::ChainError> {
-        let chain = self.count_chain_read()?;
+        let chain = self.begin_chain_read(source).await?;
         let emitter = address(emitter)?;
         if topics0.len() > MAX_TOPICS {
             return Err(invalid(format!("{} topics, at most {MAX_TOPICS}", topics0.len())));
@@ -231,8 +295,12 @@ impl CallState {
         if size > MAX_RESULT_BYTES { Err(too_large(size)) } else { Ok(logs.iter().map(from_log).collect()) }
     }
 
-    async fn chain_header(&mut self, at: Option<u64>) -> Result<wit::BlockHeader, wit::ChainError> {
-        let chain = self.count_chain_read()?;
+    async fn chain_header(
+        &mut self,
+        source: Option<u64>,
+        at: Option<u64>,
+    ) -> Result<wit::BlockHeader, wit::ChainError> {
+        let chain = self.begin_chain_read(source).await?;
         if at.is_some_and(|number| number > chain.bound.number) {
             return Err(wit::ChainError::UnknownBlock);
         }
@@ -249,7 +317,7 @@ type Read<T> = wasmtime::Result<Result<T, wit::ChainError>>;
 impl wit::Host for CallState {
     async fn call(&mut self, to: Vec<u8>, data: Vec<u8>, at: Option<u64>) -> Read<Vec<u8>> {
         self.count_host_call()?;
-        Ok(self.chain_call(&to, data, at).await)
+        Ok(self.chain_call(None, &to, data, at).await)
     }
 
     async fn logs(
@@ -260,12 +328,36 @@ impl wit::Host for CallState {
         end: u64,
     ) -> Read<Vec<types::EventLog>> {
         self.count_host_call()?;
-        Ok(self.chain_logs(&address, &topics0, start, end).await)
+        Ok(self.chain_logs(None, &address, &topics0, start, end).await)
     }
 
     async fn header(&mut self, at: Option<u64>) -> Read<wit::BlockHeader> {
         self.count_host_call()?;
-        Ok(self.chain_header(at).await)
+        Ok(self.chain_header(None, at).await)
+    }
+}
+
+impl wit_sources::Host for CallState {
+    async fn call(&mut self, chain_id: u64, to: Vec<u8>, data: Vec<u8>, at: Option<u64>) -> Read<Vec<u8>> {
+        self.count_host_call()?;
+        Ok(self.chain_call(Some(chain_id), &to, data, at).await)
+    }
+
+    async fn logs(
+        &mut self,
+        chain_id: u64,
+        address: Vec<u8>,
+        topics0: Vec<Vec<u8>>,
+        start: u64,
+        end: u64,
+    ) -> Read<Vec<types::EventLog>> {
+        self.count_host_call()?;
+        Ok(self.chain_logs(Some(chain_id), &address, &topics0, start, end).await)
+    }
+
+    async fn header(&mut self, chain_id: u64, at: Option<u64>) -> Read<wit::BlockHeader> {
+        self.count_host_call()?;
+        Ok(self.chain_header(Some(chain_id), at).await)
     }
 }
 

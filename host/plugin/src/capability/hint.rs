@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use eigenshift_types::logic::CallError;
 use parking_lot::Mutex;
 
 use super::secrets::Redactor;
@@ -13,12 +14,34 @@ use crate::text::{MAX_TEXT_BYTES, clean};
 /// Without this hint, users would not learn why a call failed: plugins often discard the host's error, and a panic message only reaches the
 /// log.
 #[derive(Clone, Default)]
-pub(crate) struct ErrorHint(Arc<Mutex<String>>);
+pub(crate) struct ErrorHint(Arc<Mutex<Notes>>);
+
+#[derive(Default)]
+struct Notes {
+    text: String,
+    /// Why a source chain could not be read in this call.
+    unavailable_source: Option<String>,
+}
 
 impl ErrorHint {
     /// `text` must already be redacted.
     pub(crate) fn set(&self, text: &str) {
-        text.clone_into(&mut self.0.lock());
+        text.clone_into(&mut self.0.lock().text);
+    }
+
+    /// Records that this node could not read a source chain. `why` must already be cleaned.
+    pub(crate) fn set_source_unavailable(&self, why: String) {
+        self.0.lock().unavailable_source = Some(why);
+    }
+
+    /// Blames this node for a call that failed after a source chain was unavailable. Otherwise a halted source chain could make a plugin
+    /// that mishandles the error trap on every operator, and be rolled back, or drop a question as invalid.
+    pub(crate) fn blame(&self, error: CallError) -> CallError {
+        let why = self.0.lock().unavailable_source.clone();
+        match why {
+            Some(why) if !error.is_transient() => CallError::Unavailable(why),
+            _ => error,
+        }
     }
 
     /// Records that the plugin used an import that it may not use.
@@ -29,12 +52,13 @@ impl ErrorHint {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+        self.0.lock().text.is_empty()
     }
 
     /// Appends the hint to a call's error message.
     pub(crate) fn explain(&self, why: String) -> String {
-        let hint = self.0.lock();
+        let notes = self.0.lock();
+        let hint = &notes.text;
         if hint.is_empty() || why.contains(hint.as_str()) {
             return why;
         }

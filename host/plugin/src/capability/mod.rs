@@ -37,6 +37,8 @@ pub(crate) use transactions::Transactions;
 
 /// The version of the WIT package `eigenshift:avs` that this host implements.
 pub(crate) const AVS_VERSION: &str = "0.1.0";
+/// The same for `eigenshift:chains`.
+pub(crate) const CHAINS_VERSION: &str = "0.1.0";
 
 /// The imports that an operator grants a bundle, and the operator's configuration for it. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,7 +143,7 @@ fn is_compatible(version: &str, host_version: &str) -> bool {
 }
 
 /// Decides what the host does with an import, such as `wasi:io/poll@0.2.6`.
-fn verdict(name: &str, manifest: &Manifest, grants: &Grants) -> Verdict {
+fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grants: &Grants) -> Verdict {
     let granted = |import: Import| match (manifest.imports.contains(&import), grants.imports.contains(&import)) {
         (false, _) => Verdict::NotListed(import),
         (true, false) => Verdict::NotGranted(import),
@@ -150,7 +152,10 @@ fn verdict(name: &str, manifest: &Manifest, grants: &Grants) -> Verdict {
     let Some((interface, version)) = name.split_once('@') else { return Verdict::Unknown };
     let (verdict, host_version) = match interface {
         "eigenshift:avs/types" => (Verdict::Types, AVS_VERSION),
+        // A component that reads only source chains imports this interface for its types.
+        "eigenshift:avs/chain" if functions.is_empty() => (Verdict::Types, AVS_VERSION),
         "eigenshift:avs/chain" => (granted(Import::Chain), AVS_VERSION),
+        "eigenshift:chains/reader" => (granted(Import::Chains), CHAINS_VERSION),
         "eigenshift:avs/log" => (granted(Import::Log), AVS_VERSION),
         "eigenshift:secrets/store" => (granted(Import::Secrets), secrets::VERSION),
         "wasi:config/store" => (granted(Import::Config), config::VERSION),
@@ -177,10 +182,24 @@ impl Report {
         }
     }
 
+    /// Refuses a bundle that has a trigger on a source chain without the `events` export.
+    pub fn check_chain_events(&self, manifest: &Manifest) -> Result<(), LoadError> {
+        let is_needed = manifest.triggers.iter().any(|trigger| trigger.source_chain().is_some());
+        let is_exported = self.exports.iter().any(|export| export.name.starts_with("eigenshift:chains/events@"));
+        if is_needed && !is_exported { Err(LoadError::ChainTriggerWithoutEvents) } else { Ok(()) }
+    }
+
     /// Returns, for each import, what a host with this manifest and these grants does with it.
     #[must_use]
     pub fn verdicts(&self, manifest: &Manifest, grants: &Grants) -> Vec<(&Interface, Verdict)> {
-        self.imports.iter().map(|import| (import, verdict(&import.name, manifest, grants))).collect()
+        self.imports.iter().map(|import| (import, verdict(import, manifest, grants))).collect()
+    }
+}
+
+impl Manifest {
+    /// Refuses a manifest that lists the AVS's own chain as a source chain. The host does not know that chain, so its caller checks this.
+    pub fn check_own_chain(&self, chain_id: u64) -> Result<(), LoadError> {
+        if self.source_chain(chain_id).is_some() { Err(LoadError::SourceChainIsOwn { id: chain_id }) } else { Ok(()) }
     }
 }
 

@@ -221,6 +221,7 @@ impl Host {
         if !manifest.triggers.is_empty() && exports.source.is_none() {
             return Err(LoadError::TriggerWithoutSource);
         }
+        report.check_chain_events(&manifest)?;
 
         let name: Arc<str> = manifest.name.as_str().into();
         let usage = PluginUsage::new(&tenant.usage);
@@ -238,6 +239,7 @@ impl Host {
             name,
             limits: manifest.limits,
             imports: manifest.imports.clone(),
+            source_chains: manifest.chains.iter().map(|chain| chain.id).collect(),
             config,
             keyvalue,
             secrets,

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::{Import, Manifest, TransactionRule, Trigger};
+use eigenshift_types::{Address, B256};
+
+use super::{Import, Manifest, SourceChain, TransactionRule, Trigger};
 
 /// One permission or resource limit that a bundle requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,29 +28,57 @@ fn transactions(rule: &TransactionRule) -> Ask {
     Ask { what: format!("transactions: {rule}"), max: None }
 }
 
+fn chain(SourceChain { id, lag, finalized }: &SourceChain) -> Ask {
+    let finality = if *finalized { ", once finalized" } else { "" };
+    Ask { what: format!("reads of chain {id} with a lag of {lag:?}{finality}"), max: None }
+}
+
+/// Whether `bolder` is the same chain as `other`, and at least as exposed to its reorgs.
+fn includes_chain(bolder: &SourceChain, other: &SourceChain) -> bool {
+    bolder.id == other.id && bolder.lag <= other.lag && (other.finalized || !bolder.finalized)
+}
+
+fn events(address: &Address, topics: &[B256]) -> String {
+    if topics.is_empty() {
+        return format!("every event of {address}");
+    }
+    let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
+    format!("the events {} of {address}", topics.join(", "))
+}
+
 fn trigger(trigger: &Trigger) -> Ask {
     let what = match trigger {
         Trigger::Timer { name, every } => format!("tasks every {every:?} by the timer {name}"),
-        Trigger::Event { address, topics } if topics.is_empty() => format!("tasks for every event of {address}"),
-        Trigger::Event { address, topics } => {
-            let topics: Vec<String> = topics.iter().map(ToString::to_string).collect();
-            format!("tasks for the events {} of {address}", topics.join(", "))
+        Trigger::Cron { name, schedule } => format!("tasks at \"{schedule}\" (UTC) by the schedule {name}"),
+        Trigger::Blocks { name, every } => format!("tasks every {every} blocks by the schedule {name}"),
+        Trigger::Event { address, topics } => format!("tasks for {}", events(address, topics)),
+        Trigger::ChainEvent { chain, address, topics } => {
+            format!("tasks for {} on chain {chain}", events(address, topics))
         }
     };
     Ask { what, max: None }
 }
 
-/// Whether `wider` triggers at least as often as `other`, and for the same reason.
+fn includes_topics(wider: &[B256], other: &[B256]) -> bool {
+    wider.is_empty() || !other.is_empty() && other.iter().all(|topic| wider.contains(topic))
+}
+
+/// Whether `wider` triggers at least as often as `other`, and for the same reason. Cron expressions are not compared: any change is new.
 fn includes(wider: &Trigger, other: &Trigger) -> bool {
     match (wider, other) {
         (Trigger::Timer { name, every }, Trigger::Timer { name: other, every: period }) => {
             name == other && every <= period
         }
-        (Trigger::Event { address, topics }, Trigger::Event { address: other, topics: other_topics }) => {
-            let has_topics = topics.is_empty()
-                || !other_topics.is_empty() && other_topics.iter().all(|topic| topics.contains(topic));
-            address == other && has_topics
+        (Trigger::Blocks { name, every }, Trigger::Blocks { name: other, every: period }) => {
+            name == other && every <= period
         }
+        (Trigger::Event { address, topics }, Trigger::Event { address: other, topics: other_topics }) => {
+            address == other && includes_topics(topics, other_topics)
+        }
+        (
+            Trigger::ChainEvent { chain, address, topics },
+            Trigger::ChainEvent { chain: other_chain, address: other, topics: other_topics },
+        ) => chain == other_chain && address == other && includes_topics(topics, other_topics),
         _ => false,
     }
 }
@@ -72,7 +102,15 @@ impl Manifest {
         let mut asks: Vec<Ask> = self.imports.iter().map(|import| permission(format!("the import {import}"))).collect();
         asks.extend(self.secrets.iter().map(|name| permission(format!("the secret {name}"))));
         asks.extend(self.http.allow.iter().map(|rule| permission(format!("requests to {rule}"))));
+        asks.extend(self.chains.iter().map(chain));
         asks.extend(self.triggers.iter().map(trigger));
+        if let Some(applications) = self.applications {
+            asks.push(permission("tasks that applications request".to_owned()));
+            asks.push(limit("applications.tasks-per-minute", applications.tasks_per_minute.into()));
+        }
+        if self.batch.is_some() {
+            asks.push(permission("batches of answers, through the service manager's submitBatch".to_owned()));
+        }
         asks.push(limit("limits.fuel", self.limits.fuel));
         asks.push(limit("limits.memory-bytes", self.limits.memory_bytes));
         asks.push(limit("runtime.reuse-calls", self.reuse_calls.into()));
@@ -96,6 +134,8 @@ impl Manifest {
         existing_asks.extend(self.transactions.iter().filter(has_wider).map(transactions));
         let was_covered = |new: &&Trigger| before.triggers.iter().any(|old| includes(old, new));
         existing_asks.extend(self.triggers.iter().filter(was_covered).map(trigger));
+        let was_read = |new: &&SourceChain| before.chains.iter().any(|old| includes_chain(old, new));
+        existing_asks.extend(self.chains.iter().filter(was_read).map(chain));
         let is_new =
             |ask: &Ask| !existing_asks.iter().any(|existing| existing.what == ask.what && existing.max >= ask.max);
         self.asks().into_iter().filter(is_new).collect()

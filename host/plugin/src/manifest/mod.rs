@@ -10,32 +10,39 @@
 //! fuel = 1_000_000_000
 //! ```
 //!
-//! - this module: all keys with their limits and descriptions.
+//! - this module: the keys with their limits and descriptions.
+//! - `triggers`: the timers, schedules and events that create tasks.
+//! - `chains`: the source chains.
 //! - `values`: the kinds of values.
 //! - `read`: reads the file, checks the rules that concern more than one key, and generates the JSON schema for editors.
 //! - `transactions`: the rules for a plugin's transactions.
 //! - `asks`: the permissions and limits that a bundle requests from an operator, and which of them are new.
 
 mod asks;
+mod chains;
 mod read;
 mod transactions;
+mod triggers;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use eigenshift_types::logic::{BatchSettings, ObserveSettings};
-use eigenshift_types::{Address, B256, Bytes, TaskIndex};
+use eigenshift_types::logic::{ApplicationSettings, BatchSettings, ObserveSettings};
+use eigenshift_types::{B256, Bytes, TaskIndex};
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
 use crate::egress::Rule;
 pub use asks::Ask;
+pub use chains::SourceChain;
 pub use read::schema;
 pub use transactions::{Function, Receiver, TransactionRule};
 pub(crate) use transactions::{delegates_privileges, signature};
+pub use triggers::Trigger;
+use triggers::TriggerTable;
 pub use values::{ConfigValue, InvalidValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
@@ -43,9 +50,8 @@ pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * 1024;
-const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-/// An interface that a plugin may import when the operator grants it. `Chain` reads the AVS's chain.
+/// An interface that a plugin may import when the operator grants it. `Chain` reads the AVS's chain, and `Chains` its source chains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Import {
@@ -55,10 +61,12 @@ pub enum Import {
     Keyvalue,
     Http,
     Secrets,
+    Chains,
 }
 
 impl Import {
-    pub const ALL: [Self; 6] = [Self::Chain, Self::Log, Self::Config, Self::Keyvalue, Self::Http, Self::Secrets];
+    pub const ALL: [Self; 7] =
+        [Self::Chain, Self::Log, Self::Config, Self::Keyvalue, Self::Http, Self::Secrets, Self::Chains];
 
     /// Returns the name in `avs.toml` and in the operator's grants.
     #[must_use]
@@ -70,6 +78,7 @@ impl Import {
             Self::Keyvalue => "keyvalue",
             Self::Http => "http",
             Self::Secrets => "secrets",
+            Self::Chains => "chains",
         }
     }
 }
@@ -255,94 +264,6 @@ fn config<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String,
     Ok(keys.into_iter().map(|(ConfigName(name), key)| (name, key)).collect())
 }
 
-/// `[[trigger]]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trigger {
-    Timer {
-        name: String,
-        every: Duration,
-    },
-    Event {
-        address: Address,
-        /// Values for the event's first topic. An empty list matches every event of the contract.
-        topics: Vec<B256>,
-    },
-}
-
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schemars(inline)]
-enum TriggerType {
-    Timer,
-    Event,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(inline, extend("allOf" = [
-    { "if": { "properties": { "type": { "const": "timer" } } }, "then": { "required": ["name", "every"] } },
-    { "if": { "properties": { "type": { "const": "event" } } }, "then": { "required": ["address", "topics"] } },
-]))]
-struct TriggerTable {
-    /// Whether a timer or a contract event creates tasks.
-    r#type: TriggerType,
-    /// Name of the timer. `on-trigger` gets it.
-    #[serde(default, with = "One::<Name<64>>")]
-    name: Option<String>,
-    /// Period of the timer: at least 1 s.
-    #[serde(default, with = "Period::<1000, MONTH_MS>")]
-    every: Option<Duration>,
-    /// Address of the contract that emits the event.
-    #[serde(default, with = "One::<Fixed<20>>")]
-    address: Option<Word<20>>,
-    /// Events with one of these first topics create tasks. An empty list stands for every event of the contract.
-    #[serde(default, deserialize_with = "topics")]
-    #[schemars(with = "List::<Fixed<32>, 64>")]
-    topics: Option<Vec<B256>>,
-}
-
-type Word<const BYTES: usize> = alloy_primitives::FixedBytes<BYTES>;
-
-fn topics<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<B256>>, D::Error> {
-    List::<Fixed<32>, 64>::deserialize(deserializer).map(Some)
-}
-
-impl<'de> Deserialize<'de> for Trigger {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let missing = D::Error::missing_field;
-        let TriggerTable { r#type, name, every, address, topics } = TriggerTable::deserialize(deserializer)?;
-        match r#type {
-            TriggerType::Timer if address.is_some() || topics.is_some() => {
-                Err(D::Error::custom("address and topics need type = \"event\""))
-            }
-            TriggerType::Event if name.is_some() || every.is_some() => {
-                Err(D::Error::custom("name and every need type = \"timer\""))
-            }
-            TriggerType::Timer => Ok(Self::Timer {
-                name: name.ok_or_else(|| missing("name"))?,
-                every: every.ok_or_else(|| missing("every"))?,
-            }),
-            TriggerType::Event => Ok(Self::Event {
-                address: address.ok_or_else(|| missing("address"))?.into(),
-                topics: topics.ok_or_else(|| missing("topics"))?,
-            }),
-        }
-    }
-}
-
-fn triggers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Trigger>, D::Error> {
-    let triggers = entries::<16, Trigger, D>(deserializer)?;
-    let mut names = BTreeSet::new();
-    for trigger in &triggers {
-        if let Trigger::Timer { name, .. } = trigger
-            && !names.insert(name)
-        {
-            return Err(D::Error::custom(format_args!("two timers have the name {name:?}")));
-        }
-    }
-    Ok(triggers)
-}
-
 /// `[[golden]]`: a task with a known result.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -410,6 +331,26 @@ fn batch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BatchSetti
     Ok(Some(BatchSettings { size, wait }))
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[schemars(inline)]
+struct ApplicationsTable {
+    /// Maximum rate of the tasks that applications request, for the whole cluster.
+    #[serde(with = "Number::<1, 60_000>")]
+    tasks_per_minute: u32,
+}
+
+impl Default for ApplicationsTable {
+    fn default() -> Self {
+        Self { tasks_per_minute: ApplicationSettings::default().tasks_per_minute }
+    }
+}
+
+fn applications<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ApplicationSettings>, D::Error> {
+    let ApplicationsTable { tasks_per_minute } = ApplicationsTable::deserialize(deserializer)?;
+    Ok(Some(ApplicationSettings { tasks_per_minute }))
+}
+
 /// How the host runs calls.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -452,7 +393,7 @@ pub struct Manifest {
     #[serde(default)]
     pub limits: Limits,
     /// The interfaces that the plugin uses. The operator has to grant all of them. Calls to any other interface return access-denied.
-    #[serde(default, with = "List::<Import, 6>")]
+    #[serde(default, with = "List::<Import, 7>")]
     pub imports: BTreeSet<Import>,
     #[serde(default)]
     pub http: Http,
@@ -465,9 +406,14 @@ pub struct Manifest {
     #[serde(default, deserialize_with = "config")]
     #[schemars(with = "BTreeMap<String, ConfigTable>", extend("maxProperties" = 64))]
     pub config: BTreeMap<String, ConfigKey>,
-    /// Timers and contract events that create tasks. For each of them the leader calls `on-trigger`, so the component has to export
-    /// `task-source`.
-    #[serde(default, rename = "trigger", deserialize_with = "triggers")]
+    /// Source chains: other chains that the plugin reads, or whose events create tasks. Needs `chains` in `imports`. Every operator
+    /// needs an endpoint for each of them. Nodes of release 0.2 refuse this table.
+    #[serde(default, rename = "chain", deserialize_with = "chains::deserialize")]
+    #[schemars(length(max = 8))]
+    pub chains: Vec<SourceChain>,
+    /// Timers, schedules and contract events that create tasks. For each of them the leader calls `on-trigger`, so the component has to
+    /// export `task-source`.
+    #[serde(default, rename = "trigger", deserialize_with = "triggers::deserialize")]
     #[schemars(with = "Vec<TriggerTable>", length(max = 16))]
     pub triggers: Vec<Trigger>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
@@ -492,6 +438,11 @@ pub struct Manifest {
     #[serde(default, deserialize_with = "batch")]
     #[schemars(with = "BatchTable", extend("default" = null))]
     pub batch: Option<BatchSettings>,
+    /// Lets applications request tasks through the operators' application listeners. Every operator works for these tasks, and pays for
+    /// their transactions. The table may be empty. Nodes of release 0.2 refuse it.
+    #[serde(default, deserialize_with = "applications")]
+    #[schemars(with = "ApplicationsTable", extend("default" = null))]
+    pub applications: Option<ApplicationSettings>,
 }
 
 /// Why an `avs.toml` is refused. Lines are counted from 1.

@@ -5,7 +5,7 @@ use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, keys, l
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError};
+use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError, Trigger};
 
 impl From<TomlError> for ManifestError {
     fn from(TomlError { line, key, kind }: TomlError) -> Self {
@@ -64,6 +64,7 @@ impl Manifest {
             ("keyvalue", Import::Keyvalue),
             ("secrets", Import::Secrets),
             ("config", Import::Config),
+            ("chain", Import::Chains),
         ] {
             if !manifest.imports.contains(&import) && line_of(text, key).is_some() {
                 return refuse(
@@ -71,6 +72,13 @@ impl Manifest {
                     format!("it has no effect without \"{import}\" in `imports`: add it there, or remove {key}"),
                 );
             }
+        }
+        let is_unlisted = |id: &u64| manifest.source_chain(*id).is_none();
+        if let Some(id) = manifest.triggers.iter().filter_map(Trigger::source_chain).find(is_unlisted) {
+            let fix = format!(
+                "chain {id} is not listed: add [[chain]] with id = {id}; for the AVS's own chain, remove `chain`"
+            );
+            return refuse("trigger", fix);
         }
         if manifest.observe.is_some() && !manifest.golden.is_empty() {
             let fix = "a golden task has no observations: remove [[golden]], and record the task in tasks.toml";

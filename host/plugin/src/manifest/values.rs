@@ -1,6 +1,7 @@
 //! The kinds of values in `avs.toml`: how the host reads each, and how editors check it.
 //!
-//! Their syntax is frozen at release 0.1, because nodes of all releases parse the same text.
+//! Text that a release accepts never changes its meaning, because nodes of all releases parse the same text. Newer syntax, such as days,
+//! is allowed only for the keys that need it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -63,6 +64,60 @@ pub fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
         Err(InvalidValue::DurationUnit)
     } else {
         Duration::from_text(text).map_err(InvalidValue::Duration)
+    }
+}
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_PERIOD_DAYS: u32 = 366;
+const MAX_PERIOD_BLOCKS: u64 = 10_000_000;
+const MAX_LAG_DAYS: u32 = 7;
+const DAYS_PATTERN: &str = "^[0-9]+(ms|s|m|h|d)$";
+
+/// The largest integer that every JSON parser represents exactly.
+pub(super) const MAX_CHAIN_ID: u64 = (1 << 53) - 1;
+
+/// Parses a duration from 1 s to `max_days`. Unlike [`parse_duration`], it accepts the unit `d`.
+fn duration_with_days(text: &str, max_days: u32) -> Option<Duration> {
+    let is_days = text.ends_with('d') && !text.contains(' ');
+    let time = if is_days { Duration::from_text(text).ok() } else { parse_duration(text).ok() };
+    time.filter(|time| (Duration::from_secs(1)..=DAY * max_days).contains(time))
+}
+
+/// `every` of a trigger.
+#[derive(Clone, Copy)]
+pub(super) enum Every {
+    Period(Duration),
+    Blocks(u64),
+}
+
+impl<'de> Deserialize<'de> for Every {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let every = match ConfigValue::deserialize(deserializer) {
+            Ok(ConfigValue::Text(text)) => duration_with_days(&text, MAX_PERIOD_DAYS).map(Self::Period),
+            Ok(ConfigValue::Number(number)) => {
+                u64::try_from(number).ok().filter(|blocks| (1..=MAX_PERIOD_BLOCKS).contains(blocks)).map(Self::Blocks)
+            }
+            _ => None,
+        };
+        every.ok_or_else(|| {
+            de::Error::custom(format_args!(
+                "write a duration in quotes, from \"1s\" to \"{MAX_PERIOD_DAYS}d\", or with type = \"blocks\" a whole number from 1 to {MAX_PERIOD_BLOCKS}"
+            ))
+        })
+    }
+}
+
+/// `lag` of a source chain, for `#[serde(with)]`. It has whole seconds, as the timestamps of blocks do.
+pub(super) struct Lag;
+
+impl Lag {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        let lag = String::deserialize(deserializer).ok().and_then(|text| duration_with_days(&text, MAX_LAG_DAYS));
+        lag.filter(|lag| lag.subsec_nanos() == 0).ok_or_else(|| {
+            de::Error::custom(format_args!(
+                "write a duration of whole seconds in quotes, from \"1s\" to \"{MAX_LAG_DAYS}d\""
+            ))
+        })
     }
 }
 
@@ -294,5 +349,10 @@ schemas! {
         json_schema!({ "type": "integer", "minimum": MIN, "maximum": MAX });
     [const MIN: u64, const MAX: u64] Period<MIN, MAX> =>
         json_schema!({ "type": "string", "pattern": "^[0-9]+(ms|s|m|h)$" });
+    [] Lag => json_schema!({ "type": "string", "pattern": DAYS_PATTERN });
+    [] Every => json_schema!({ "anyOf": [
+        { "type": "string", "pattern": DAYS_PATTERN },
+        { "type": "integer", "minimum": 1, "maximum": MAX_PERIOD_BLOCKS },
+    ] });
     [] ConfigValue => json_schema!({ "type": ["string", "integer", "boolean"], "maxLength": 4096 });
 }

@@ -79,34 +79,34 @@ pub(super) fn from_candidate(candidate: &Candidate) -> wit_rotation::Candidate {
 }
 
 pub(super) fn task_error(error: wit::TaskError, formatter: &ErrorFormatter<'_>) -> CallError {
-    match error {
+    formatter.hint.blame(match error {
         wit::TaskError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
         wit::TaskError::NotApplicable(why) => CallError::NotApplicable(formatter.text(&why)),
         wit::TaskError::InvalidTask(why) => CallError::InvalidTask(formatter.text(&why)),
         wit::TaskError::Other(why) => CallError::Guest(formatter.text(&why)),
-    }
+    })
 }
 
 pub(super) fn source_error(error: wit_source::SourceError, formatter: &ErrorFormatter<'_>) -> CallError {
-    match error {
+    formatter.hint.blame(match error {
         wit_source::SourceError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
         wit_source::SourceError::InvalidTrigger(why) => CallError::InvalidTrigger(formatter.text(&why)),
         wit_source::SourceError::Other(why) => CallError::Guest(formatter.text(&why)),
-    }
+    })
 }
 
 pub(super) fn submission_error(error: wit_submission::SubmissionError, formatter: &ErrorFormatter<'_>) -> CallError {
-    match error {
+    formatter.hint.blame(match error {
         wit_submission::SubmissionError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
         wit_submission::SubmissionError::Other(why) => CallError::Guest(formatter.text(&why)),
-    }
+    })
 }
 
 pub(super) fn directory_error(error: wit_directory::DirectoryError, formatter: &ErrorFormatter<'_>) -> CallError {
-    match error {
+    formatter.hint.blame(match error {
         wit_directory::DirectoryError::Unavailable(why) => CallError::Unavailable(formatter.text(&why)),
         wit_directory::DirectoryError::Other(why) => CallError::Guest(formatter.text(&why)),
-    }
+    })
 }
 
 pub(super) fn signables(

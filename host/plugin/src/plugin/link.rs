@@ -2,8 +2,8 @@
 
 use wasmtime::component::{Component, InstancePre};
 
-use super::{wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
-use crate::capability::{AVS_VERSION, CallState};
+use super::{wit_chain_events, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
+use crate::capability::{AVS_VERSION, CHAINS_VERSION, CallState};
 use crate::error::LoadError;
 use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 
@@ -19,12 +19,14 @@ const SUBMISSION: Interface = ("task-submission", &["submit", "is-answered"]);
 const ROTATION: Interface = ("rotation", &["next"]);
 const DIRECTORY: Interface = ("operator-directory", &["is-registered-operator", "fetch-operator-url"]);
 const OBSERVER: Interface = ("observer", &["observe", "combine"]);
+const CHAIN_EVENTS: Interface = ("events", &["on-chain-event"]);
 
 /// A WIT package and its version.
 type Package = (&'static str, &'static str);
 
 const AVS: Package = (PACKAGE, AVS_VERSION);
 const OBSERVATION: Package = ("eigenshift:observation", "0.1.0");
+const CHAINS: Package = ("eigenshift:chains", CHAINS_VERSION);
 
 /// The interfaces that a component exports. Only `task-lifecycle` is required.
 #[derive(Clone)]
@@ -35,6 +37,7 @@ pub(crate) struct Exports {
     pub rotation: Option<wit_rotation::GuestIndices>,
     pub directory: Option<wit_directory::GuestIndices>,
     pub observer: Option<wit_observer::GuestIndices>,
+    pub chain_events: Option<wit_chain_events::GuestIndices>,
 }
 
 /// Returns whether a component exports an interface. Fails if the component exports another version of the interface, or lacks one
@@ -85,6 +88,7 @@ impl Exports {
             rotation: optional!(AVS, ROTATION, wit_rotation),
             directory: optional!(AVS, DIRECTORY, wit_directory),
             observer: optional!(OBSERVATION, OBSERVER, wit_observer),
+            chain_events: optional!(CHAINS, CHAIN_EVENTS, wit_chain_events),
         })
     }
 }

@@ -25,7 +25,7 @@ use eigenshift_types::logic::{
     ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
     Trigger, TriggerPlan, Usage, UsageTotals,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId, Service};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 use futures::FutureExt;
 use wasmtime::Store;
 use wasmtime::component::{Component, Instance};
@@ -36,8 +36,9 @@ use crate::capability::bindings::exports::eigenshift::avs::{
     operator_directory as wit_directory, rotation as wit_rotation, task_lifecycle as wit_lifecycle,
     task_source as wit_source, task_submission as wit_submission,
 };
+use crate::capability::bindings::exports::eigenshift::chains::events as wit_chain_events;
 use crate::capability::bindings::exports::eigenshift::observation::observer as wit_observer;
-use crate::capability::chain::{ChainReader, from_block};
+use crate::capability::chain::{ChainReader, from_block, from_log};
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::CallContext;
 use crate::capability::{CallState, ErrorFormatter, ErrorHint};
@@ -100,6 +101,7 @@ impl Exports {
         self.rotation.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.directory.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.observer.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
+        self.chain_events.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         Ok(lifecycle)
     }
 
@@ -201,6 +203,12 @@ impl Plugin {
     #[must_use]
     pub fn has_task_source(&self) -> bool {
         self.0.exports.source.is_some()
+    }
+
+    /// Whether the plugin turns the events of source chains into tasks ([`Plugin::on_chain_event`]).
+    #[must_use]
+    pub fn has_chain_events(&self) -> bool {
+        self.0.exports.chain_events.is_some()
     }
 
     /// Whether the plugin encodes the transactions that submit task results ([`Plugin::submit`], [`Plugin::is_answered`]).
@@ -365,6 +373,29 @@ impl Plugin {
         let formatter = self.formatter(&callback);
         let plan_result = invoke!(self, indices, callback, |guest, store| guest
             .call_on_trigger(store, &argument, &at, &trigger))
+        .await?;
+        let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
+        plan(plan_result, self.0.program.limits.keys_per_task, self.redactor())
+    }
+
+    /// Decides what the leader does about an event of a source chain. Reads of the AVS's chain see `block`, and reads of source chains
+    /// see their anchors for it. The caller must refuse a plan that sends a transaction or has a task index.
+    pub async fn on_chain_event(
+        &self,
+        service: &Service,
+        block: BlockRef,
+        chain_id: u64,
+        event: &EventLog,
+        chain: Arc<dyn ChainReader>,
+    ) -> Result<TriggerPlan, CallError> {
+        let indices = self.0.exports.chain_events.as_ref().ok_or(CallError::Unsupported)?;
+        let argument = from_service(service);
+        let at = from_block(&block);
+        let event = from_log(event);
+        let callback = callback("on-chain-event", Some(service), None, AllowedImports::Chain(chain, block));
+        let formatter = self.formatter(&callback);
+        let plan_result = invoke!(self, indices, callback, |guest, store| guest
+            .call_on_chain_event(store, &argument, &at, chain_id, &event))
         .await?;
         let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
         plan(plan_result, self.0.program.limits.keys_per_task, self.redactor())

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// Address in the guest's memory to which imported functions write their results.
-const OUT: u32 = 8192;
+pub(crate) const OUT: u32 = 8192;
 
 /// Returns guest code that calls the contract with `len` bytes of calldata. `at` is the block number; `None` stands for
 /// the block of the callback.
-fn call(at: Option<u64>, len: u32) -> String {
+pub(crate) fn call(at: Option<u64>, len: u32) -> String {
     let (some, number) = at.map_or((0, 0), |number| (1, number));
     format!(
         "(call $call (i32.const {ADDRESS}) (i32.const 20) (i32.const {ANSWER}) (i32.const {len})
@@ -35,7 +35,7 @@ fn return_one_answer() -> String {
 
 /// Returns guest code that responds with the list that the import returned. After an error, the response has two bytes: 1,
 /// and the number of the error's case.
-fn answer_with_result() -> String {
+pub(crate) fn answer_with_result() -> String {
     let list = |at: String, len: String| {
         format!("(i32.store (i32.const {}) {at}) (i32.store (i32.const {}) {len})", SCRATCH + 12, SCRATCH + 16)
     };
@@ -65,8 +65,8 @@ async fn answer(guest: &Guest) -> Vec<u8> {
     plugin.on_task_request(&task(), chain()).await.unwrap()[0].to_vec()
 }
 
-const ACCESS_DENIED: [u8; 2] = [1, 0];
-const UNKNOWN_BLOCK: [u8; 2] = [1, 2];
+pub(crate) const ACCESS_DENIED: [u8; 2] = [1, 0];
+pub(crate) const UNKNOWN_BLOCK: [u8; 2] = [1, 2];
 const INVALID_ARGUMENT: [u8; 2] = [1, 3];
 
 #[tokio::test]

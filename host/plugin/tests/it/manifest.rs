@@ -1,11 +1,11 @@
 use std::time::Duration;
 
 use eigenshift_plugin::manifest::{
-    ConfigType, Golden, Keyvalue, MAX_MANIFEST_BYTES, Receiver, TransactionRule, Trigger, schema,
+    ConfigType, Golden, Keyvalue, MAX_MANIFEST_BYTES, Receiver, SourceChain, TransactionRule, Trigger, schema,
 };
 use eigenshift_plugin::{Import, Limits, Manifest, ManifestError};
 use eigenshift_testing::sandbox::guest::manifest;
-use eigenshift_types::logic::BatchSettings;
+use eigenshift_types::logic::{ApplicationSettings, BatchSettings};
 use eigenshift_types::{Address, B256, Bytes};
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ name = "probe"
 version = "1.0.0"
 world = "0.1"
 publisher = "Probe Labs"
-imports = ["log", "chain", "config", "keyvalue", "http", "secrets"]
+imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains"]
 secrets = ["api-key", "other"]
 
 [limits]
@@ -65,6 +65,34 @@ type = "event"
 address = "0x2222222222222222222222222222222222222222"
 topics = ["0x1111111111111111111111111111111111111111111111111111111111111111"]
 
+[[trigger]]
+type = "event"
+chain = 10
+address = "0x2222222222222222222222222222222222222222"
+topics = []
+
+[[trigger]]
+type = "cron"
+name = "midnight"
+schedule = "0 0 * * *"
+
+[[trigger]]
+type = "blocks"
+name = "epoch"
+every = 32
+
+[[chain]]
+id = 5
+lag = "1d"
+finalized = true
+
+[[chain]]
+id = 10
+lag = "90s"
+
+[applications]
+tasks-per-minute = 5
+
 [[transactions]]
 contract = "service-manager"
 
@@ -96,6 +124,7 @@ fn defaults_are_finite() {
     assert_eq!(parsed.limits, limits);
     assert!(parsed.imports.is_empty() && parsed.secrets.is_empty() && parsed.config.is_empty());
     assert!(parsed.triggers.is_empty() && parsed.golden.is_empty());
+    assert!(parsed.chains.is_empty() && parsed.applications.is_none());
     assert_eq!(
         parsed.transactions,
         [TransactionRule::default()],
@@ -175,8 +204,14 @@ fn every_key_is_read() {
         [
             Trigger::Timer { name: "minute".to_owned(), every: Duration::from_secs(60) },
             Trigger::Event { address, topics: vec![B256::repeat_byte(0x11)] },
+            Trigger::ChainEvent { chain: 10, address, topics: Vec::new() },
+            Trigger::Cron { name: "midnight".to_owned(), schedule: "0 0 * * *".parse().unwrap() },
+            Trigger::Blocks { name: "epoch".to_owned(), every: 32 },
         ]
     );
+    let chain = |id, seconds, finalized| SourceChain { id, lag: Duration::from_secs(seconds), finalized };
+    assert_eq!(parsed.chains, [chain(5, 86_400, true), chain(10, 90, false)]);
+    assert_eq!(parsed.applications, Some(ApplicationSettings { tasks_per_minute: 5 }));
     let rule = TransactionRule {
         receiver: Receiver::Contract(Address::repeat_byte(0x44)),
         functions: Some(vec!["respond((uint32,bytes),uint256)".parse().unwrap()]),
@@ -226,7 +261,8 @@ fn errors_name_their_line_and_the_fix() {
             7,
             "no key http.follow; did you mean `allow`? There are allow",
         ),
-        (manifest("", "[[trigger]]\ntype = \"timer\"\nname = \"a\"\nevery = \"1d\""), 9, "h\""),
+        (manifest("", "[[trigger]]\ntype = \"timer\"\nname = \"a\"\nevery = \"367d\""), 9, "366d"),
+        (manifest("imports = [\"http\"]", "[http]\ntimeout = \"1d\""), 7, "write a duration in quotes"),
         (manifest("", "[keyvalue]"), 6, "has no effect without \"keyvalue\""),
         (
             manifest("imports = [\"keyvalue\"]", "[keyvalue]\nbytes = 4096\nvalue-bytes = 4097"),
@@ -343,7 +379,12 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
         let (Some(min), Some(max)) = (key["minimum"].as_i64(), key["maximum"].as_i64()) else { continue };
         count += 1;
         // No value of the store may be larger than the store.
-        let valid = if path == "keyvalue.value-bytes" { [min, 8192] } else { [min, max] };
+        let valid = match path.as_str() {
+            "keyvalue.value-bytes" => vec![min, 8192],
+            // The first trigger is a timer, which has no chain.
+            "trigger.0.chain" => Vec::new(),
+            _ => vec![min, max],
+        };
         for number in valid {
             let text = with(&path, number);
             Manifest::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
@@ -353,7 +394,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 16);
+    assert_eq!(count, 19);
 }
 
 #[test]
@@ -369,7 +410,11 @@ fn texts_and_lists_have_a_limit() {
         ("http.timeout", "60s".to_owned(), "60001ms".to_owned()),
         ("observe.wait", "10s".to_owned(), "10001ms".to_owned()),
         ("trigger.0.every", "1s".to_owned(), "999ms".to_owned()),
-        ("trigger.0.every", "720h".to_owned(), "721h".to_owned()),
+        ("trigger.0.every", "366d".to_owned(), "8785h".to_owned()),
+        ("trigger.0.every", "1d".to_owned(), "1 d".to_owned()),
+        ("chain.0.lag", "1s".to_owned(), "0s".to_owned()),
+        ("chain.0.lag", "7d".to_owned(), "169h".to_owned()),
+        ("chain.0.lag", "2000ms".to_owned(), "1500ms".to_owned()),
         ("trigger.1.address", hex(20), hex(21)),
         ("golden.0.request", hex(16384), hex(16385)),
         ("golden.0.digest", hex(32), hex(31)),

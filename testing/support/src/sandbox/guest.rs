@@ -17,6 +17,8 @@ pub const SUBMISSION: &str = "eigenshift:avs/task-submission@0.1.0";
 pub const ROTATION: &str = "eigenshift:avs/rotation@0.1.0";
 pub const DIRECTORY: &str = "eigenshift:avs/operator-directory@0.1.0";
 pub const OBSERVER: &str = "eigenshift:observation/observer@0.1.0";
+pub const CHAIN_EVENTS: &str = "eigenshift:chains/events@0.1.0";
+pub const CHAINS_READER: &str = "eigenshift:chains/reader@0.1.0";
 
 /// Addresses of fixed data: a response of four bytes, a response key, a digest (32 times 0x11), an address (20 times 0x22), and the number
 /// one as 32 bytes.
@@ -114,7 +116,9 @@ fn signature(function: &str) -> String {
         "on-submit-task-to-leader" | "combine" => format!("{TASK} (param i32 i32) (result i32)"),
         "is-answered" => format!("{TASK} (param i64 i32 i32) (result i32)"),
         // More than sixteen flat parameters become one pointer.
-        "on-leader-process-task-response" | "on-trigger" | "submit" => "(param i32) (result i32)".to_owned(),
+        "on-leader-process-task-response" | "on-trigger" | "on-chain-event" | "submit" => {
+            "(param i32) (result i32)".to_owned()
+        }
         "event-filters" => "(param i32 i32 i64 i32 i32) (result i32)".to_owned(),
         "next" => "(param i32 i32 i32 i32 i32 i32 i32) (result i32)".to_owned(),
         "is-registered-operator" | "fetch-operator-url" => {
@@ -235,6 +239,9 @@ impl Guest {
         }
         if self.world.contains(OBSERVER) {
             resolve.push_path(wit_folder().join("../observation-v0.1")).unwrap();
+        }
+        if self.world.contains("eigenshift:chains/") {
+            resolve.push_path(wit_folder().join("../chains-v0.1")).unwrap();
         }
         for package in ["config", "keyvalue", "secrets"] {
             resolve.push_path(wit_folder().join("../deps").join(package)).unwrap();
