@@ -60,9 +60,7 @@ impl Chain<'_> {
     }
 
     fn read<C: SolCall>(&self, to: Address, call: &C, at: Option<u64>) -> Result<C::Return, ChainError> {
-        let returned = self.call_raw(to, &call.abi_encode(), at)?;
-        let wrong = |_| format!("{} returned other types; check the contract's address and its ABI", C::SIGNATURE);
-        C::abi_decode_returns_validate(&returned).map_err(wrong).map_err(ChainError::Undecodable)
+        decode_returns::<C>(&self.call_raw(to, &call.abi_encode(), at)?)
     }
 
     /// Calls a contract with raw calldata and returns the raw result. `at` is the block number, `None` stands for the
@@ -90,4 +88,9 @@ impl Chain<'_> {
         #[cfg(not(target_arch = "wasm32"))]
         self.reads.header(at)
     }
+}
+
+pub(crate) fn decode_returns<C: SolCall>(returned: &[u8]) -> Result<C::Return, ChainError> {
+    let wrong = |_| format!("{} returned other types; check the contract's address and its ABI", C::SIGNATURE);
+    C::abi_decode_returns_validate(returned).map_err(wrong).map_err(ChainError::Undecodable)
 }

@@ -19,8 +19,11 @@ use thiserror::Error;
 /// `Unavailable`, any other error becomes `Other`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ChainError {
-    /// The manifest does not list `chain` in `imports`, or this callback may not read the chain.
-    #[error("chain reads are not allowed here: list `chain` in the imports of avs.toml, and read in another callback")]
+    /// The manifest does not list `chain` in `imports`, or the source chain under `[[chain]]`, or this callback may not read
+    /// chains.
+    #[error(
+        "chain reads are not allowed here: list `chain` in the imports of avs.toml, or a source chain under [[chain]], and read in another callback"
+    )]
     AccessDenied,
     /// The contract reverted with this data.
     #[error("the contract reverted with 0x{}", alloy_primitives::hex::encode(.0))]

@@ -44,12 +44,13 @@
 //!
 //! # Layout
 //! - [`Avs`] (`avs`): the callbacks that handle a task. All but one have defaults.
-//! - [`TaskSource`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
+//! - [`TaskSource`], [`ChainEvents`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
 //! - [`Observe`], [`median`], [`majority`], [`within`] (`observe`): for operators that see different values.
 //! - [`codec`]: encodes requests, responses and extensions as Solidity ABI or JSON.
 //! - [`types`]: tasks, blocks, response keys, certificates.
 //! - [`error`]: the errors that callbacks return.
 //! - [`chain`]: reads contracts at the block of the call.
+//! - [`chains`]: reads other chains than the AVS's own.
 //! - [`config`]: reads the values that `avs.toml` declares and operators set.
 //! - [`http`], [`keyvalue`], [`secrets`]: what `on_task_request` and `observe` may use outside the sandbox.
 //! - `url`: splits and percent-encodes the URLs of requests.
@@ -88,6 +89,7 @@
 
 mod avs;
 pub mod chain;
+pub mod chains;
 pub mod codec;
 pub mod config;
 pub mod error;
@@ -115,7 +117,7 @@ pub use error::{ChainError, DirectoryError, OutsideError, Rejection, SourceError
 #[doc(hidden)]
 pub use observe::most;
 pub use observe::{Integer, Observe, Observed, Question, majority, median, observations_hash, within};
-pub use optional::{OperatorDirectory, Rotation, TaskSource, TaskSubmission};
+pub use optional::{ChainEvents, OperatorDirectory, Rotation, TaskSource, TaskSubmission};
 pub use types::*;
 
 /// The allocator of Rust's standard library, in a newer version. It first uses the heap that the linker reserved
@@ -138,7 +140,7 @@ macro_rules! sol {
 }
 
 /// Exports a type as the plugin: `export!(MyAvs)`, or with optional interfaces
-/// `export!(MyAvs; TaskSource, TaskSubmission, Rotation, OperatorDirectory, Observe)`.
+/// `export!(MyAvs; TaskSource, ChainEvents, TaskSubmission, Rotation, OperatorDirectory, Observe)`.
 ///
 /// The component exports exactly these interfaces, and the host uses those that it finds. Call the macro once, in the
 /// crate that you compile to WebAssembly (`crate-type = ["cdylib", "rlib"]`). On other targets it only checks that the
@@ -161,6 +163,9 @@ macro_rules! __export_one {
     };
     (TaskSource, $avs:ty) => {
         $crate::__export_one!(@ task_source, __EigenshiftTaskSource, TaskSource, $avs);
+    };
+    (ChainEvents, $avs:ty) => {
+        $crate::__export_one!(@ chain_events, __EigenshiftChainEvents, ChainEvents, $avs);
     };
     (TaskSubmission, $avs:ty) => {
         $crate::__export_one!(@ task_submission, __EigenshiftTaskSubmission, TaskSubmission, $avs);

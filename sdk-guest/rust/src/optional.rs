@@ -1,8 +1,8 @@
 //! Interfaces that a plugin may implement. Name them in [`export!`](crate::export).
 
 use crate::{
-    Address, Avs, B256, BlockId, Candidate, Certificate, Chain, Decision, DirectoryError, EventFilter, Plan, Service,
-    SourceError, SubmissionError, Task, Trigger,
+    Address, Avs, B256, BlockId, Candidate, Certificate, Chain, Decision, DirectoryError, EventFilter, EventLog, Plan,
+    Service, SourceError, SubmissionError, Task, Trigger,
 };
 
 /// Creates tasks from timers, contract events and requests. Every operator calls it again to check a task's origin, so
@@ -21,6 +21,24 @@ pub trait TaskSource: Avs {
         service: &Service,
         block: &BlockId,
         trigger: &Trigger,
+        chain: &Chain,
+    ) -> Result<Plan<Self::Request>, SourceError>;
+}
+
+/// Creates tasks from the events of [source chains](crate::chains): those of each `[[trigger]]` in `avs.toml` that has the key
+/// `chain`. Write `export!(MyAvs; TaskSource, ChainEvents)`. Like [`TaskSource::on_trigger`], it must give the same plan
+/// on every node.
+pub trait ChainEvents: TaskSource {
+    /// Decides what to do about an event of the chain `chain_id`. `block` is the task's reference block: the first block of
+    /// the AVS's chain whose anchor includes the event. `chain` reads the AVS's chain at this block.
+    ///
+    /// The plan must be [`Plan::Ignore`], or [`Plan::Create`] without an index. Put chain id, transaction hash and log index
+    /// into the request and the digest, so that the contract can refuse a second result for the event.
+    fn on_chain_event(
+        service: &Service,
+        block: &BlockId,
+        chain_id: u64,
+        event: &EventLog,
         chain: &Chain,
     ) -> Result<Plan<Self::Request>, SourceError>;
 }

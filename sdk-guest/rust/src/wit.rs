@@ -82,6 +82,56 @@ pub mod observer {
     });
 }
 
+pub mod source_chains {
+    wit_bindgen::generate!({
+        path: ["../../wit/v0.1", "../../wit/chains-v0.1"],
+        inline: "
+            package eigenshift:guest-chains;
+
+            world source-chains {
+                import eigenshift:chains/reader@0.1.0;
+            }
+        ",
+        with: {
+            "eigenshift:avs/types@0.1.0": crate::wit::lifecycle::eigenshift::avs::types,
+            "eigenshift:avs/chain@0.1.0": crate::wit::lifecycle::eigenshift::avs::chain,
+        },
+        generate_all,
+    });
+}
+
+/// `events` of `wit/chains-v0.1`, with copies of the types that it takes from `task-source`. A world with the original would have to export
+/// `task-source` too, and wit-bindgen cannot export one interface from two worlds of a crate: their macros have the same name. Component
+/// types are structural, so the host sees no difference.
+pub mod chain_events {
+    wit_bindgen::generate!({
+        path: "../../wit/v0.1",
+        inline: "
+            package eigenshift:chains@0.1.0;
+
+            interface events {
+                use eigenshift:avs/types@0.1.0.{service, block-id, event-log, transaction};
+
+                record new-task { index: option<u32>, request: list<u8>, keys-expected: u32 }
+                variant plan { create(new-task), transact(transaction), ignore(string) }
+                variant source-error { retry-after-ms(u32), invalid-trigger(string), other(string) }
+
+                on-chain-event: func(service: service, block: block-id, chain-id: u64, event: event-log) -> result<plan, source-error>;
+            }
+
+            world with-chain-events {
+                export events;
+            }
+        ",
+        export_macro_name: "export_component",
+        pub_export_macro: true,
+        with: {
+            "eigenshift:avs/types@0.1.0": crate::wit::lifecycle::eigenshift::avs::types,
+        },
+        generate_all,
+    });
+}
+
 /// Configuration, and the imports that only `on-task-request` and `observe` may use.
 pub mod outside {
     wit_bindgen::generate!({

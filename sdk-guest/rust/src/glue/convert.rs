@@ -2,6 +2,7 @@
 //! length causes an error and not a panic.
 
 use crate::codec::{DecodeError, Malformed};
+use crate::wit::chain_events::exports::eigenshift::chains::events;
 use crate::wit::lifecycle::eigenshift::avs::types as wire;
 use crate::wit::lifecycle::exports::eigenshift::avs::task_lifecycle;
 use crate::wit::operator_directory::exports::eigenshift::avs::operator_directory;
@@ -112,6 +113,16 @@ impl From<Rejection> for task_lifecycle::Rejection {
 }
 
 impl From<SourceError> for task_source::SourceError {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::RetryAfterMs(ms) => Self::RetryAfterMs(ms),
+            SourceError::InvalidTrigger(why) => Self::InvalidTrigger(why),
+            SourceError::Other(why) => Self::Other(why),
+        }
+    }
+}
+
+impl From<SourceError> for events::SourceError {
     fn from(error: SourceError) -> Self {
         match error {
             SourceError::RetryAfterMs(ms) => Self::RetryAfterMs(ms),

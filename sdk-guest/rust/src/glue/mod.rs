@@ -11,6 +11,7 @@ use std::marker::PhantomData;
 use convert::{Bad, bytes32, certificate, service, task, trigger};
 
 use crate::codec::DecodeError;
+use crate::wit::chain_events::exports::eigenshift::chains::events;
 use crate::wit::lifecycle::eigenshift::avs::types as wire;
 use crate::wit::lifecycle::exports::eigenshift::avs::task_lifecycle;
 use crate::wit::observer::exports::eigenshift::observation::observer;
@@ -19,8 +20,9 @@ use crate::wit::rotation::exports::eigenshift::avs::rotation;
 use crate::wit::task_source::exports::eigenshift::avs::task_source;
 use crate::wit::task_submission::exports::eigenshift::avs::task_submission;
 use crate::{
-    Avs, Candidate, Chain, Decision, DirectoryError, Observe, Observed, OperatorDirectory, Payload, Peer, Plan,
-    Question, Rejection, Rotation, SourceError, SubmissionError, TaskError, TaskSource, TaskSubmission, U256, log,
+    Avs, Candidate, Chain, ChainEvents, Decision, DirectoryError, Observe, Observed, OperatorDirectory, Payload, Peer,
+    Plan, Question, Rejection, Rotation, SourceError, SubmissionError, TaskError, TaskSource, TaskSubmission, U256,
+    log,
 };
 
 /// Implements the generated traits for a plugin's type.
@@ -161,6 +163,28 @@ impl<A: TaskSource> task_source::Guest for Adapter<A> {
             }
             Plan::Transact(transaction) => task_source::Plan::Transact(transaction.into()),
             Plan::Ignore(reason) => task_source::Plan::Ignore(reason),
+        })
+    }
+}
+
+impl<A: ChainEvents> events::Guest for Adapter<A> {
+    fn on_chain_event(
+        wire_service: wire::Service,
+        block: wire::BlockId,
+        chain_id: u64,
+        event: wire::EventLog,
+    ) -> Result<events::Plan, events::SourceError> {
+        log::report_panics();
+        let bad = |bad: Bad| SourceError::Other(bad.to_string());
+        let service = service(wire_service).map_err(bad)?;
+        let block = convert::block_id(&block).map_err(bad)?;
+        let event = convert::event_log(event).map_err(bad)?;
+        Ok(match A::on_chain_event(&service, &block, chain_id, &event, &Chain::host())? {
+            Plan::Create { index, request, keys_expected } => {
+                events::Plan::Create(events::NewTask { index, request: request.encode(), keys_expected })
+            }
+            Plan::Transact(transaction) => events::Plan::Transact(transaction.into()),
+            Plan::Ignore(reason) => events::Plan::Ignore(reason),
         })
     }
 }

@@ -9,7 +9,7 @@ use alloy_sol_types::SolCall;
 
 use crate::{Address, B256, Chain, ChainError, EventLog, Header, Observed, U256, chain::Reads};
 pub use outside::Outside;
-pub(crate) use outside::outside;
+pub(crate) use outside::{outside, source_chain};
 
 /// Returns observations for [`Observe::combine`](crate::Observe::combine): one operator for each value, with equal stakes.
 pub fn observed<T>(values: impl IntoIterator<Item = T>) -> Vec<Observed<T>> {

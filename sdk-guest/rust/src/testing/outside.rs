@@ -1,13 +1,14 @@
-//! Configuration, secrets, state and other hosts for native tests.
+//! Configuration, secrets, state, other hosts and source chains for native tests.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::OutsideError;
+use super::FakeChain;
 use crate::http::{Request, Response};
 use crate::url::Url;
+use crate::{Chain, ChainError, OutsideError};
 
-/// A fake environment for native tests: configuration, secrets, state and HTTP. Without one, every access is denied.
+/// A fake environment for native tests: configuration, secrets, state, HTTP and source chains. Without one, every access is denied.
 ///
 /// ```
 /// use eigenshift_guest::{http, keyvalue, testing::Outside};
@@ -24,6 +25,7 @@ pub struct Outside {
     pub(crate) state: BTreeMap<String, Vec<u8>>,
     hosts: BTreeMap<String, Response>,
     requests: Vec<Request>,
+    chains: BTreeMap<u64, FakeChain>,
 }
 
 thread_local! {
@@ -65,6 +67,14 @@ impl Outside {
         self
     }
 
+    /// Adds a source chain for [`chains`](crate::chains). What `chain` calls the block of the callback is its anchor. Reads of all
+    /// other chains are denied.
+    #[must_use]
+    pub fn source_chain(mut self, chain_id: u64, chain: FakeChain) -> Self {
+        self.chains.insert(chain_id, chain);
+        self
+    }
+
     /// Runs `part` in this environment. Returns its result and the environment's final state.
     pub fn run<T>(self, part: impl FnOnce() -> T) -> (T, Self) {
         let before = CURRENT.replace(Some(self));
@@ -103,4 +113,15 @@ pub(crate) fn outside<T>(
     access: impl FnOnce(&mut Outside) -> Result<T, OutsideError>,
 ) -> Result<T, OutsideError> {
     CURRENT.with_borrow_mut(|current| access(current.as_mut().ok_or(OutsideError::denied(import))?))
+}
+
+/// Runs `read` on a source chain of the current test.
+pub(crate) fn source_chain<T>(
+    chain_id: u64,
+    read: impl FnOnce(&Chain<'_>) -> Result<T, ChainError>,
+) -> Result<T, ChainError> {
+    CURRENT.with_borrow(|current| {
+        let fake = current.as_ref().and_then(|outside| outside.chains.get(&chain_id));
+        read(&fake.ok_or(ChainError::AccessDenied)?.chain())
+    })
 }

@@ -2,6 +2,7 @@
 //! calls.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a panic fails the test")]
 
+mod chains;
 mod codecs;
 mod http;
 mod lifecycle;
