@@ -124,6 +124,7 @@ fn check(report: &Report, manifest: &Manifest) -> Result<(), LoadError> {
     if !manifest.triggers.is_empty() && !report.exports.iter().any(|export| export.name.starts_with(TASK_SOURCE)) {
         return Err(LoadError::TriggerWithoutSource);
     }
+    report.check_chain_events(manifest)?;
     report.check_observer(manifest)?;
     for (import, verdict) in report.verdicts(manifest, &Grants::all()) {
         let name = import.name.clone();

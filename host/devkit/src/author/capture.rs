@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
-use eigenshift_plugin::Host;
+use eigenshift_plugin::{Host, Manifest};
 use eigenshift_types::{Address, B256};
 
+use super::chain::LiveSources;
 use super::error::AuthorError;
 use super::hosts::RecordedHosts;
 use super::project::{Project, ProjectBundle};
@@ -26,6 +28,8 @@ use super::transaction::event_tasks;
 /// Where the live phase gets its data.
 pub struct Live<'a> {
     pub rpc: Option<&'a RpcUrl>,
+    /// Endpoints of source chains.
+    pub chain_rpcs: &'a [RpcUrl],
     pub is_online: bool,
     /// Only the events of this transaction run. Needs `rpc`.
     pub tx: Option<B256>,
@@ -41,6 +45,18 @@ pub struct Captured {
     pub runs: BTreeMap<String, Run>,
     /// Keeps the compiled code in memory for the replays.
     _version: LoadedVersion,
+}
+
+async fn connect_sources(env: &Env, urls: &[RpcUrl], manifest: &Manifest) -> Result<LiveSources, AuthorError> {
+    let mut sources = LiveSources::new();
+    for url in urls {
+        let chain = EthereumChain::connect(url, EthereumOptions::default(), env).await;
+        let chain: Arc<dyn Chain> = Arc::new(chain.map_err(AuthorError::ChainEndpoint)?);
+        let id = chain.chain_id();
+        let listed = manifest.source_chain(id).ok_or(AuthorError::ChainNotListed(id))?;
+        sources.insert(id, Arc::new(SourceChain::new(chain, listed.lag, listed.finalized, Arc::clone(&env.clock))));
+    }
+    Ok(sources)
 }
 
 /// Runs the tasks in `text`, which is the content of `path`.
@@ -63,7 +79,8 @@ pub async fn capture(
     let mut tasks = tasks::parse_file(path, &text)?;
     tasks.secrets.merge(live.secrets);
     let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online));
-    let sources = DataSources { chain: chain.clone(), hosts };
+    let source_chains = connect_sources(env, live.chain_rpcs, &bundle.manifest).await?;
+    let sources = DataSources { chain: chain.clone(), source_chains, hosts };
     let version = LoadedVersion::load(env, host, project, bundle, &tasks, sources).await?;
     match (chain, live.tx) {
         (Some(chain), Some(tx)) => {

@@ -1,12 +1,15 @@
 //! Serves a plugin's chain reads from a task's recorded data, or from a real chain.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::{Chain, Header, LogFilter};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 
+use super::anchor::Anchor;
 use super::learned::{CapturedRead, LogQuery};
 use super::notes::Notes;
 use super::tasks::{Block, Call, Log, RecordedReads, TextOrHex};
@@ -16,8 +19,13 @@ pub(super) fn synthetic_hash(block: u64) -> B256 {
     keccak256(block.to_be_bytes())
 }
 
-/// The chain as it was when a task was recorded.
+/// Real source chains, by chain id.
+pub(super) type LiveSources = BTreeMap<u64, Arc<SourceChain>>;
+
+/// A chain as it was when a task was recorded.
 pub struct RecordedChain {
+    /// The id of a source chain. `None` for the AVS's chain.
+    id: Option<u64>,
     /// The newest block that the task may read.
     bound: BlockRef,
     /// Time of that block, in seconds since 1970.
@@ -25,13 +33,40 @@ pub struct RecordedChain {
     reads: Arc<RecordedReads>,
     /// Fallback for reads that are not recorded.
     real: Option<Arc<dyn Chain>>,
-    /// Reads that were not recorded. Each note is the entry that `tasks.toml` lacks.
-    pub(super) missed: Notes,
+    /// The same for source chains.
+    real_sources: LiveSources,
+    /// Reads that were not recorded, on all chains of the task. Each note is the entry that `tasks.toml` lacks.
+    pub(super) missed: Arc<Notes>,
 }
 
 impl RecordedChain {
     pub(super) fn new(bound: BlockRef, time: u64, reads: Arc<RecordedReads>, real: Option<Arc<dyn Chain>>) -> Self {
-        Self { bound, time, reads, real, missed: Notes::default() }
+        Self { id: None, bound, time, reads, real, real_sources: LiveSources::new(), missed: Arc::default() }
+    }
+
+    pub(super) fn with_sources(self, real_sources: LiveSources) -> Self {
+        Self { real_sources, ..self }
+    }
+
+    /// Returns a source chain's recorded anchor. If there is none, finds it on the real chain, and records it.
+    async fn anchor(&self, chain: u64) -> Result<Anchor, ChainReadError> {
+        let search = |read: &CapturedRead| match read {
+            CapturedRead::Anchor(anchor) if anchor.chain == chain => Some(*anchor),
+            _ => None,
+        };
+        let recorded = self.reads.anchors.iter().find(|anchor| anchor.chain == chain).copied();
+        if let Some(anchor) = recorded.or_else(|| self.reads.captured.find(search)) {
+            return Ok(anchor);
+        }
+        let Some(source) = self.real_sources.get(&chain) else {
+            return Err(self.miss(format!("[[task.anchor]]\n{}", Anchor { chain, ..Anchor::default() }.table())));
+        };
+        let too_early = || ChainReadError::Unavailable(format!("chain {chain} began later: set the task's `time`"));
+        let header = source.anchor(self.time).await.map_err(unavailable)?.ok_or_else(too_early)?;
+        let anchor =
+            Anchor { chain, block: header.block.number, block_hash: Some(header.block.hash), time: header.timestamp };
+        self.reads.captured.add(CapturedRead::Anchor(anchor));
+        Ok(anchor)
     }
 
     /// Returns the real chain's header of a block.
@@ -62,7 +97,7 @@ impl RecordedChain {
         if let Some(logs) = self.reads.captured.find(search) {
             return Ok(logs);
         }
-        let LogQuery { address, topics0, from, to } = query.clone();
+        let LogQuery { address, topics0, from, to, .. } = query.clone();
         let logs = chain.logs(&LogFilter { address, topics0, from, to }).await.map_err(unavailable)?;
         self.reads.captured.add(CapturedRead::Logs(query, logs.clone()));
         Ok(logs)
@@ -95,8 +130,10 @@ fn answer(call: &Call) -> Result<Bytes, ChainReadError> {
 #[async_trait]
 impl ChainReader for RecordedChain {
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
-        let same =
-            |call: &Call| call.to == to && call.data.0 == data && call.block.unwrap_or(self.bound.number) == at.number;
+        let same = |call: &Call| {
+            let block = call.block.unwrap_or(self.bound.number);
+            call.chain == self.id && call.to == to && call.data.0 == data && block == at.number
+        };
         if let Some(call) = self.reads.calls.iter().find(|call| same(call)) {
             return answer(call);
         }
@@ -108,7 +145,7 @@ impl ChainReader for RecordedChain {
             return answer;
         }
         let block = (at.number != self.bound.number).then_some(at.number);
-        let call = Call { to, data: TextOrHex(data), block, returns: None, reverts: None };
+        let call = Call { chain: self.id, to, data: TextOrHex(data), block, returns: None, reverts: None };
         match &self.real {
             Some(chain) => self.real_call(chain.as_ref(), call, at.number).await,
             None => {
@@ -127,15 +164,16 @@ impl ChainReader for RecordedChain {
         _bound: BlockRef,
     ) -> Result<Vec<EventLog>, ChainReadError> {
         if let Some(chain) = &self.real
-            && self.reads.logs.is_empty()
+            && self.reads.logs.iter().all(|log| log.chain != self.id)
         {
-            let query = LogQuery { address, topics0: topics0.to_vec(), from, to };
+            let query = LogQuery { chain: self.id, address, topics0: topics0.to_vec(), from, to };
             return self.real_logs(chain.as_ref(), query).await;
         }
         // If no log is recorded, the contract emitted none, so an empty list is a valid reply.
         let wanted = |log: &&Log| {
             let topic = log.topics.first();
-            log.address == address
+            log.chain == self.id
+                && log.address == address
                 && (from..=to).contains(&log.block)
                 && (topics0.is_empty() || topic.is_some_and(|topic| topics0.contains(topic)))
         };
@@ -145,8 +183,8 @@ impl ChainReader for RecordedChain {
             topics: log.topics.clone(),
             data: log.data.0.clone(),
             block: self.block(log.block),
-            tx: synthetic_hash(log.block),
-            index,
+            tx: log.tx.unwrap_or_else(|| synthetic_hash(log.block)),
+            index: log.log_index.unwrap_or(index),
         };
         Ok(logs.map(event).collect())
     }
@@ -156,22 +194,23 @@ impl ChainReader for RecordedChain {
         if number == self.bound.number {
             return Ok(BlockHeader { block: self.bound, timestamp: self.time });
         }
-        match self.reads.headers.iter().find(|header| header.block == number) {
+        let same = |header: &Block| header.chain == self.id && header.block == number;
+        match self.reads.headers.iter().find(|header| same(header)) {
             Some(header) => Ok(BlockHeader { block: self.block(number), timestamp: header.time }),
             None => {
                 let search = |read: &CapturedRead| match read {
-                    CapturedRead::Header(header) if header.block == number => Some(header.time),
+                    CapturedRead::Header(header) if same(header) => Some(header.time),
                     _ => None,
                 };
                 let timestamp = match (self.reads.captured.find(search), &self.real) {
                     (Some(time), _) => time,
                     (None, Some(chain)) => {
                         let time = self.real_header(chain.as_ref(), number).await?.timestamp;
-                        self.reads.captured.add(CapturedRead::Header(Block { block: number, time }));
+                        self.reads.captured.add(CapturedRead::Header(Block { chain: self.id, block: number, time }));
                         time
                     }
                     (None, None) => {
-                        let entry = Block { block: number, time: 0 }.table();
+                        let entry = Block { chain: self.id, block: number, time: 0 }.table();
                         return Err(self.miss(format!("[[task.header]]\n{entry}")));
                     }
                 };
@@ -182,6 +221,19 @@ impl ChainReader for RecordedChain {
 
     async fn at_number(&self, number: u64, _bound: BlockRef) -> Result<BlockRef, ChainReadError> {
         Ok(self.block(number))
+    }
+
+    async fn source(
+        &self,
+        chain_id: u64,
+        _bound: BlockRef,
+    ) -> Result<(Arc<dyn ChainReader>, BlockRef), ChainReadError> {
+        let anchor = self.anchor(chain_id).await?;
+        let real = self.real_sources.get(&chain_id).map(|source| Arc::clone(source.chain()));
+        let recorded = Self::new(anchor.block_ref(), anchor.time, Arc::clone(&self.reads), real);
+        let reader: Arc<dyn ChainReader> =
+            Arc::new(Self { id: Some(chain_id), missed: Arc::clone(&self.missed), ..recorded });
+        Ok((reader, anchor.block_ref()))
     }
 }
 
@@ -230,5 +282,40 @@ block = 95
             assert!(matches!(chain.header(Some(90), bound).await, Err(ChainReadError::Unavailable(_))));
         }
         assert_eq!(chain.missed.take(), ["[[task.header]]\nblock = 90\ntime = 0\n"]);
+    }
+
+    #[tokio::test]
+    async fn a_source_chain_has_its_own_anchor_and_reads() {
+        let to = Address::repeat_byte(0x22);
+        let text = format!(
+            "[[task]]
+name = \"first\"
+block = 100
+event = {{ chain = 5, address = \"{to}\" }}
+anchor = [{{ chain = 5, block = 40, time = 7 }}]
+call = [
+    {{ to = \"{to}\", data = \"0x01\", returns = \"0x02\" }},
+    {{ chain = 5, to = \"{to}\", data = \"0x01\", returns = \"0x03\" }},
+]
+header = [{{ block = 30, time = 1 }}]
+log = [{{ chain = 5, address = \"{to}\", block = 35 }}]
+"
+        );
+        let tasks = parse(&text).unwrap();
+        let own = tasks.tasks[0].chain(None);
+        let (source, anchor) = own.source(5, own.bound).await.unwrap();
+        let (event, chain) = tasks.tasks[0].event_log().unwrap();
+        assert_eq!((event.block, chain, anchor.number), (anchor, Some(5), 40));
+        let call = Bytes::from_static(&[1]);
+        assert_eq!(own.call(to, call.clone(), own.bound).await.unwrap()[..], [2]);
+        assert_eq!(source.call(to, call, anchor).await.unwrap()[..], [3]);
+        assert_eq!(source.header(None, anchor).await.unwrap().timestamp, 7);
+        assert_eq!(source.logs(to, &[], 30, 40, anchor).await.unwrap().len(), 1);
+        assert!(own.logs(to, &[], 30, 40, own.bound).await.unwrap().is_empty());
+        assert!(source.header(Some(30), anchor).await.is_err());
+        assert!(own.source(6, own.bound).await.is_err());
+        let missed =
+            ["[[task.header]]\nchain = 5\nblock = 30\ntime = 0\n", "[[task.anchor]]\nchain = 6\nblock = 0\ntime = 0\n"];
+        assert_eq!(own.missed.take(), missed);
     }
 }

@@ -81,6 +81,14 @@ pub enum AuthorError {
     /// The endpoint given with `--rpc` does not respond.
     #[error("the endpoint of --rpc: {0}")]
     Endpoint(eigenshift_chain::Error),
+    /// An endpoint given with `--chain-rpc` does not respond.
+    #[error("an endpoint of --chain-rpc: {0}")]
+    ChainEndpoint(eigenshift_chain::Error),
+    /// An endpoint given with `--chain-rpc` serves a chain that the plugin's `avs.toml` does not list.
+    #[error(
+        "an endpoint of --chain-rpc serves chain {0}: add [[chain]] with this id to avs.toml, or use another endpoint"
+    )]
+    ChainNotListed(u64),
     /// The endpoint has no receipt for the transaction given with `--tx`: the transaction is pending, unknown, or on another chain.
     #[error(
         "transaction {tx} is not in a block of chain {chain_id}: if it is pending, wait until it is mined; otherwise check the hash and --rpc"
@@ -184,6 +192,8 @@ impl AuthorError {
             Self::TasksFailed(_) => "tasks-failed",
             Self::NotRecorded(_) => "not-recorded",
             Self::Endpoint(_) => "endpoint",
+            Self::ChainEndpoint(_) => "chain-rpc-failed",
+            Self::ChainNotListed(_) => "chain-rpc-not-listed",
             Self::TransactionNotMined { .. } => "transaction-not-mined",
             Self::TransactionReverted(_) | Self::NoMatchingEvent { .. } | Self::NoTaskSource => "no-matching-event",
             Self::EventFilters(error) => error.code(),

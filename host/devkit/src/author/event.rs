@@ -7,10 +7,14 @@ use toml_edit::{Array, Table, value};
 
 use super::bytes::TextOrHex;
 
-/// `[task.event]`: the event from which the plugin creates the task. It is in the task's reference block.
+/// `[task.event]`: the event from which the plugin creates the task. An event of the AVS's chain is in the task's reference block.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Event {
+    /// The id of a source chain. `None` for the AVS's chain.
+    pub chain: Option<u64>,
+    /// The event's block on the source chain. `None` for its anchor.
+    pub block: Option<u64>,
     #[serde(with = "eigenshift_config::text")]
     address: Address,
     #[serde(default, with = "eigenshift_config::text")]
@@ -26,7 +30,7 @@ pub(super) struct Event {
 
 impl Event {
     pub fn log(&self, block: BlockRef) -> EventLog {
-        let Self { address, topics, data, tx, log_index } = self.clone();
+        let Self { address, topics, data, tx, log_index, .. } = self.clone();
         EventLog { address, topics, data: data.0, block, tx, index: log_index }
     }
 

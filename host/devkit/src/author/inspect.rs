@@ -85,6 +85,9 @@ pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) 
         ),
         (Ok(()), None) => {}
     }
+    if let Err(error) = report.check_chain_events(manifest) {
+        println!("  source chains: the bundle is refused: {error}");
+    }
     let submits = report.exports.iter().any(|export| export.name.starts_with(SUBMISSION_INTERFACE));
     match manifest.batch {
         Some(batch) if submits => println!(

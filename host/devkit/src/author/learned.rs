@@ -6,12 +6,15 @@ use std::sync::{Mutex, PoisonError};
 use eigenshift_types::{Address, B256, EventLog};
 use toml_edit::{Array, Table, value};
 
+use super::anchor::Anchor;
 use super::exchange::Exchange;
 use super::tasks::{Block, Call};
 
 /// A plugin's query for event logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogQuery {
+    /// The id of a source chain. `None` for the AVS's chain.
+    pub chain: Option<u64>,
     pub address: Address,
     pub topics0: Vec<B256>,
     pub from: u64,
@@ -20,19 +23,30 @@ pub struct LogQuery {
 
 #[derive(Clone, Debug)]
 pub enum CapturedRead {
+    Anchor(Anchor),
     Call(Call),
     Header(Block),
     Logs(LogQuery, Vec<EventLog>),
     Http(Exchange),
 }
 
-fn log_table(log: &EventLog) -> Table {
+/// Begins the entry of a read: with the key `chain` for a source chain, and empty for the AVS's chain.
+pub fn chain_table(chain: Option<u64>) -> Table {
+    chain.map(|id| ("chain", number(id))).into_iter().collect()
+}
+
+fn log_table(chain: Option<u64>, log: &EventLog) -> Table {
     let topics: Array = log.topics.iter().map(ToString::to_string).collect();
-    let mut table = Table::new();
+    let mut table = chain_table(chain);
     table.insert("address", value(log.address.to_string()));
     table.insert("topics", value(topics));
     table.insert("data", value(log.data.to_string()));
     table.insert("block", number(log.block.number));
+    // These identify a source chain's event. Release 0.2 refuses the keys, so the events of the AVS's chain do not get them.
+    if chain.is_some() {
+        table.insert("tx", value(log.tx.to_string()));
+        table.insert("log-index", number(log.index.into()));
+    }
     table
 }
 
@@ -62,10 +76,13 @@ impl CapturedReads {
         let mut events = BTreeMap::new();
         for read in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             match read {
+                CapturedRead::Anchor(anchor) => entries.push(("anchor", anchor.table())),
                 CapturedRead::Call(call) => entries.push(("call", call.table())),
                 CapturedRead::Header(block) => entries.push(("header", block.table())),
-                CapturedRead::Logs(_, logs) => {
-                    events.extend(logs.iter().map(|log| ((log.block.number, log.index), log_table(log))));
+                CapturedRead::Logs(query, logs) => {
+                    for log in logs {
+                        events.insert((query.chain, log.block.number, log.index), log_table(query.chain, log));
+                    }
                 }
                 CapturedRead::Http(exchange) => entries.push(("http", exchange.table())),
             }

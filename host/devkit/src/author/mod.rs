@@ -2,8 +2,8 @@
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
 //!   `ruint` chooses the version of that crate for a project in Rust.
-//! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` and `exchange` read `tasks.toml`, and `record`
-//!   writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
+//! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks`, `anchor` and `exchange` read `tasks.toml`, and
+//!   `record` writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
 //!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
 //!   `observers` simulates the operators for a plugin that exports `observe`.
 //! - `capture` runs tasks against a real chain and real hosts before they are tested. `transaction` finds the events of a real
@@ -11,6 +11,7 @@
 //!   `verdict` prints the results.
 //! - `inspect` shows what a component may do. `lines` sets up the log. `error` has the errors with their codes.
 
+mod anchor;
 mod build;
 mod bytes;
 mod capture;

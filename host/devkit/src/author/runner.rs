@@ -22,6 +22,7 @@ use eigenshift_types::logic::{CallError, Observation, PeerResponse, ProcessError
 use eigenshift_types::{B256, Bytes, OperatorId};
 use tempfile::TempDir;
 
+use super::chain::LiveSources;
 use super::error::AuthorError;
 use super::event::Submission;
 use super::hosts::RecordedHosts;
@@ -291,6 +292,7 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
 pub struct DataSources {
     /// Serves chain reads that are not recorded.
     pub chain: Option<Arc<dyn Chain>>,
+    pub source_chains: LiveSources,
     pub hosts: Arc<RecordedHosts>,
 }
 
@@ -363,12 +365,12 @@ impl LoadedVersion {
             steps: Vec::new(),
             submission: None,
         };
-        let chain = Arc::new(recorded.chain(sources.chain.clone()));
+        let chain = Arc::new(recorded.chain(sources.chain.clone()).with_sources(sources.source_chains.clone()));
         hosts.begin(vec![Arc::clone(&recorded.reads)]);
         plugin.take_memory_peak();
         let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
-        let responses = match &recorded.event {
-            Some(event) => runner.answer_event(event.log(recorded.task.reference_block), reader).await,
+        let responses = match recorded.event_log() {
+            Some((log, source)) => runner.answer_event(log, source, reader).await,
             None => runner.responses(&recorded.task, reader).await,
         };
         let (result, why, crashed) = outcome(responses);
@@ -402,7 +404,8 @@ pub async fn test_version(
     if tasks.tasks.is_empty() && bundle.manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
-    let sources = DataSources { chain: None, hosts: Arc::new(RecordedHosts::new(&tasks.secrets, false)) };
+    let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, false));
+    let sources = DataSources { chain: None, source_chains: LiveSources::new(), hosts };
     let version = LoadedVersion::load(env, host, project, &bundle, tasks, sources).await?;
     let dropped_at_load = version.plugin.totals().log_lines_dropped;
     let manifest = bundle.manifest;

@@ -13,16 +13,17 @@ use eigenshift_plugin::SecretError;
 use eigenshift_plugin::manifest::{ConfigValue, Golden};
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::logic::{Signable, Task};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, Service};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, Service};
 use serde::Deserialize;
 use toml_edit::{Table, value};
 
+use super::anchor::Anchor;
 pub use super::bytes::{InvalidHex, TextOrHex};
 use super::chain::{RecordedChain, synthetic_hash};
 use super::error::AuthorError;
 use super::event::{Event, Submission};
 use super::exchange::Exchange;
-use super::learned::{CapturedReads, number};
+use super::learned::{CapturedReads, chain_table, number};
 use super::schema::Schema;
 use super::secrets::SecretValues;
 
@@ -63,6 +64,12 @@ pub enum TaskTableError {
     RequestOrEvent { task: String },
     #[error("{task:?} has [task.submission], which needs [task.event]")]
     SubmissionWithoutEvent { task: String },
+    #[error(
+        "the event of {task:?} has `block`, which needs `chain`: an event of the AVS's chain is in the task's block"
+    )]
+    EventBlockWithoutChain { task: String },
+    #[error("{task:?} has two anchors of chain {chain}: keep one of them")]
+    DuplicateAnchor { task: String, chain: u64 },
     #[error(transparent)]
     AvsId(#[from] InvalidId),
 }
@@ -70,10 +77,12 @@ pub enum TaskTableError {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Call {
+    /// The id of a source chain. `None` for the AVS's chain, as in [`Block`] and [`Log`].
+    pub chain: Option<u64>,
     #[serde(with = "eigenshift_config::text")]
     pub to: Address,
     pub data: TextOrHex,
-    /// `None` for the task's reference block.
+    /// `None` for the task's reference block, or for the source chain's anchor.
     pub block: Option<u64>,
     pub returns: Option<TextOrHex>,
     pub reverts: Option<TextOrHex>,
@@ -82,6 +91,7 @@ pub(super) struct Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Block {
+    pub chain: Option<u64>,
     pub block: u64,
     pub time: u64,
 }
@@ -89,7 +99,7 @@ pub(super) struct Block {
 impl Call {
     /// Converts the call to its entry in `tasks.toml`.
     pub fn table(&self) -> Table {
-        let mut table = Table::new();
+        let mut table = chain_table(self.chain);
         table.insert("to", value(self.to.to_string()));
         table.insert("data", value(self.data.0.to_string()));
         if let Some(block) = self.block {
@@ -107,13 +117,17 @@ impl Call {
 impl Block {
     /// Converts the block to its entry in `tasks.toml`.
     pub fn table(self) -> Table {
-        Table::from_iter([("block", number(self.block)), ("time", number(self.time))])
+        let mut table = chain_table(self.chain);
+        table.insert("block", number(self.block));
+        table.insert("time", number(self.time));
+        table
     }
 }
 
 #[derive(Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Log {
+    pub chain: Option<u64>,
     #[serde(with = "eigenshift_config::text")]
     pub address: Address,
     #[serde(default, with = "eigenshift_config::text")]
@@ -121,6 +135,11 @@ pub(super) struct Log {
     #[serde(default)]
     pub data: TextOrHex,
     pub block: u64,
+    /// `None` for a hash that is derived from the block's number.
+    #[serde(default, with = "eigenshift_config::text")]
+    pub tx: Option<B256>,
+    /// `None` for the event's position in the reply.
+    pub log_index: Option<u32>,
 }
 
 /// `[[task.response]]`: one response that the operator would sign.
@@ -182,6 +201,8 @@ struct TaskTable {
     chain_id: u64,
     #[serde(default, with = "eigenshift_config::text")]
     service_manager: Address,
+    #[serde(default, rename = "anchor")]
+    anchors: Vec<Anchor>,
     #[serde(default, rename = "call")]
     calls: Vec<Call>,
     #[serde(default, rename = "header")]
@@ -271,6 +292,19 @@ impl RecordedTask {
         self.event.is_some()
     }
 
+    /// Returns the task's event, and the id of its chain if that is a source chain.
+    pub(super) fn event_log(&self) -> Option<(EventLog, Option<u64>)> {
+        let event = self.event.as_ref()?;
+        let Some(chain) = event.chain else { return Some((event.log(self.task.reference_block), None)) };
+        let anchor = self.reads.anchors.iter().find(|anchor| anchor.chain == chain).map(Anchor::block_ref);
+        let block =
+            anchor.filter(|anchor| event.block.is_none_or(|number| number == anchor.number)).unwrap_or_else(|| {
+                let number = event.block.unwrap_or_default();
+                BlockRef { number, hash: synthetic_hash(number) }
+            });
+        Some((event.log(block), Some(chain)))
+    }
+
     /// Encodes a request that the file has as text. A task with a recorded result keeps its bytes, unless it is marked as `typed`.
     pub fn encode(&mut self, schema: &Schema) {
         let Some(text) = self.request_text.as_ref().filter(|_| self.is_typed || self.expected.is_none()) else {
@@ -330,6 +364,7 @@ pub(super) fn service(chain_id: u64, service_manager: Address) -> Result<Service
 /// The recorded replies of the chain and of HTTP hosts for one task.
 #[derive(Debug, Default)]
 pub(super) struct RecordedReads {
+    pub anchors: Vec<Anchor>,
     pub calls: Vec<Call>,
     pub headers: Vec<Block>,
     pub logs: Vec<Log>,
@@ -356,6 +391,13 @@ impl TaskTable {
         }
         if self.submission.is_some() && self.event.is_none() {
             return Err(TaskTableError::SubmissionWithoutEvent { task: name.clone() });
+        }
+        if self.event.as_ref().is_some_and(|event| event.block.is_some() && event.chain.is_none()) {
+            return Err(TaskTableError::EventBlockWithoutChain { task: name.clone() });
+        }
+        let mut chains = BTreeSet::new();
+        if let Some(anchor) = self.anchors.iter().find(|anchor| !chains.insert(anchor.chain)) {
+            return Err(TaskTableError::DuplicateAnchor { task: name.clone(), chain: anchor.chain });
         }
         if self.refused.is_some() && !self.responses.is_empty() {
             return Err(TaskTableError::ResponsesAndRefusal { task: name.clone() });
@@ -384,6 +426,7 @@ impl TryFrom<TaskTable> for RecordedTask {
             reference_time: table.time,
         };
         let reads = RecordedReads {
+            anchors: table.anchors,
             calls: table.calls,
             headers: table.headers,
             logs: table.logs,

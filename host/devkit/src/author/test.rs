@@ -37,6 +37,10 @@ pub struct TestArgs {
     /// without a block use the newest one.
     #[arg(long, value_name = "URL", requires = "live")]
     rpc: Option<RpcUrl>,
+    /// Like --rpc, for the source chain in avs.toml that has this endpoint's chain id. Repeat it for several. Without --rpc, each task
+    /// needs a `time`, which determines its anchor.
+    #[arg(long, value_name = "URL", requires = "live")]
+    chain_rpc: Vec<RpcUrl>,
     /// Send unrecorded HTTP requests. --record writes the responses to the file, without secrets.
     #[arg(long, requires = "live")]
     online: bool,
@@ -81,10 +85,16 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     let host = host(&env)?;
     let is_online = args.online || args.tx.is_some();
     let captured = match projects.first().zip(bundles.first()) {
-        Some((project, bundle)) if is_online || args.rpc.is_some() => {
+        Some((project, bundle)) if is_online || args.rpc.is_some() || !args.chain_rpc.is_empty() => {
             eprintln!("running {} with live data", project.component.display());
-            let rpc = args.rpc.as_ref();
-            let live = Live { rpc, is_online, tx: args.tx, service_manager: args.service_manager, secrets: &secrets };
+            let live = Live {
+                rpc: args.rpc.as_ref(),
+                chain_rpcs: &args.chain_rpc,
+                is_online,
+                tx: args.tx,
+                service_manager: args.service_manager,
+                secrets: &secrets,
+            };
             Some(capture(&env, &host, project, bundle, &path, original.clone(), &live).await?)
         }
         _ => None,

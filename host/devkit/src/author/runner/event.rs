@@ -1,11 +1,11 @@
 //! Takes an event through the callbacks in a cluster's order: trigger, observation, response and submission. All of them see the
-//! event's block.
+//! task's reference block.
 
 use std::sync::Arc;
 
 use eigenshift_plugin::ChainReader;
 use eigenshift_types::logic::{
-    ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Trigger, TriggerPlan,
+    CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Trigger, TriggerPlan,
 };
 use eigenshift_types::{B256, Bytes, EventLog};
 
@@ -26,12 +26,18 @@ fn no_task(message: String) -> ProcessError {
 }
 
 impl Runner<'_> {
+    /// `source` is the id of the event's chain, if that is a source chain.
     pub(super) async fn answer_event(
         &mut self,
         log: EventLog,
+        source: Option<u64>,
         chain: Arc<dyn ChainReader>,
     ) -> Result<Vec<Signable>, ProcessError> {
-        let task = self.create_task(log, Arc::clone(&chain)).await?;
+        let plan = match source {
+            Some(chain_id) => self.plan_chain_event(log, chain_id, Arc::clone(&chain)).await?,
+            None => self.plan_event(log, Arc::clone(&chain)).await?,
+        };
+        let task = self.create_task(plan)?;
         let items = self.responses(&task, Arc::clone(&chain)).await?;
         for Signable { payload, digest, .. } in &items {
             self.step("response", format!("{}; digest {digest}", self.schema.format_response(payload)));
@@ -47,7 +53,7 @@ impl Runner<'_> {
         Ok(items)
     }
 
-    async fn create_task(&mut self, log: EventLog, chain: Arc<dyn ChainReader>) -> Result<Task, ProcessError> {
+    async fn plan_event(&mut self, log: EventLog, chain: Arc<dyn ChainReader>) -> Result<TriggerPlan, ProcessError> {
         let plugin = self.plugin;
         let recorded = self.recorded;
         let service = &recorded.task.service;
@@ -60,7 +66,38 @@ impl Runner<'_> {
             return Err(no_task("the plugin's event filters do not select the event".to_owned()));
         }
         let trigger = Trigger::Event(log);
-        match self.call(plugin.on_trigger(service, block, &trigger, chain)).await? {
+        Ok(self.call(plugin.on_trigger(service, block, &trigger, chain)).await?)
+    }
+
+    async fn plan_chain_event(
+        &mut self,
+        log: EventLog,
+        chain_id: u64,
+        chain: Arc<dyn ChainReader>,
+    ) -> Result<TriggerPlan, ProcessError> {
+        let plugin = self.plugin;
+        let recorded = self.recorded;
+        let Task { service, reference_block, .. } = &recorded.task;
+        self.step("event", format!("of {} in block {} of chain {chain_id}", log.address, log.block.number));
+        if !is_selected(&plugin.manifest().chain_event_filters(chain_id), &log) {
+            return Err(no_task(format!("no [[trigger]] with chain = {chain_id} in avs.toml selects the event")));
+        }
+        let plan = self.call(plugin.on_chain_event(service, *reference_block, chain_id, &log, chain)).await?;
+        let is_allowed = match &plan {
+            TriggerPlan::Create(new) => new.index.is_none(),
+            TriggerPlan::Transact(_) => false,
+            TriggerPlan::Ignore(_) => true,
+        };
+        if !is_allowed {
+            let why = "on-chain-event must ignore the event, or create a task without an index";
+            return Err(CallError::BadOutput(why.to_owned()).into());
+        }
+        Ok(plan)
+    }
+
+    fn create_task(&mut self, plan: TriggerPlan) -> Result<Task, ProcessError> {
+        let recorded = self.recorded;
+        match plan {
             TriggerPlan::Create(new) => {
                 let index = new.index.unwrap_or(recorded.task.index);
                 self.step("trigger", format!("task {index}: {}", self.schema.format_request(&new.request)));

@@ -70,6 +70,12 @@ fn an_error_names_the_line() {
         ("request = \"EUR\"", "request = \"0x1\"", ["line 11", "two digits from 0 to f"]),
         ("key = \"0\"", "key = \"0\"\nother = 1", ["line 41", "other"]),
         ("request = \"EUR\"", "", ["line 9", "either `request` or [task.event]"]),
+        ("time = 12", "anchor = [{ chain = 5, block = 1 }, { chain = 5, block = 2 }]", ["line 9", "two anchors"]),
+        (
+            "request = \"EUR\"",
+            "event = { block = 1, address = \"0x2222222222222222222222222222222222222222\" }",
+            ["line 9", "needs `chain`"],
+        ),
         ("time = 12", "time = -1", ["line 13", "non-negative"]),
         ("time = 12", "refused = \"x\"", ["line 9", "keep one of them"]),
         ("feed = \"EUR/USD\"", "feed = [1]", ["line 3", "write text"]),
@@ -102,6 +108,7 @@ fn the_tasks_template_documents_exactly_the_supported_keys() {
     let sections = [
         keys::<TasksFile>(),
         keys::<TaskTable>(),
+        keys::<Anchor>(),
         keys::<Call>(),
         keys::<Block>(),
         keys::<Log>(),
