@@ -9,12 +9,13 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 8] = [
+const CONTRACTS: [&str; 9] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
     "host/sim/contracts",
     "plugins/hello-world/contracts",
+    "plugins/message-attestor/contracts",
     "plugins/onchain-squares/contracts",
     "plugins/onchain-weather/contracts",
     "testing/eigenlayer/contracts",
