@@ -34,6 +34,12 @@ impl EmbeddedChain {
         self.run(move |blockchain| blockchain.automine = automine).await
     }
 
+    /// Mines a block in which the unused address `to` gets the code and the storage of the contract `from`. A contract can
+    /// thus have the address that it has on a real chain.
+    pub async fn copy_contract(&self, from: Address, to: Address) -> Result<Header, Error> {
+        self.run(move |blockchain| blockchain.copy_contract(from, to)).await
+    }
+
     /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The first new block has none of the replaced
     /// transactions; they are mined again in the following blocks. Finalized blocks cannot be replaced: `depth` is at most
     /// [`EmbeddedOptions::finality_depth`].

@@ -76,6 +76,18 @@ impl Accounts {
         self.accounts.get(&address)?.at(at)?.as_ref()
     }
 
+    /// From `block` on, `to` has the code and the storage of `from`.
+    pub(crate) fn copy(&mut self, from: Address, to: Address, block: u64) {
+        let account = self.account(from, block).copied();
+        self.accounts.entry(to).or_default().set(block, account, 0);
+        let own = self.storage.iter().filter(|((address, _), _)| *address == from);
+        let slots: Vec<(U256, U256)> =
+            own.filter_map(|((_, slot), versions)| Some((*slot, *versions.at(block)?))).collect();
+        for (slot, value) in slots {
+            self.storage.entry((to, slot)).or_default().set(block, value, 0);
+        }
+    }
+
     /// Rolls back to the state after `block`.
     pub(crate) fn truncate(&mut self, block: u64) {
         self.accounts.values_mut().for_each(|versions| versions.truncate(block));

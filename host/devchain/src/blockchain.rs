@@ -305,6 +305,12 @@ impl Blockchain {
         header
     }
 
+    /// Mines a block in which the unused address `to` gets the code and the storage of the contract `from`.
+    pub fn copy_contract(&mut self, from: Address, to: Address) -> Header {
+        self.accounts.copy(from, to, self.blocks.head.block.number + 1);
+        self.mine()
+    }
+
     /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The replaced transactions return to the pool after the
     /// first new block.
     pub fn reorganise(&mut self, depth: u64) -> Result<Header, Error> {

@@ -10,7 +10,7 @@ use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_ledger::{Settings, State, Task};
 use eigenshift_node::local::loopback;
-use eigenshift_node::{AvsOptions, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
+use eigenshift_node::{AvsOptions, AvsSetup, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
 use eigenshift_plugin::Host;
 use eigenshift_types::{Address, Certificate, NodeId, Registry, Service, Stake};
 use tempfile::TempDir;
@@ -37,13 +37,17 @@ pub(crate) fn local_settings(registry: impl Into<Registry>) -> Settings {
 
 /// Starts an EVM in this process, and funds these accounts.
 pub(crate) fn embedded_chain(env: &Env, accounts: Vec<Address>) -> Result<EmbeddedChain, ChainError> {
-    let options = EmbeddedOptions {
+    EmbeddedChain::start(embedded_options(env, accounts), env)
+}
+
+/// Options for a chain that funds these accounts, and whose timestamps follow the wall clock.
+pub(crate) fn embedded_options(env: &Env, accounts: Vec<Address>) -> EmbeddedOptions {
+    EmbeddedOptions {
         block_interval: BLOCK_INTERVAL,
         funded: accounts,
         start_time: env.clock.unix_ms() / 1000,
         ..EmbeddedOptions::default()
-    };
-    EmbeddedChain::start(options, env)
+    }
 }
 
 /// What all operators of a cluster have in common.
@@ -77,6 +81,7 @@ struct Operator {
 pub struct LocalCluster {
     pub(crate) env: Env,
     pub(crate) chain: Arc<dyn Chain>,
+    source_chains: Vec<Arc<dyn Chain>>,
     operators: Vec<Operator>,
     directory: TempDir,
 }
@@ -93,7 +98,12 @@ impl LocalCluster {
     pub fn new(env: Env, chain: Arc<dyn Chain>) -> Result<Self, Error> {
         let directory = tempfile::Builder::new().prefix("eigenshift-").tempdir();
         let directory = directory.map_err(|error| file_error(&std::env::temp_dir(), error))?;
-        Ok(Self { env, chain, operators: Vec::new(), directory })
+        Ok(Self { env, chain, source_chains: Vec::new(), operators: Vec::new(), directory })
+    }
+
+    /// Gives the operators that start from now on a source chain.
+    pub(crate) fn add_source_chain(&mut self, chain: Arc<dyn Chain>) {
+        self.source_chains.push(chain);
     }
 
     /// Starts a node for each operator, and waits until all of them vote. The first operator bootstraps the cluster.
@@ -129,7 +139,8 @@ impl LocalCluster {
         let service = Service { avs, chain_id: self.chain.chain_id(), service_manager: spec.service_manager };
         let options = AvsOptions::new(service, join_mode, keys, Arc::clone(&self.chain), (spec.logic)());
         let options = AvsOptions { publishers: spec.settings.publishers.clone(), ..options };
-        let handle = node.add(options).await?;
+        let setup = self.source_chains.iter().cloned().fold(AvsSetup::from(options), AvsSetup::with_source_chain);
+        let handle = node.add(setup).await?;
         let url = node.http_url().to_owned();
         self.operators.push(Operator { id: handle.identity().node, account, running: Some((node, handle)) });
         Ok(url)

@@ -5,7 +5,7 @@ use std::io;
 use eigenshift_engine::RequestError;
 use eigenshift_env::files::FileError;
 use eigenshift_types::ids::InvalidId;
-use eigenshift_types::{Outcome, TaskIndex};
+use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::author::{AuthorError, InputError};
 use crate::cluster::STEP_TIMEOUT;
@@ -71,6 +71,14 @@ pub enum Error {
     // `eigenshift dev`.
     #[error("cannot serve the chain: {0}")]
     Listen(io::Error),
+    #[error("--source-contract names chain {0}, which avs.toml does not list under [[chain]]")]
+    UnlistedChain(u64),
+    #[error("avs.toml has no event trigger for chain {0}: write --source-contract {0}:ADDRESS=FILE")]
+    NoSourceAddress(u64),
+    #[error("two contracts have the address {address} on chain {chain}: write --source-contract {chain}:ADDRESS=FILE")]
+    SourceAddressTaken { chain: u64, address: Address },
+    #[error("chain {0} is new in avs.toml, or has another lag: restart `eigenshift dev`")]
+    SourceChainChanged(u64),
     #[error(transparent)]
     Input(#[from] InputError),
     #[error("standard input: {0}")]

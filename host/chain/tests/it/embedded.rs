@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use alloy_primitives::{B256, Bytes, keccak256};
+use alloy_primitives::{Address, B256, Bytes, keccak256};
+use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Error, SignedTransaction, TransactionRequest};
 use eigenshift_env::Env;
 use futures::future::join_all;
@@ -33,6 +34,21 @@ async fn past_blocks_can_be_read_while_new_ones_are_mined() {
         async move { assert_eq!(answer_at(chain, feed, hash).await, Ok(answer)) }
     });
     tokio::join!(writing, join_all(reads));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_contract_has_its_code_and_storage_from_its_block_on() {
+    let env = Env::real();
+    let chain = EmbeddedChain::start(on_demand(), &env).unwrap();
+    chain.set_automine(true).await.unwrap();
+    let owner = wallet(1);
+    let setup = Setup { chain: &chain, env: &env, wallet: &owner, timeout: Duration::from_secs(60) };
+    // The constructor stores 7 in slot 0, and the code returns that slot.
+    let original = setup.deploy(r#"{"bytecode": "0x60075f55675f545f5260205ff35f5260086018f3"}"#, &[]).await.unwrap();
+    let copy = Address::repeat_byte(9);
+    let header = chain.copy_contract(original, copy).await.unwrap();
+    assert_eq!(chain.call(copy, Bytes::new(), header.block.hash).await, Ok(B256::with_last_byte(7).into()));
+    assert_eq!(chain.call(copy, Bytes::new(), header.parent).await, Ok(Bytes::new()));
 }
 
 /// The contract wants 100,000 gas to be left, and uses none of it.

@@ -6,13 +6,14 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use alloy_sol_types::SolValue;
 use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest};
 use eigenshift_env::Env;
 use eigenshift_testing::process::{Finished, Running, alone, finish};
 use eigenshift_testing::{components, root};
-use eigenshift_types::{Address, U256, keccak256};
+use eigenshift_types::{Address, Bytes, U256, keccak256};
 
 use crate::author::{built, observing};
 use crate::program::eigenshift;
@@ -366,4 +367,44 @@ fn long_an_event_that_cannot_be_observed_fails_the_run_once_with_the_operators_r
         let errors: Vec<&str> = finished.err.lines().filter(|line| line.contains("event-without-task: ")).collect();
         assert!(matches!(errors.as_slice(), [only] if only.contains(reason)), "{finished:#?}");
     }
+}
+
+/// Returns the words of the first command in the manual's page on source chains that begins with this text.
+fn documented(start: &str) -> Vec<String> {
+    let page = std::fs::read_to_string(root().join("docs/several-chains.md")).unwrap();
+    let line = page.lines().find(|line| line.starts_with(start)).unwrap();
+    let components = components();
+    let locate = |word: &str| word.replace("plugins/target/components", components.to_str().unwrap());
+    line.split(' ').map(locate).collect()
+}
+
+#[test]
+fn the_recorded_message_of_the_example_is_attested() {
+    finish(&mut eigenshift(&root(), &documented("eigenshift plugin test ")[1..]), TIMEOUT).success();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_message_on_a_source_chain_is_attested_without_waiting_for_the_lag() {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    let log = workspace.path().join("log");
+    let mut command = eigenshift(&root(), &documented("eigenshift dev ")[1..]);
+    let mut dev = Dev { process: Running::start(command.args(["--tasks", "1"]), &log), log };
+    dev.wait(0, ") answers");
+    let said = dev.said();
+    assert!(said.contains("its clock runs 1198 s behind"), "{said}");
+
+    let env = Env::real();
+    let url = after(&said, "source chain 31338 at ").parse().unwrap();
+    let chain = EthereumChain::connect(&url, EthereumOptions::default(), &env).await.unwrap();
+    let outbox: Address = documented("cast send ")[2].parse().unwrap();
+    let send = [&keccak256("send(bytes)")[..4], &Bytes::from_static(b"hello").abi_encode()[..]].concat();
+    let wallet = anvil::development_wallet().unwrap();
+    let transaction = chain.prepare(&wallet, &TransactionRequest::call(outbox, send), 0, 0).await.unwrap();
+    assert!(send_and_wait(&chain, &env, &transaction, TIMEOUT).await.unwrap().success);
+
+    assert_eq!(dev.process.wait(TIMEOUT).and_then(|status| status.code()), Some(0), "{}", dev.said());
+    let said = dev.said();
+    assert!(said.contains("data 0x68656c6c6f") && said.contains("on chain) in"), "{said}");
 }

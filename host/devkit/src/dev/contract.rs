@@ -43,6 +43,10 @@ enum ArtifactError {
         "its constructor takes ({types}): write --argument for each of them, in order; {REGISTRY:?} stands for the address of the operator registry"
     )]
     ArgumentCount { types: String },
+    #[error(
+        "its constructor takes arguments: start without --source-contract, deploy it to the source chain's endpoint, and write its address into avs.toml"
+    )]
+    SourceConstructor,
     /// `position` starts at 1.
     #[error("argument {position}, {text:?}, is not of type {expected}")]
     ArgumentType { position: usize, text: String, expected: String },
@@ -145,6 +149,21 @@ impl Contract {
     pub fn read(path: &Path, given: &[String]) -> Result<Self, AuthorError> {
         let text = read_text(path, MAX_ARTIFACT_BYTES)?;
         Self::parse(&text, given).map_err(|why| AuthorError::Contract(file_error(path, why)))
+    }
+
+    /// Reads the compiler's JSON of a contract for a source chain, which has no registry. Returns the compiled code.
+    /// Blocks the thread.
+    pub fn read_source(path: &Path) -> Result<String, AuthorError> {
+        let text = read_text(path, MAX_ARTIFACT_BYTES)?;
+        Self::parse_source(&text).map_err(|why| AuthorError::Contract(file_error(path, why)))
+    }
+
+    fn parse_source(text: &str) -> Result<String, ArtifactError> {
+        match Self::parse(text, &[]) {
+            Ok(contract) if contract.arguments.is_empty() => Ok(contract.compiled),
+            Ok(_) | Err(ArtifactError::ArgumentCount { .. }) => Err(ArtifactError::SourceConstructor),
+            Err(error) => Err(error),
+        }
     }
 
     fn parse(text: &str, given: &[String]) -> Result<Self, ArtifactError> {
@@ -251,6 +270,14 @@ mod tests {
         ] {
             let message = parse(&constructor(types), given).unwrap_err().to_string();
             assert!(message.contains(why), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_source_contract_takes_no_arguments() {
+        assert!(Contract::parse_source(&constructor(&[])).is_ok());
+        for types in [&["address"][..], &["uint256"]] {
+            assert!(matches!(Contract::parse_source(&constructor(types)), Err(ArtifactError::SourceConstructor)));
         }
     }
 

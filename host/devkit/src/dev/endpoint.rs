@@ -1,4 +1,4 @@
-//! Serves the chain of `eigenshift dev` over JSON-RPC, on localhost only.
+//! Serves the chains of `eigenshift dev` over JSON-RPC, on localhost only.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{Error, note};
 
 /// The port of other development chains, which tools use by default.
-const PORT: u16 = 8545;
+pub const PORT: u16 = 8545;
 
 /// A transaction has up to 128 KiB, which is twice that size in hexadecimal.
 const MAX_REQUEST_BYTES: usize = 1024 * 1024;
@@ -30,12 +30,12 @@ async fn answer(State(chain): State<EmbeddedChain>, request: Bytes) -> impl Into
     (CORS_HEADERS, Json(chain.answer(&request).await))
 }
 
-/// Listens on the default port, or on a free one if that is taken. Serves until the process exits.
-pub async fn serve(env: &Env, chain: EmbeddedChain) -> Result<SocketAddr, Error> {
+/// Listens on `port`, or on a free one if that is taken. Serves until the process exits.
+pub async fn serve(env: &Env, chain: EmbeddedChain, port: u16) -> Result<SocketAddr, Error> {
     let at = |port| env.net.listen((Ipv4Addr::LOCALHOST, port).into());
-    let listener = match at(PORT).await {
+    let listener = match at(port).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            note(&format!("port {PORT} is in use"));
+            note(&format!("port {port} is in use"));
             at(0).await
         }
         listener => listener,

@@ -1,7 +1,7 @@
 //! `eigenshift dev`: run a plugin with some operators in this process, and replace it after each build.
 //!
 //! - `stage` has the chain, the operators and the plugin. `contract` reads the author's own contract. `endpoint` lets
-//!   wallets and other tools use the chain.
+//!   wallets and other tools use the chain. `source_chains` runs the chains that `avs.toml` lists.
 //! - `requests` gives the requests for tasks. `report` prints what happens in the cluster.
 //! - `questions` reports events and timers that get no task.
 //! - `watch` notices new builds.
@@ -11,6 +11,7 @@ mod endpoint;
 mod questions;
 mod report;
 mod requests;
+mod source_chains;
 mod stage;
 mod watch;
 
@@ -34,6 +35,7 @@ use contract::Contract;
 use questions::Reasons;
 use report::Report;
 use requests::Requests;
+use source_chains::{SourceChains, SourceContract};
 use stage::{LoadedPlugin, Stage, Target};
 use watch::{Stamp, Watch};
 
@@ -64,6 +66,10 @@ pub struct DevArgs {
     /// the address of the operator registry. [default: the registry, if the constructor takes one address]
     #[arg(long = "argument", value_name = "VALUE", allow_hyphen_values = true)]
     arguments: Vec<String>,
+    /// The compiler's JSON of a contract for the source chain with the id CHAIN. It is deployed at ADDRESS. Repeat the
+    /// option for several contracts. [default ADDRESS: that of the chain's first event trigger]
+    #[arg(long = "source-contract", value_name = "CHAIN[:ADDRESS]=FILE")]
+    source_contracts: Vec<SourceContract>,
     /// Answer the plugin's HTTP requests from tasks.toml, and send none.
     #[arg(long)]
     recorded: bool,
@@ -144,6 +150,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
         None if args.arguments.is_empty() => {}
         None => eprintln!("warning: --argument has no effect: name the contract with --contract"),
     }
+    let source_chains = SourceChains::read(&plugin.manifest, &args.source_contracts)?;
     secrets.warn_if_unlisted(&plugin.manifest);
     let prices = Prices::read(None)?;
     let target = match &contract {
@@ -165,7 +172,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let operators = args.operators;
     say(&format!("{name} {version} with {operators} operators; Ctrl-C stops"));
     let (stage, plugin) = tokio::select! {
-        started = Stage::start(plugin, &tasks, target, &args, SourceLocator::of(&project)) => started?,
+        started = Stage::start(plugin, &tasks, target, source_chains, &args, SourceLocator::of(&project)) => started?,
         () = &mut stop => return Ok(()),
     };
     let requests = match requests(&args, &mut tasks, &plugin, target) {

@@ -22,6 +22,7 @@ use eigenshift_types::{Address, B256, Bundle, Bytes, keccak256};
 use super::DevArgs;
 use super::contract::Contract;
 use super::endpoint;
+use super::source_chains::SourceChains;
 use crate::author::project::ProjectBundle;
 use crate::author::tasks::Tasks;
 use crate::author::{self, AuthorError, RecordedHosts, Schema};
@@ -73,6 +74,7 @@ pub struct Stage {
     grants: Grants,
     provided: TenantOptions,
     has_contract: bool,
+    source_chains: SourceChains,
     /// Folder for the key-value stores of the builds that this command loads for validation.
     scratch: tempfile::TempDir,
 }
@@ -83,6 +85,7 @@ impl Stage {
         plugin: ProjectBundle,
         tasks: &Tasks,
         target: Target<'_>,
+        source_chains: SourceChains,
         args: &DevArgs,
         sources: Option<Arc<dyn Sources>>,
     ) -> Result<(Self, LoadedPlugin), Error> {
@@ -96,8 +99,12 @@ impl Stage {
         let chain = embedded_chain(&env, accounts)?;
         // Automine speeds up the deployment.
         chain.set_automine(true).await?;
-        let endpoint = endpoint::serve(&env, chain.clone()).await?;
+        let endpoint = endpoint::serve(&env, chain.clone(), endpoint::PORT).await?;
         note(&format!("chain {} at http://{endpoint}", chain.chain_id()));
+        let mut cluster = LocalCluster::new(env.clone(), Arc::new(chain))?;
+        for source_chain in source_chains.start(&env, &owner).await? {
+            cluster.add_source_chain(Arc::new(source_chain));
+        }
         note(&format!("an account with ether: key 0x{DEVELOPMENT_KEY}"));
         let wants_http = plugin.manifest.imports.contains(&Import::Http);
         let roots = wants_http.then(|| Roots::for_plugin(AVS)).flatten();
@@ -110,8 +117,9 @@ impl Stage {
             grants: Grants { config: tasks.config.clone(), ..Grants::for_author(&plugin.manifest) },
             provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.for_host(), http, sources },
             has_contract: !matches!(target, Target::Cluster),
+            source_chains,
             scratch: tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?,
-            cluster: LocalCluster::new(env, Arc::new(chain))?,
+            cluster,
         };
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         note("loading the plugin");
@@ -210,6 +218,7 @@ impl Stage {
         if self.is_active(digest) {
             return Ok(());
         }
+        self.source_chains.check(&plugin.manifest)?;
         let node = self.node()?;
         let sequence = node.read(|state| state.activations);
         let signature = self.publisher.sign_hash(activation_hash(node.service(), digest, sequence))?;
