@@ -244,3 +244,17 @@ tests:
             exp_annotations:
               summary: "The release channel of x has been failing on a for an hour"
               description: "`eigenshift plugin list` shows why. The active plugin keeps running, but this node proposes no new release. For `source-unavailable`, check `channel`, `channel-credentials` and the network; for a code that begins with `release-`, contact the AVS's team."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_source_chain_waiting{avs="x",chain="10",instance="a"}'
+        values: 0 1x10
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftSourceChainWaits
+      - eval_time: 8m
+        alertname: EigenShiftSourceChainWaits
+        exp_alerts:
+          - exp_labels: {avs: "x", chain: "10", instance: "a"}
+            exp_annotations:
+              summary: "Questions and reads of chain 10 wait in x on a"
+              description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."

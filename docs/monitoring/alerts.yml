@@ -66,6 +66,12 @@ groups:
         annotations:
           summary: "The chain of {{ $labels.avs }} has had no new block for two minutes"
           description: Check the endpoint in `rpc`, and add a fallback endpoint.
+      - alert: EigenShiftSourceChainWaits
+        expr: eigenshift_source_chain_waiting == 1
+        for: 5m
+        annotations:
+          summary: "Questions and reads of chain {{ $labels.chain }} wait in {{ $labels.avs }} on {{ $labels.instance }}"
+          description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."
       - alert: EigenShiftEndpointFails
         expr: rate(eigenshift_rpc_failures_total[5m]) > 0.1 * rate(eigenshift_rpc_requests_total[5m])
         for: 5m

@@ -8,7 +8,7 @@ use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// The plugin's build inputs. They exclude its tests.
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 12] = [
     "plugins/price-oracle/Cargo.toml",
     "plugins/price-oracle/avs.toml",
     "plugins/price-oracle/src",
@@ -18,6 +18,7 @@ const SOURCES: [&str; 11] = [
     "sdk-guest/rust/Cargo.toml",
     "sdk-guest/rust/src",
     "wit/v0.1",
+    "wit/chains-v0.1",
     "wit/observation-v0.1",
     "wit/deps",
 ];

@@ -12,6 +12,7 @@
 //!   draws how costs grow with the number of operators. `peers` compares EigenShift with etcd.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
+//! - `openapi`: checks a real node against its OpenAPI documents.
 //! - `shipping`: runs the tests that need a real OCI registry.
 //! - `releases`: compares this checkout with earlier releases.
 //!
@@ -36,6 +37,7 @@ mod installed;
 mod languages;
 mod mcl;
 mod node;
+mod openapi;
 mod package;
 mod packaged;
 mod page;

@@ -61,6 +61,7 @@ const STAGES: &[Stage] = &[
     stage(Tier::Extended, "licences", checks::licences),
     stage(Tier::Extended, "sim", sim::stage),
     stage(Tier::Extended, "page", page::stage),
+    stage(Tier::Extended, "openapi", crate::openapi::stage),
     stage(Tier::Extended, "shipping", shipping::stage),
     stage(Tier::Extended, "long", |workspace| {
         Suite::build(workspace)?.run_group(Group::Long, |_| true, &Options::default())

@@ -38,6 +38,8 @@ pub enum Group {
     Go,
     /// Needs an OCI registry and an independent client.
     Shipping,
+    /// Needs schemathesis.
+    OpenApi,
 }
 
 impl Group {
@@ -60,6 +62,8 @@ impl Group {
             || test.starts_with("author::the_template_that_observes")
         {
             Some(Self::Languages)
+        } else if test.starts_with("openapi::") {
+            Some(Self::OpenApi)
         } else if test.starts_with("shipping::") {
             Some(Self::Shipping)
         } else {
@@ -248,6 +252,7 @@ mod tests {
             ("host/cli", "go::a_build_fails", Some(Group::Go)),
             ("host/node", "swap::go_replaces_rust", Some(Group::Go)),
             ("host/cli", "go::extra_long_a_thousand_tasks", Some(Group::ExtraLong)),
+            ("host/cli", "openapi::every_reply_conforms", Some(Group::OpenApi)),
             ("host/cli", "shipping::skopeo_pulls", Some(Group::Shipping)),
             ("host/node", "tasks::a_task_takes_as_long_as_it_must", None),
         ] {

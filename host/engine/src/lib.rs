@@ -10,6 +10,7 @@
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
 //! - `tasks`: the task lifecycle, by role: `create`, `respond`, `aggregate`, `submit` and `verify`. `queue` retries open questions,
 //!   `common` holds shared rules, and `runner` keeps one worker running for each of this node's duties.
+//! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
 //!   Includes the operator's [`spending`] limit.
 //! - `leader`: the commands that a leader proposes, Raft membership changes, leader and aggregator rotation, and the collection of voter
@@ -41,6 +42,7 @@
 //! The ledger's rules (`eigenshift-ledger`), replication (`eigenshift-consensus`), listeners (`eigenshift-api`), files
 //! and configuration (`eigenshift-node`).
 
+mod applications;
 pub mod avs;
 mod bundles;
 mod chain;
@@ -50,6 +52,7 @@ mod leader;
 pub mod logic;
 mod outbox;
 mod replication;
+pub mod results;
 mod rpc;
 pub mod settings;
 mod signing;
@@ -58,6 +61,7 @@ mod tasks;
 mod telemetry;
 mod util;
 
+pub use applications::ApplicationError;
 pub use avs::join::Urls;
 pub use avs::{AvsHandle, AvsOptions, HostServices};
 pub use chain::source_events::question_id as source_question_id;

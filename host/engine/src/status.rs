@@ -194,11 +194,12 @@ pub struct TaskStatus {
     pub times: Option<TaskTimes>,
 }
 
-pub(crate) const fn outcome_name(outcome: &Outcome) -> &'static str {
+pub(crate) fn outcome_name(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Finalized { .. } => "finalized",
         Outcome::Done => "done",
         Outcome::Expired => "expired",
+        Outcome::Failed { .. } if outcome.is_answered_elsewhere() => "answered",
         Outcome::Failed { .. } => "failed",
     }
 }

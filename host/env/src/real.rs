@@ -35,18 +35,6 @@ pub async fn termination() {
     }
 }
 
-/// Makes the process log SIGHUP instead of exiting. The signal is sent by logrotate, and when a terminal closes. Call this inside
-/// a runtime.
-pub fn ignore_hangups() -> io::Result<()> {
-    let mut hangups = signal(SignalKind::hangup())?;
-    tokio::spawn(async move {
-        while hangups.recv().await.is_some() {
-            tracing::info!("ignoring SIGHUP: there is no log file to reopen; SIGTERM stops the node");
-        }
-    });
-    Ok(())
-}
-
 /// The system's clocks. The monotonic time begins when the value is created.
 #[derive(Debug)]
 pub struct SystemClock(Instant);

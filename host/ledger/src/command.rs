@@ -540,7 +540,7 @@ pub struct EndTask {
     pub outcome: Outcome,
     /// As in [`Command::Close`].
     pub at: Option<BlockRef>,
-    /// Voters with their signatures over [`Claim::Unanswered`]. Required if the task expires or fails.
+    /// Voters with their signatures over [`Claim::ending`]. Required if the task expires or fails.
     pub approvals: Vec<(NodeId, NodeSignature)>,
 }
 
@@ -649,9 +649,17 @@ pub enum Claim<'a> {
         digest: B256,
         deadline_ms: u64,
     },
+    /// The voter's own chain endpoint and plugin report that the contract has the task's answer.
+    Answered(TaskId),
 }
 
 impl Claim<'_> {
+    /// The claim for a task that expires or fails. An approval of a failure does not allow calling the task answered.
+    #[must_use]
+    pub fn ending(task: TaskId, outcome: &Outcome) -> Self {
+        if outcome.is_answered_elsewhere() { Self::Answered(task) } else { Self::Unanswered(task) }
+    }
+
     /// The claim for new settings, with or without a new deadline.
     #[must_use]
     pub fn settings(settings: &Settings, deadline_ms: Option<u64>, revision: u64) -> Self {

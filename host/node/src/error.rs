@@ -59,6 +59,9 @@ pub enum NodeError {
     /// The admin listener is unencrypted, so only programs on the same machine may reach it.
     #[error("the admin listener must be on loopback, but {0} is not; use 127.0.0.1")]
     AdminOffLoopback(SocketAddr),
+    /// API keys would cross the network unencrypted.
+    #[error("the application listener needs TLS at {0}; set `tls-certificate` and `tls-key`, or use 127.0.0.1")]
+    ApplicationsOffLoopback(SocketAddr),
     /// The Raft store or the connections to other nodes could not be set up.
     #[error("consensus: {0}")]
     Consensus(#[from] eigenshift_consensus::Error),
@@ -249,6 +252,7 @@ impl NodeError {
             Self::OtherRecord => "other-record",
             Self::Listen { .. } => "listen",
             Self::AdminOffLoopback(_) => "admin-off-loopback",
+            Self::ApplicationsOffLoopback(_) => "applications-off-loopback",
             Self::Consensus(_) => "consensus",
             #[cfg(feature = "wasm")]
             Self::PluginHost(_) => "plugin-host",
@@ -319,6 +323,7 @@ impl NodeError {
             | Self::OtherRecord
             | Self::Listen { .. }
             | Self::AdminOffLoopback(_)
+            | Self::ApplicationsOffLoopback(_)
             | Self::Engine(_)
             | Self::NoSourceChain(_)
             | Self::Settings(_)
@@ -373,6 +378,7 @@ impl NodeError {
             | Self::OtherRecord
             | Self::Listen { .. }
             | Self::AdminOffLoopback(_)
+            | Self::ApplicationsOffLoopback(_)
             | Self::Consensus(_)
             | Self::Engine(_)
             | Self::Chain(_)

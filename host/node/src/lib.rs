@@ -77,6 +77,7 @@
 //! - [`identity`]: a node's persistent identity and memberships.
 //! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
 //!   requests that a plugin cannot decode. `load_failure` decides whether a version that does not load waits or is refused.
+//! - [`applications`]: the listener through which applications request tasks.
 //! - [`native`]: native Rust callbacks instead of a plugin.
 //! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
 //!
@@ -99,6 +100,7 @@
 //! The configuration file and the commands (`eigenshift`).
 #![warn(missing_docs)]
 
+pub mod applications;
 pub mod control;
 pub mod error;
 mod hosting;

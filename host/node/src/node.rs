@@ -230,8 +230,8 @@ pub(crate) struct Inner {
     /// Provides the options of AVSs that are added or resumed by name.
     pub source: OnceLock<Arc<dyn Source>>,
     pub stop: CancellationToken,
-    /// The accept loops of the public and the admin listener. They end when the listeners are closed.
-    listener_tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// The accept loops of the HTTP listeners. They end when the listeners are closed.
+    pub listener_tasks: Mutex<Vec<JoinHandle<()>>>,
     /// None once the node has stopped.
     pub open: Mutex<Option<OpenStore>>,
     admin: Option<SocketAddr>,

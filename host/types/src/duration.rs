@@ -1,6 +1,6 @@
 //! Durations in human-readable form: `90s`, `2h`.
 
-/// Formats milliseconds in the largest exact unit. Never uses days, which `avs.toml` and release 0.1 do not accept.
+/// Formats milliseconds in the largest exact unit. Never uses days, which release 0.1 and the `avs.toml` of 0.2 do not accept.
 #[must_use]
 pub fn text(ms: u64) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];

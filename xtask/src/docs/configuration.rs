@@ -14,6 +14,8 @@ use super::rust::{Source, cell, doc, kebab};
 pub const SOURCE: &str = "host/cli/src/config.rs";
 /// The source file that defines the section `[avs.cluster]`.
 const CLUSTER: &str = "host/cli/src/config/cluster.rs";
+/// The source file that defines the section `[applications]`.
+const APPLICATIONS: &str = "host/cli/src/config/applications.rs";
 
 const HEAD: &str = "\
 `eigenshift run` reads one TOML file: `eigenshift.toml` in the current folder, or the file that `--config` names. An unknown key
@@ -33,6 +35,7 @@ that it names.
 pub fn page(root: &Path) -> Result<String> {
     let mut items = Source::read(root, Path::new(SOURCE))?.items;
     items.extend(Source::read(root, Path::new(CLUSTER))?.items);
+    items.extend(Source::read(root, Path::new(APPLICATIONS))?.items);
     Ok(format!("# Configuration\n\n{HEAD}{}", sections(&items)?))
 }
 

@@ -78,8 +78,10 @@ fn need(schema: &Value, name: &str) -> Option<String> {
     if lists(schema) {
         return Some("required".to_owned());
     }
-    let case = schema["allOf"].as_array()?.iter().find(|case| lists(&case["then"]))?;
-    Some(format!("required with `type = {}`", case.pointer("/if/properties/type/const")?))
+    let cases = schema["allOf"].as_array()?.iter().filter(|case| lists(&case["then"]));
+    let types = cases.filter_map(|case| case.pointer("/if/properties/type/const"));
+    let types: Vec<String> = types.map(|kind| format!("`type = {kind}`")).collect();
+    (!types.is_empty()).then(|| format!("required with {}", types.join(" or ")))
 }
 
 fn format_default(default: Option<&Value>) -> String {
@@ -96,6 +98,9 @@ fn value(key: &Value) -> String {
         let number = |name: &str| key[name].as_u64().unwrap_or_default();
         (number(least), number(most))
     };
+    if let Some(kinds) = key["anyOf"].as_array() {
+        return kinds.iter().map(value).collect::<Vec<_>>().join("; or ");
+    }
     if let Some(choices) = key["enum"].as_array() {
         let choices: Vec<String> =
             choices.iter().map(|choice| format!("`{}`", choice.as_str().unwrap_or_default())).collect();
@@ -117,6 +122,9 @@ fn value(key: &Value) -> String {
             let most = grouped(bytes(most));
             let length = if least == most { most } else { format!("{least} to {most}") };
             format!("`0x` and {length} bytes")
+        }
+        (Value::String(_), pattern) if pattern.ends_with("|d)$") => {
+            "a duration with the unit `ms`, `s`, `m`, `h` or `d`".to_owned()
         }
         (Value::String(_), pattern) if pattern.starts_with("^[0-9]+(") => {
             "a duration with the unit `ms`, `s`, `m` or `h`".to_owned()

@@ -55,7 +55,7 @@ fn keys(text: &str, file: &str) -> BTreeSet<String> {
     all
 }
 
-/// The routes that the page about the HTTP API lists: `GET /healthz`.
+/// The routes that the route reference lists: `GET /healthz`.
 fn routes(text: &str) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     lines(text, |listener, line| {
@@ -103,7 +103,7 @@ pub fn of(root: &Path) -> Result<BTreeSet<String>> {
     let mut all = command_line(&read(root, "docs/reference/command-line.md")?);
     all.extend(keys(&read(root, "docs/reference/configuration.md")?, "eigenshift.toml"));
     all.extend(keys(&read(root, "docs/reference/avs-toml.md")?, "avs.toml"));
-    all.extend(routes(&read(root, "docs/http-api.md")?));
+    all.extend(routes(&read(root, "docs/reference/routes.md")?));
     lines(&read(root, "docs/reference/errors.md")?, |code, _| {
         all.insert(format!("code {code}"));
     });

@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod applications;
 mod author;
 mod changes;
 mod channels;
@@ -24,10 +25,12 @@ mod hosting;
 mod joining;
 mod keyless;
 mod keys;
+mod languages;
 mod libraries;
 mod machines;
 mod modules;
 mod nodes;
+mod openapi;
 mod operators;
 mod outbound_only;
 mod program;
@@ -37,3 +40,4 @@ mod recording;
 mod requests;
 mod service;
 mod shipping;
+mod source_chains;

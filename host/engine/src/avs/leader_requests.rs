@@ -292,6 +292,7 @@ impl AvsHandle {
             requests::APPROVE_REMOVAL => json(&self.joins.approve_removal(read(body)?).await.map_err(refused)?),
             requests::APPROVE_ACTIVATION => json(&activate::approve(&self.bundles, read(body)?).await?),
             requests::APPROVE_MINED => json(&planned::approve_mined(&self.ctx, &read(body)?).await?),
+            requests::APPROVE_ANSWERED => json(&self.endings.approve_answered(from, read(body)?).await?),
             requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
             requests::APPROVE_QUEUE => json(&self.queue.approve(from, &read(body)?).await?),
             requests::REJECTS => json(&(self.ctx.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
@@ -315,6 +316,7 @@ impl AvsHandle {
                 Ok(frame::canonical(&self.observing.give(from, &asked).await?).into())
             }
             requests::HEAD => json(&self.ctx.chain.heads().borrow().block.number),
+            requests::READS_SOURCE => json(&self.reads_source(read(body)?)),
             requests::TIME => json(&self.ctx.env.clock.unix_ms()),
             requests::ANSWER => json(&self.own_response_record(read(body)?)),
             requests::BUNDLE_PART => fetch::serve(self.bundles.store.as_deref(), body).await,

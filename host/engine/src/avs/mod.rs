@@ -4,6 +4,7 @@
 //! - this file: [`AvsHandle`].
 //! - `start`: constructs and wires up the AVS's components. `host`: resources that all AVSs on a host share.
 //! - `leader_requests`: requests that only the leader can serve, and other members' requests to this node.
+//! - `applications`: what the application listener asks of the AVS.
 //! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
@@ -13,6 +14,7 @@
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
+mod applications;
 mod host;
 pub mod join;
 mod join_limits;
@@ -41,12 +43,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{Instrument, Span};
 
+use crate::applications::intake::Intake;
 use crate::bundles::{Bundles, propose};
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::outbox::Funds;
 use crate::replication::ledger::{CommandError, Identity};
 use crate::replication::replica::Replica;
+use crate::results::reader::ResultReader;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::signing::evidence::EvidenceStore;
@@ -72,6 +76,8 @@ pub struct AvsHandle {
     replica: Replica,
     collector: Collector,
     creator: TaskCreator,
+    intake: Arc<Intake>,
+    results: Arc<ResultReader>,
     batcher: Arc<Batcher>,
     bundles: Arc<Bundles>,
     health: Arc<Health>,

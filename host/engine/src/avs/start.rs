@@ -16,6 +16,7 @@ use tracing::Span;
 use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
 use super::{AvsHandle, HostServices};
+use crate::applications::intake::Intake;
 use crate::bundles::shadow::{self, Shadows};
 use crate::bundles::trust::Trust;
 use crate::bundles::{Bundles, activate, disagreements};
@@ -31,6 +32,7 @@ use crate::outbox::spending::Spending;
 use crate::outbox::{Outbox, reorgs};
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
+use crate::results::reader::ResultReader;
 use crate::settings::Ballot;
 use crate::signing::bls_key::BlsKey;
 use crate::signing::evidence::{EvidenceError, EvidenceStore};
@@ -212,12 +214,15 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let keys = SigningKeys { registry: options.registry, bls: bls.clone(), guard };
     let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
+    let creator = TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone());
     let handle = AvsHandle {
         batcher: batcher.clone(),
         ctx: ctx.clone(),
         replica,
         collector: collector.clone(),
-        creator: TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone()),
+        intake: Arc::new(Intake::new(ctx.clone(), creator.clone())),
+        results: Arc::new(ResultReader::new(ctx.clone())),
+        creator,
         bundles: bundles.clone(),
         health: health.clone(),
         funds: outbox.funds.clone(),
@@ -277,6 +282,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised(runner, Runner::run);
     ctx.spawn_supervised(observing, ObservationService::run);
     ctx.spawn_supervised(ctx.clone(), prune::run);
+    ctx.spawn_supervised(handle.intake.clone(), Intake::run);
     ctx.spawn_supervised((outbox, reorg_signal.clone()), |(outbox, reorg_signal)| reorgs::run(outbox, reorg_signal));
     // Leadership. These loops keep state across terms, so they do not run as workers.
     let sources = triggers::TriggerSources {

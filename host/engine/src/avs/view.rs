@@ -118,6 +118,7 @@ impl AvsHandle {
         let head_age_ms = millis(self.health.own.lock().head_age(now));
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();
+        let source_chains = self.source_chains();
         self.read(|state| AvsStatus {
             service: ctx.service.clone(),
             node: ctx.identity.node,
@@ -146,6 +147,7 @@ impl AvsHandle {
             head_age_ms,
             signers,
             endpoints: ctx.chain.endpoints(),
+            source_chains,
             clock_error_ms: self.health.clocks.error(ctx.env.clock.as_ref()),
         })
     }

@@ -76,9 +76,10 @@ pub(crate) async fn propose_task_end(ctx: &AvsContext, mut command: Command) -> 
         && matches!(end.outcome, Outcome::Expired | Outcome::Failed { .. })
     {
         let id = (end.task, end.created_at);
-        let claim = Claim::Unanswered(id);
+        let claim = Claim::ending(id, &end.outcome);
+        let kind = if end.outcome.is_answered_elsewhere() { requests::APPROVE_ANSWERED } else { requests::APPROVE_END };
         let local = async { Ok::<_, RequestError>(sign(ctx, claim)) };
-        end.approvals = collect(ctx, claim, requests::APPROVE_END, &id, local).await?;
+        end.approvals = collect(ctx, claim, kind, &id, local).await?;
     }
     ctx.ledger.propose(&command).await.map(drop).map_err(RequestError::not_now)
 }

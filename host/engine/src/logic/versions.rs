@@ -148,6 +148,11 @@ pub trait BundleStore: Send + Sync + 'static {
         None
     }
 
+    /// Returns a source chain whose events create tasks under both `manifest` and the stored bundle `active`, but with another `lag`.
+    async fn changed_lag(&self, _manifest: &str, _active: B256) -> Option<u64> {
+        None
+    }
+
     /// Validates, compiles and test-runs an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure>;
 

@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 
 /// Asks the leader to create a task.
 pub(crate) const CREATE_TASK: &str = "trigger";
+/// Asks the leader to create a task for an application. Not supported before release 0.3.
+pub(crate) const APPLICATION_TASK: &str = "application-task";
 /// Asks the leader to rotate to the next leader or aggregator.
 pub(crate) const ROTATE: &str = "rotate";
 /// Asks the leader to add an operator to the cluster.
@@ -52,6 +54,8 @@ pub(crate) const JOIN_STATEMENT: &str = "join-statement";
 pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
 /// Asks a voter to approve that a task ends without a result. Requires ledger version 4.
 pub(crate) const APPROVE_END: &str = "approve-end";
+/// Asks a voter to confirm that the contract has a task's answer. Requires ledger version 4.
+pub(crate) const APPROVE_ANSWERED: &str = "approve-answered";
 /// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
 pub(crate) const OPPOSES: &str = "opposes";
 /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
@@ -109,6 +113,9 @@ pub(crate) enum RequestCode {
     MalformedBundle,
     /// A publisher that has since been removed proposed the same bundle. Raise `version` in its `avs.toml`.
     RevokedBundle,
+    /// The bundle changes the `lag` of a source chain whose events create tasks, which would skip or repeat events. Keep `lag`, or first
+    /// deploy a version without that chain's triggers.
+    ChangedLag,
     /// This node does not trust the bundle, and an approval does not change that. Add its publisher to `publishers`, or name the cluster's
     /// first bundle in `first-bundle`. Then approve it again.
     UntrustedBundle,
@@ -119,7 +126,7 @@ pub(crate) enum RequestCode {
 }
 
 impl RequestCode {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::NotNow,
         Self::NoLeader,
         Self::Stopping,
@@ -138,6 +145,7 @@ impl RequestCode {
         Self::NoBundles,
         Self::MalformedBundle,
         Self::RevokedBundle,
+        Self::ChangedLag,
         Self::UntrustedBundle,
         Self::UnknownBundle,
         Self::NoReason,
@@ -163,6 +171,7 @@ impl RequestCode {
             Self::NoBundles => "no-bundles",
             Self::MalformedBundle => "no-bundle",
             Self::RevokedBundle => "invalid-bundle",
+            Self::ChangedLag => "changed-lag",
             Self::UntrustedBundle => "untrusted-bundle",
             Self::UnknownBundle => "unknown-bundle",
             Self::NoReason => "unknown",
@@ -189,6 +198,7 @@ impl RequestCode {
             | Self::NoBundles
             | Self::MalformedBundle
             | Self::RevokedBundle
+            | Self::ChangedLag
             | Self::UntrustedBundle
             | Self::UnknownBundle
             | Self::NoReason => false,

@@ -498,7 +498,7 @@ fn check_end(
 ) -> Result<(), Refusal> {
     match (state.tasks.get(&index), outcome) {
         (Some(task), Outcome::Expired | Outcome::Failed { .. }) if state.version() >= 4 => {
-            check_approvals(state, Claim::Unanswered(task.id()), approvals)
+            check_approvals(state, Claim::ending(task.id(), outcome), approvals)
         }
         _ => Ok(()),
     }

@@ -9,6 +9,7 @@
 
 mod admin;
 mod answers;
+mod applications;
 mod approvals;
 mod assignment;
 mod backoff;
@@ -42,6 +43,7 @@ mod plans;
 mod reconfiguration;
 mod responses;
 mod retirement;
+mod schedules;
 mod shadows;
 mod signers;
 mod skipping_clock;

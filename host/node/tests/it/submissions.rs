@@ -5,7 +5,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, EthereumChain};
 use eigenshift_engine::{Timeouts, Triggered};
 use eigenshift_env::Env;
-use eigenshift_ledger::command::Intent;
+use eigenshift_ledger::command::{Claim, Intent};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Command, State};
 use eigenshift_testing::chain::anvil::{fast_anvil, reorganise_from};
@@ -223,5 +223,24 @@ async fn a_task_fails_when_the_chain_drops_its_event() {
     drop_from_chain(&chain, event).await;
     let (_, outcome) = cluster.ended(0).await;
     assert!(matches!(&outcome, Outcome::Failed { reason } if reason.contains("dropped the event")), "{outcome:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_approval_of_a_failure_does_not_end_a_task_as_answered() {
+    let cluster = Cluster::start(Plan { settings: |settings| settings.expiry = Expiry::Ms(600_000), ..submitting() }).await;
+    cluster.hold_answers();
+    let index = cluster.request("task", []).await;
+    let handle = cluster.handle(0);
+    let id = wait(handle, "the task", |state| state.tasks.get(&index).map(|task| task.id())).await;
+    let identity = handle.identity();
+    let key = eigenshift_node::identity::node_key(&cluster.env, &cluster.operators[0].directory).unwrap();
+    for (claim, is_accepted) in [(Claim::Unanswered(id), false), (Claim::Answered(id), true)] {
+        let mut command = handle.read(|state| Command::ending(state, id, Outcome::answered_elsewhere(), None));
+        let Command::EndTask(end) = &mut command else { panic!("expected ledger version 4") };
+        end.approvals = vec![(identity.node, key.sign(&claim.approval(identity.cluster, identity.epoch)))];
+        assert_eq!(handle.propose(&command).await.is_ok(), is_accepted, "{claim:?}");
+    }
+    cluster.release_answers();
     cluster.end().await;
 }

@@ -80,6 +80,13 @@ const GUESTS: &[Guest] = &[
         leftover: None,
     },
     Guest {
+        name: "message-attestor",
+        imports: &["chain", "chains", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "events"],
+        leftover: None,
+    },
+    Guest {
         name: "onchain-squares",
         imports: &["chain", "log"],
         unused: &[],
@@ -220,7 +227,9 @@ impl Guest {
 /// Returns the interfaces behind a name in a manifest's `imports`.
 fn interfaces(name: &str) -> Vec<String> {
     match name {
+        "chains" => vec!["eigenshift:chains/reader@0.1.0".to_owned()],
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
+        "events" => vec!["eigenshift:chains/events@0.1.0".to_owned()],
         "http" => ["outgoing-handler", "types"].map(|name| format!("wasi:http/{name}@0.2.12")).to_vec(),
         "observer" => vec!["eigenshift:observation/observer@0.1.0".to_owned()],
         PREVIEW1 => PREVIEW1_IMPORTS.map(|name| format!("wasi:{name}@0.2.12")).to_vec(),

@@ -24,6 +24,7 @@ use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::common::complaints::complain;
+use crate::tasks::common::slots::{counts_blocks, schedule_of};
 
 /// Maximum number of concurrent `observe` calls.
 const MAX_CONCURRENT_CALLS: usize = 64;
@@ -120,7 +121,10 @@ impl ObservationService {
             .try_acquire()
             .map_err(|_| RequestError::not_now("it is already running `observe` for 64 other tasks"))?;
         check_block(&*ctx.chain, query.reference_block, query.reference_time).await?;
-        if !matches!(query.trigger, TriggerId::Event { .. }) {
+        // The leader does not choose the block of an event or a block schedule, and operators check it before they sign.
+        let schedule = logic.source().and_then(|source| schedule_of(source, &query.trigger));
+        let is_block_slot = schedule.is_some_and(|(schedule, _)| counts_blocks(&schedule));
+        if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot {
             self.check_age(query.reference_block.number).await?;
         }
         let event_task = task_of_event(ctx, &query.trigger, query.reference_block, logic.as_ref()).await?;

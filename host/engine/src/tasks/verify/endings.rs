@@ -17,7 +17,7 @@ use crate::leader::approvals;
 use crate::logic::catch_panic;
 use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
-use crate::tasks::common::assess::is_past_deadline;
+use crate::tasks::common::assess::{is_answered, is_past_deadline};
 use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::errors::StepError;
 use crate::tasks::common::proofs::certificates;
@@ -57,15 +57,7 @@ impl EndingApprover {
     /// Approves ending a task if it has timed out, or if this node could not finish it either.
     pub async fn approve(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
         let ctx = &self.outbox.ctx;
-        let known = ctx.ledger.read(|state| {
-            let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
-            Some((task.clone(), state.settings.clone()?))
-        });
-        let (task, settings) = known.ok_or_else(|| {
-            RequestError::not_now(
-                "this node has no such unsettled task, or the caller is neither its aggregator nor the leader",
-            )
-        })?;
+        let (task, settings) = self.unsettled_task(from, id)?;
         let head = ctx.chain.heads().borrow().block.number;
         if !has_timed_out(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
@@ -74,6 +66,35 @@ impl EndingApprover {
             }
         }
         Ok(approvals::sign(ctx, Claim::Unanswered(id)))
+    }
+
+    /// Approves ending a task as answered if this node's own plugin and endpoint find the answer. No timeout replaces that.
+    pub async fn approve_answered(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
+        let ctx = &self.outbox.ctx;
+        let (task, settings) = self.unsettled_task(from, id)?;
+        let _check = self.checks.acquire().await;
+        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
+        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
+        let has_answer =
+            is_answered(logic.as_ref(), &ctx.task(&task.spec), head).await.map_err(RequestError::not_now)?;
+        // The second check refuses a task without valid certificates, whose index may be that of another answer.
+        if !has_answer || !self.cannot_finish(&task, &settings).await? {
+            return Err(RequestError::not_now("this node finds no answer to the task in the contract"));
+        }
+        Ok(approvals::sign(ctx, Claim::Answered(id)))
+    }
+
+    fn unsettled_task(&self, from: NodeId, id: TaskId) -> Result<(Task, Settings), RequestError> {
+        let ctx = &self.outbox.ctx;
+        let known = ctx.ledger.read(|state| {
+            let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
+            Some((task.clone(), state.settings.clone()?))
+        });
+        known.ok_or_else(|| {
+            RequestError::not_now(
+                "this node has no such unsettled task, or the caller is neither its aggregator nor the leader",
+            )
+        })
     }
 
     async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
