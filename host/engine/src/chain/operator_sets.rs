@@ -148,6 +148,12 @@ impl OperatorSets {
         Ok(TaskOperators { set, table_time: None })
     }
 
+    /// Drops the cached set of a block. An endpoint that is importing the next block can reply with that block's state, and a wrong set in
+    /// the cache would keep this operator from signing any attempt for the block's questions.
+    pub fn forget(&self, block: B256) {
+        self.by_location.lock().retain(|((_, known), _)| *known != block);
+    }
+
     /// Reads the operators of an operator table, and caches them. The operator set in the ledger cannot be used instead: the table's Merkle
     /// root commits to keys and weights, but not which operators they belong to.
     async fn read_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use eigenshift_chain::registry::set_stakes_calldata;
 use eigenshift_engine::answers::Answer;
+use eigenshift_node::local::setup;
 use eigenshift_testing::cluster::logic::{self, Probe, order};
-use eigenshift_testing::cluster::{Cluster, Plan, until};
-use eigenshift_types::Outcome;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until};
+use eigenshift_types::{Outcome, Stake};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_byzantine_failing_or_panicking_operator_stops_nobody() {
@@ -77,5 +79,19 @@ async fn an_operator_signs_only_digests_that_its_logic_derives_from_the_response
     until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
     let answer = handle.answers(index).await.remove(&handle.identity().node);
     assert!(matches!(&answer, Some(Answer::Missing { why }) if why.contains("does not derive")), "{answer:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_wrong_reply_about_the_stakes_does_not_keep_an_operator_from_signing() {
+    let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(2) }).await;
+    let follower = &cluster.operators[1 - cluster.leader().await];
+    let before = cluster.chain.head().await.unwrap().block.hash;
+    let raise = set_stakes_calldata(follower.keys.wallet.address(), &[(0, Stake::from(1_000_000))]);
+    setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner).send(cluster.registry.address(), raise).await.unwrap();
+    cluster.blocks(3).await;
+    follower.sight.misread(before);
+    let index = cluster.request("task", *b"x").await;
+    assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     cluster.end().await;
 }

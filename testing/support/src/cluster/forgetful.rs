@@ -45,6 +45,8 @@ struct Hidden {
     scans: u64,
     /// Replacement hashes for the blocks with these numbers.
     replaced: BTreeMap<u64, B256>,
+    /// The block whose state the first of equal contract reads returns, and the reads so far.
+    misread: Option<(B256, BTreeSet<(B256, Bytes)>)>,
 }
 
 /// What an endpoint refuses.
@@ -115,6 +117,17 @@ impl Sight {
             let hash = replaced.entry(number).or_default();
             *hash = keccak256(*hash);
         }
+    }
+
+    /// Makes each contract read return the state of `block` the first time. A repeated read is correct.
+    pub fn misread(&self, block: B256) {
+        self.0.lock().misread = Some((block, BTreeSet::new()));
+    }
+
+    fn block_to_read(&self, at: B256, data: &Bytes) -> B256 {
+        let mut hidden = self.0.lock();
+        let Some((block, reads)) = &mut hidden.misread else { return at };
+        if reads.insert((at, data.clone())) { *block } else { at }
     }
 
     pub fn lag(&self, blocks: u64) {
@@ -202,10 +215,12 @@ impl Chain for Forgetful {
     }
 
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        let at = self.sight.block_to_read(at, &data);
         self.chain.run_code(code, data, at).await
     }
 
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        let at = self.sight.block_to_read(at, &data);
         self.chain.call(to, data, at).await
     }
 

@@ -130,7 +130,11 @@ pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Res
     let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
     // An open task keeps its quorums when the settings change.
     let settings = Settings { quorums: spec.quorums.clone(), ..settings };
-    let own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    let mut own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    if own.set.digest != spec.set_digest {
+        ctx.operator_sets.forget(header.block.hash);
+        own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    }
     if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
         let table = |time: Option<u32>| time.map_or_else(String::new, |time| format!(" of table {time}"));
         let found = format!("{}{}", own.set.digest, table(own.table_time));

@@ -514,6 +514,12 @@ impl TaskCreator {
         let header = ctx.chain.header_by_hash(block.hash).await.map_err(TriggerError::chain)?;
         let header = header.ok_or_else(|| TriggerError::NotNow(format!("block {block} is not known")))?;
         let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(TriggerError::NotLeader)?;
+        if matches!(id, TriggerId::Event { .. })
+            && ctx.ledger.read(|state| state.tasks.values().any(|task| task.trigger == *id))
+        {
+            // The voters may have rejected the earlier task because of its operator set.
+            ctx.operator_sets.forget(block.hash);
+        }
         let operators = ctx.operator_sets.at(&settings, &header).await;
         let TaskOperators { set, table_time } = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
