@@ -61,7 +61,10 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "healthy".to_owned()));
     }
     for chain in &status.source_chains {
-        println!("source chain {} is at block {}, and is read with a lag of {} s", chain.id, chain.head, chain.lag_seconds);
+        println!(
+            "source chain {} is at block {}, and is read with a lag of {} s",
+            chain.id, chain.head, chain.lag_seconds
+        );
         if let Some(why) = &chain.waiting {
             println!("  WAITING: {why}");
         }

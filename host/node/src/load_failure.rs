@@ -122,7 +122,10 @@ mod tests {
     #[test]
     fn a_bundle_whose_source_chain_has_no_endpoint_waits_and_names_the_table() {
         let failure = BundleError::NoSourceChain(10).failure();
-        assert!(matches!(&failure, LoadFailure::Waiting(why) if why.contains("`[[avs.chain]]` with `id = 10`")), "{failure}");
+        assert!(
+            matches!(&failure, LoadFailure::Waiting(why) if why.contains("`[[avs.chain]]` with `id = 10`")),
+            "{failure}"
+        );
     }
 
     #[test]

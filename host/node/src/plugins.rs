@@ -375,7 +375,9 @@ impl BundleFiles {
         manifest.check_own_chain(self.service.chain_id).map_err(|error| load_failure(&error))?;
         let provision = self.provision.read().clone();
         let grants = provision.grants.declared_by(manifest);
-        self.host.check_manifest(&provision.tenant, bundle.manifest(), &grants).map_err(|error| load_failure(&error))?;
+        self.host
+            .check_manifest(&provision.tenant, bundle.manifest(), &grants)
+            .map_err(|error| load_failure(&error))?;
         provision.check_source_chains(manifest).map_err(|error| error.failure())
     }
 

@@ -163,8 +163,7 @@ impl Checker {
         let first = *next | kind;
         *next += u64::from(many);
         let owner = setup(chain, &cluster.env, &cluster.owner);
-        if let Err(error) = owner.send(contract, askManyCall { first, many }.abi_encode()).await
-        {
+        if let Err(error) = owner.send(contract, askManyCall { first, many }.abi_encode()).await {
             tracing::info!("no question: {error}");
         }
         first

@@ -74,7 +74,8 @@ impl Source {
     pub async fn start(seed: u64, nodes: u64, env: &Env, owner: &Wallet) -> Result<Self, Error> {
         let dice = Dice::new(seed ^ 0x50c4);
         // Several blocks in a second, as on Arbitrum, or fewer blocks than the AVS's chain has.
-        let block_interval = Duration::from_millis([400, 1000, 3000].get(dice.below(3) as usize).map_or(1000, |ms| *ms));
+        let block_interval =
+            Duration::from_millis([400, 1000, 3000].get(dice.below(3) as usize).map_or(1000, |ms| *ms));
         let options = EmbeddedOptions {
             chain_id: CHAIN_ID,
             block_interval,
@@ -87,7 +88,11 @@ impl Source {
         let finalized = seed % 5 == 2;
         let reorg_seconds = (block_interval * (MAX_REORG_BLOCKS as u32 + 1)).as_secs() + 2;
         // Finality alone protects against reorgs.
-        let lag = Duration::from_secs(if finalized { 1 + dice.below(reorg_seconds + 4) } else { reorg_seconds + dice.below(10) });
+        let lag = Duration::from_secs(if finalized {
+            1 + dice.below(reorg_seconds + 4)
+        } else {
+            reorg_seconds + dice.below(10)
+        });
         tracing::info!("a source chain with blocks every {block_interval:?}, lag {lag:?}, finalized {finalized}");
         let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), owner.clone())).collect();
         Ok(Self { chain, contract, lag, finalized, endpoints, anchors: Mutex::default(), dice })
@@ -110,7 +115,8 @@ impl Source {
     /// Reads the anchor of a task, as a plugin would.
     pub async fn read_anchor(&self, view: &SourceChain, request: &Request, time: u64) -> Result<(), CallError> {
         let anchor = view.anchor(time).await.map_err(|error| CallError::Unavailable(error.to_string()))?;
-        let Some(anchor) = anchor.map(|anchor| anchor.block).filter(|at| at.number >= request.createdBlock.into()) else {
+        let Some(anchor) = anchor.map(|anchor| anchor.block).filter(|at| at.number >= request.createdBlock.into())
+        else {
             fail("a task's reads include its event", format_args!("{request:?} is read at {anchor:?}"));
         };
         let known = *self.anchors.lock().entry(time).or_insert(anchor);

@@ -83,7 +83,8 @@ impl Avs for MessageAttestor {
     fn on_task_request(task: &Task<Message>, _chain: &Chain) -> Result<Vec<Attestation>, TaskError> {
         let message = &task.request;
         let topics = [Outbox::MessageSent::SIGNATURE_HASH];
-        let logs = chains::logs(message.sourceChain, message.outbox, &topics, message.sourceBlock, message.sourceBlock)?;
+        let logs =
+            chains::logs(message.sourceChain, message.outbox, &topics, message.sourceBlock, message.sourceBlock)?;
         if !logs.iter().any(|log| Message::from_event(message.sourceChain, log).as_ref() == Some(message)) {
             // `InvalidTask` could close the question for good, although the endpoint may be at fault.
             return Err(TaskError::Other("the source chain does not have this message".to_owned()));
@@ -125,8 +126,9 @@ impl ChainEvents for MessageAttestor {
         event: &EventLog,
         _chain: &Chain,
     ) -> Result<Plan<Message>, SourceError> {
-        let request = Message::from_event(chain_id, event)
-            .ok_or_else(|| SourceError::InvalidTrigger("the event does not have the fields of MessageSent".to_owned()))?;
+        let request = Message::from_event(chain_id, event).ok_or_else(|| {
+            SourceError::InvalidTrigger("the event does not have the fields of MessageSent".to_owned())
+        })?;
         Ok(Plan::Create { index: None, request, keys_expected: 1 })
     }
 }

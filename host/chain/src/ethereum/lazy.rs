@@ -219,7 +219,13 @@ mod tests {
             let real = Arc::clone(&real);
             let is_up = Arc::clone(&is_up);
             let wrong = wrong.clone();
-            move || std::future::ready(if is_up.load(Ordering::SeqCst) { Ok(Arc::clone(&real)) } else { Err(wrong.clone()) })
+            move || {
+                std::future::ready(if is_up.load(Ordering::SeqCst) {
+                    Ok(Arc::clone(&real))
+                } else {
+                    Err(wrong.clone())
+                })
+            }
         };
         let lazy = LazyChain::start(real.chain_id(), &env, connect);
         let mut heads = lazy.heads();

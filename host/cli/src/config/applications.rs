@@ -62,7 +62,8 @@ pub struct ClientConfig {
 
 /// The error omits the value, which may be the key itself.
 fn key_hash<'de, D: Deserializer<'de>>(deserializer: D) -> Result<B256, D::Error> {
-    let to_error = |_| de::Error::custom("write the key's SHA-256 as 64 hexadecimal digits, as `eigenshift keys api` prints it");
+    let to_error =
+        |_| de::Error::custom("write the key's SHA-256 as 64 hexadecimal digits, as `eigenshift keys api` prints it");
     String::deserialize(deserializer)?.parse::<B256>().map_err(to_error)
 }
 
@@ -96,7 +97,8 @@ impl ApplicationsConfig {
         let certificate = read_bounded(certificate_file, MAX_PEM_BYTES)?;
         let key = read_private(key_file, MAX_PEM_BYTES)?;
         let tls = Tls::from_pem(&certificate, &key);
-        tls.map(Some).map_err(|error| file_error(certificate_file, format_args!("with {}: {error}", key_file.display())))
+        tls.map(Some)
+            .map_err(|error| file_error(certificate_file, format_args!("with {}: {error}", key_file.display())))
     }
 
     /// Returns the errors in the listener's keys. `is_taken` is whether another listener has its address.
@@ -133,7 +135,9 @@ impl ClientConfig {
             found.push("avs: name at least one AVS, or delete this client".to_owned());
         }
         if let Some(unknown) = self.avs.iter().find(|id| !avss.contains(id)) {
-            found.push(format!("avs: there is no [[avs]] section with the id {unknown}; correct the name, or remove it"));
+            found.push(format!(
+                "avs: there is no [[avs]] section with the id {unknown}; correct the name, or remove it"
+            ));
         }
         if self.requests_per_minute.is_some_and(|rate| !REQUESTS_PER_MINUTE.contains(&rate)) {
             found.push("requests-per-minute: give 1 to 1000000".to_owned());
@@ -174,7 +178,10 @@ mod tests {
             (format!("{shop}{}", client("shop", "cd", ORACLE)), "(name): two clients are called \"shop\""),
             (format!("{shop}{}", client("bank", "ab", ORACLE)), "(key-sha256): the client \"shop\" has the same key"),
             (format!("{shop}{}", client("a b", "cd", ORACLE)), "(name): write 1 to 64"),
-            (format!("{shop}{}", client("bank", "cd", "\"other\"")), "(avs): there is no [[avs]] section with the id other"),
+            (
+                format!("{shop}{}", client("bank", "cd", "\"other\"")),
+                "(avs): there is no [[avs]] section with the id other",
+            ),
             (format!("{shop}{}", client("bank", "cd", "")), "(avs): name at least one AVS"),
             (format!("{shop}requests-per-minute = 0"), "(requests-per-minute): give 1 to"),
             (format!("{LISTEN}{}", client("shop", "s3cr3t", ORACLE)), "key-sha256): write the key's SHA-256"),

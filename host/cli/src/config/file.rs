@@ -75,7 +75,8 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
         resolve(&mut avs.component);
         avs.secrets.values_mut().for_each(resolve);
         let source_chains = avs.chains.iter_mut().map(|chain| &mut chain.rpc);
-        let endpoints = avs.source_rpc.iter_mut().chain([&mut avs.rpc]).chain(source_chains).flat_map(|list| &mut list.0);
+        let endpoints =
+            avs.source_rpc.iter_mut().chain([&mut avs.rpc]).chain(source_chains).flat_map(|list| &mut list.0);
         endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
         let passwords =
             [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password, &mut avs.signing_password];

@@ -109,7 +109,9 @@ fn chain_error(avs: &AvsConfig, position: usize, id: u64) -> Option<ConfigError>
     } else if avs.chains.iter().take(position).any(|other| other.id == id) {
         Some(format!("id: another [[avs.chain]] has the id {id}; list all endpoints of a chain in one `rpc`"))
     } else if position >= MAX_SOURCE_CHAINS {
-        Some(format!("id: an AVS has at most {MAX_SOURCE_CHAINS} source chains; delete those that its plugin does not use"))
+        Some(format!(
+            "id: an AVS has at most {MAX_SOURCE_CHAINS} source chains; delete those that its plugin does not use"
+        ))
     } else {
         None
     }

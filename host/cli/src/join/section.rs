@@ -191,7 +191,8 @@ fn source_chains(flags: &[String]) -> Result<ArrayOfTables, JoinError> {
     let mut urls: BTreeMap<i64, Vec<&str>> = BTreeMap::new();
     for flag in flags {
         let pair = flag.split_once('=').and_then(|(id, url)| Some((id.parse::<i64>().ok().filter(|id| *id > 0)?, url)));
-        let (id, url) = pair.ok_or_else(|| flags_error("--chain-rpc: write the chain's id, = and the endpoint's URL"))?;
+        let (id, url) =
+            pair.ok_or_else(|| flags_error("--chain-rpc: write the chain's id, = and the endpoint's URL"))?;
         urls.entry(id).or_default().push(url);
     }
     let mut tables = ArrayOfTables::new();

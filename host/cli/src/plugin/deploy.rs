@@ -114,12 +114,15 @@ fn print_needed_upgrades(manifest: &Manifest, status: &AvsStatus) {
             "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
         );
     }
-    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), crate::settings::members_before_release_0_3(status)) {
+    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), crate::settings::members_before_release_0_3(status))
+    {
         println!("releases before 0.3 refuse a plugin with {what}; ask the operators to upgrade node {old}");
     }
     let has_chain_events = manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::ChainEvent { .. }));
     if has_chain_events && status.settings.as_ref().is_some_and(|settings| settings.ledger_version < 4) {
-        println!("events of other chains need ledger version 4, so this version waits for `eigenshift cluster upgrade`");
+        println!(
+            "events of other chains need ledger version 4, so this version waits for `eigenshift cluster upgrade`"
+        );
     }
 }
 

@@ -203,7 +203,8 @@ impl Report {
                 printed.ended.insert(*index);
                 printed.open.remove(index);
                 printed.tasks += 1;
-                let is_answered = matches!(outcome, Outcome::Done | Outcome::Finalized { .. }) || outcome.is_answered_elsewhere();
+                let is_answered =
+                    matches!(outcome, Outcome::Done | Outcome::Finalized { .. }) || outcome.is_answered_elsewhere();
                 let signers = stage.cluster.signers(state, task);
                 let operators = stage.cluster.size();
                 let (_, schema) = self.build(task.spec.bundle_digest);
@@ -248,7 +249,9 @@ fn outcome_text(
             return "EXPIRED: the result was not on chain in time".to_owned();
         }
         Outcome::Expired => return "EXPIRED: not enough operators gave the same response in time".to_owned(),
-        Outcome::Failed { .. } if outcome.is_answered_elsewhere() => return "answered on chain by somebody else".to_owned(),
+        Outcome::Failed { .. } if outcome.is_answered_elsewhere() => {
+            return "answered on chain by somebody else".to_owned();
+        }
         Outcome::Failed { reason } => return format!("FAILED: {reason}"),
     };
     let answers = task.certificates.iter();

@@ -144,7 +144,8 @@ mod tests {
     use super::*;
 
     const MANIFEST: &str = include_str!("../../../../plugins/message-attestor/avs.toml");
-    const OUTBOX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../plugins/message-attestor/contracts/out/Outbox.json");
+    const OUTBOX: &str =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../plugins/message-attestor/contracts/out/Outbox.json");
 
     fn read(locations: &[&str]) -> Result<SourceChains, Error> {
         let contract = |location: &&str| format!("{location}={OUTBOX}").parse().unwrap();

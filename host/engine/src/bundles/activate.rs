@@ -159,7 +159,8 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
     };
     let is_held = |digest: &B256| local.loaded.contains(digest) && local.waiting.contains_key(digest);
-    let is_candidate = |digest: &B256| !awaits_shadow_verdict(digest) && !is_held(digest) && !is_revoked(state, *digest);
+    let is_candidate =
+        |digest: &B256| !awaits_shadow_verdict(digest) && !is_held(digest) && !is_revoked(state, *digest);
     let candidates = || proposed(state).into_iter().filter(is_candidate);
     let ready = candidates().find(|digest| rules::is_ready(state, *digest, set));
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of

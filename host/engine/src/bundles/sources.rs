@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn source_events_need_ledger_version_4_and_the_lag_of_the_active_bundle() {
-        let of = |lags: &[(u64, u64)]| -> Lags { lags.iter().map(|&(id, lag)| (id, Duration::from_secs(lag))).collect() };
+        let of =
+            |lags: &[(u64, u64)]| -> Lags { lags.iter().map(|&(id, lag)| (id, Duration::from_secs(lag))).collect() };
         for (new, active, version, expected) in [
             (of(&[]), of(&[]), 2, None),
             (of(&[(1, 60)]), of(&[]), 3, Some(Obstacle::OldLedger)),

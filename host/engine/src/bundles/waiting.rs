@@ -55,7 +55,8 @@ impl Waiting {
 
     /// Replaces the bundles that are loaded but held back, each with its reason.
     pub(super) fn hold(&mut self, reasons: BTreeMap<B256, String>) {
-        self.held = reasons.into_iter().map(|(digest, why)| (digest, Wait { asks: None, missing: Some(why) })).collect();
+        self.held =
+            reasons.into_iter().map(|(digest, why)| (digest, Wait { asks: None, missing: Some(why) })).collect();
     }
 
     pub(super) fn retry_all(&mut self) {

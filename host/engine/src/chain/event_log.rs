@@ -46,13 +46,7 @@ impl Default for Pager {
 
 impl Pager {
     /// Reads the first page of events from `from` through block `to`, which must not precede `from` and must be [readable](Feed::readable).
-    pub async fn read(
-        &mut self,
-        chain: &dyn Chain,
-        feed: &Feed,
-        from: Position,
-        to: u64,
-    ) -> Result<Page, Error> {
+    pub async fn read(&mut self, chain: &dyn Chain, feed: &Feed, from: Position, to: u64) -> Result<Page, Error> {
         loop {
             let last_block = to.min(from.block.saturating_add(self.span - 1));
             let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);

@@ -128,7 +128,10 @@ impl SourceReader {
                 None => {
                     let due = due_time(source, log.block).await?;
                     if due <= low.timestamp || due > last.timestamp {
-                        return Err(Error::Unavailable(format!("a reorg has replaced blocks of chain {}", source.id())));
+                        return Err(Error::Unavailable(format!(
+                            "a reorg has replaced blocks of chain {}",
+                            source.id()
+                        )));
                     }
                     match current.filter(|current| due <= current.timestamp) {
                         Some(current) => current.block,

@@ -26,9 +26,9 @@ use async_trait::async_trait;
 use eigenshift_chain::source::SourceChain;
 use eigenshift_config::Cron;
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
-    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
-    Trigger, TriggerPlan, Usage,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings,
+    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
+    TransactionError, Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId};
 use futures::FutureExt;

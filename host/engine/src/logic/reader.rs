@@ -38,7 +38,8 @@ impl Reader {
     /// Returns the header of an ancestor of `bound`. A lookup by number returns only canonical blocks, so `bound` must be
     /// canonical, too.
     async fn ancestor(&self, number: u64, bound: BlockRef) -> Result<eigenshift_chain::Header, ChainReadError> {
-        let found = self.chain.header_by_number(number).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?;
+        let found =
+            self.chain.header_by_number(number).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?;
         if !self.chain.is_canonical(bound).await.map_err(read_error)? {
             return Err(ChainReadError::UnknownBlock);
         }
@@ -71,7 +72,9 @@ impl ChainReader for Reader {
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
         let header = match number.filter(|number| *number != bound.number) {
             Some(number) => self.ancestor(number, bound).await?,
-            None => self.chain.header_by_hash(bound.hash).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?,
+            None => {
+                self.chain.header_by_hash(bound.hash).await.map_err(read_error)?.ok_or(ChainReadError::UnknownBlock)?
+            }
         };
         Ok(BlockHeader { block: header.block, timestamp: header.timestamp })
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::Chain;
+use eigenshift_chain::source::SourceChain;
 use eigenshift_env::Clock;
 use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings, PeerResponse,
-    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
-    Trigger, TriggerPlan, Usage,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings,
+    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
+    TransactionError, Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, U256};
 use tokio::sync::Semaphore;

@@ -228,7 +228,8 @@ async fn a_task_fails_when_the_chain_drops_its_event() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_approval_of_a_failure_does_not_end_a_task_as_answered() {
-    let cluster = Cluster::start(Plan { settings: |settings| settings.expiry = Expiry::Ms(600_000), ..submitting() }).await;
+    let cluster =
+        Cluster::start(Plan { settings: |settings| settings.expiry = Expiry::Ms(600_000), ..submitting() }).await;
     cluster.hold_answers();
     let index = cluster.request("task", []).await;
     let handle = cluster.handle(0);

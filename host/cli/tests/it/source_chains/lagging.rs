@@ -29,11 +29,11 @@ impl LaggingEndpoint {
     pub async fn to(chain: EthereumChain) -> Self {
         let proxy = Arc::new(Proxy { chain, blocks_behind: AtomicU64::new(0), head: AtomicU64::new(0) });
         let served = Arc::clone(&proxy);
-        let script = move |method: &str, parameters: &Value| {
-            match block_in_place(|| Handle::current().block_on(served.reply(method, parameters.clone()))) {
-                Ok(result) => Reply::Result(result),
-                Err(error) => Reply::Error(json!({ "code": -32000, "message": error.to_string() })),
-            }
+        let script = move |method: &str, parameters: &Value| match block_in_place(|| {
+            Handle::current().block_on(served.reply(method, parameters.clone()))
+        }) {
+            Ok(result) => Reply::Result(result),
+            Err(error) => Reply::Error(json!({ "code": -32000, "message": error.to_string() })),
         };
         Self { url: format!("http://{}", serve(None, script).await), proxy }
     }

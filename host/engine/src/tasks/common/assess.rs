@@ -4,8 +4,8 @@
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
 use eigenshift_types::BlockRef;
+use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
 
 use crate::chain::event_log::OVERLAP;
 use crate::chain::feed::Event;

@@ -25,7 +25,9 @@ fn source_feeds(ctx: &AvsContext, logic: &dyn Callbacks) -> Vec<Feed> {
         return Vec::new();
     };
     let chains = logic.source_chains().iter();
-    chains.map(|chain| Feed { source: Some(Arc::clone(chain)), filters: source.chain_event_filters(chain.id()) }).collect()
+    chains
+        .map(|chain| Feed { source: Some(Arc::clone(chain)), filters: source.chain_event_filters(chain.id()) })
+        .collect()
 }
 
 /// The feed of one chain, if it has filters. `chain_id` is none for the AVS's own chain.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_ledger::State;
+use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_types::B256;
 use eigenshift_types::logic::{Blame, CallError};
 
@@ -178,7 +178,8 @@ impl Events {
         let has_more = !self.unread.is_empty() || self.read(ctx, &feed).await?;
         let delay = self.create_tasks(ctx, creator).await;
         let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), |event| event.id.position);
-        self.queue.note_read(self.chain_id, self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
+        self.queue
+            .note_read(self.chain_id, self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
         self.backoff = Backoff::new(&ctx.timeouts);
         Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
     }
