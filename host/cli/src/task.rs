@@ -115,7 +115,7 @@ pub(crate) enum TaskError {
     #[error("give the index of a task, or a result file with --rpc URL and --threshold PERCENT")]
     NoIndex,
     #[error("{code}: {0}", code = .0.code())]
-    File(ResultFileError),
+    File(Box<ResultFileError>),
 }
 
 /// Why a certificate does not verify against the operators on chain.
@@ -307,7 +307,7 @@ fn print_results(certificates: &[Certificate], schema: &Schema) {
 async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     if let Some(rpc) = &args.file.rpc {
         let verified = file::verify(&args.task, rpc, args.avs.avs.as_deref(), &args.file).await;
-        return verified.map_err(|error| TaskError::File(error).into());
+        return verified.map_err(|error| TaskError::File(Box::new(error)).into());
     }
     let index = args.task.to_str().and_then(|text| text.trim().parse().ok());
     verify_on_node(&args.avs, index.ok_or(TaskError::NoIndex)?).await

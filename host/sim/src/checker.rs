@@ -148,7 +148,8 @@ impl Checker {
     /// Asks `many` questions in one transaction, with the bits of `kind` set in their numbers. Returns the first number.
     /// If there is a source chain, most questions are asked there.
     pub async fn ask(&self, kind: u64, many: u32) -> u64 {
-        let is_elsewhere = self.cluster.source.as_ref().is_some_and(|source| !source.dice.once_in(4));
+        let is_elsewhere =
+            self.cluster.source.as_ref().is_some_and(|source| source.is_only_trigger || !source.dice.once_in(4));
         self.ask_on(if is_elsewhere { kind | ELSEWHERE } else { kind }, many).await
     }
 

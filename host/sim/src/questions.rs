@@ -251,6 +251,9 @@ impl TaskSource for Answerer {
     }
 
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
+        if self.source.as_ref().is_some_and(|(source, _)| source.is_only_trigger) {
+            return Ok(Vec::new());
+        }
         Ok(vec![EventFilter { address: self.contract, topics0: vec![Asked::SIGNATURE_HASH] }])
     }
 

@@ -61,6 +61,8 @@ pub struct Source {
     /// Above the age of any block that a reorg replaces.
     pub lag: Duration,
     finalized: bool,
+    /// Whether all questions are asked here, and the logic has no other trigger.
+    pub is_only_trigger: bool,
     /// One for each operator.
     endpoints: Vec<Endpoint>,
     /// The anchor that the logic has read for each reference time.
@@ -71,7 +73,7 @@ pub struct Source {
 
 impl Source {
     /// Starts the chain, and deploys its contract. Call it right after starting the AVS's chain, so that their clocks agree.
-    pub async fn start(seed: u64, nodes: u64, env: &Env, owner: &Wallet) -> Result<Self, Error> {
+    pub async fn start(seed: u64, nodes: u64, is_attacked: bool, env: &Env, owner: &Wallet) -> Result<Self, Error> {
         let dice = Dice::new(seed ^ 0x50c4);
         // Several blocks in a second, as on Arbitrum, or fewer blocks than the AVS's chain has.
         let block_interval =
@@ -95,7 +97,8 @@ impl Source {
         });
         tracing::info!("a source chain with blocks every {block_interval:?}, lag {lag:?}, finalized {finalized}");
         let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), owner.clone())).collect();
-        Ok(Self { chain, contract, lag, finalized, endpoints, anchors: Mutex::default(), dice })
+        let is_only_trigger = is_attacked && seed.is_multiple_of(3);
+        Ok(Self { chain, contract, lag, finalized, is_only_trigger, endpoints, anchors: Mutex::default(), dice })
     }
 
     fn endpoint(&self, operator: u64) -> &Endpoint {

@@ -33,7 +33,12 @@ contract Inbox {
     error AlreadyAttested(bytes32 id);
     /// @notice Too little stake has signed the attestation.
     error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
+    /// @notice The attestation relies on stakes that may have been withdrawn since.
+    error StakesTooOld(uint32 referenceBlock);
 
+    /// @notice Maximum age of an attestation's stakes, in blocks: a week on Ethereum. Keep it above the cluster's
+    /// `deadline`, and below the time that operators need to withdraw.
+    uint256 public constant MAX_STAKE_AGE = 50_400;
     /// @notice The part of the stake that must sign an attestation, in percent.
     uint256 public constant THRESHOLD_PERCENTAGE = 66;
 
@@ -76,6 +81,7 @@ contract Inbox {
     }
 
     function _checkSignatures(bytes32 signedDigest, uint32 referenceBlock, bytes calldata proof) private {
+        if (block.number > referenceBlock + MAX_STAKE_AGE) revert StakesTooOld(referenceBlock);
         (uint96[] memory signed, uint96[] memory total) =
             registry.checkCertificate(signedDigest, hex"00", referenceBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) {

@@ -113,6 +113,14 @@ impl SourceChain {
         Ok(self.horizon_of(&self.newest(time).await?).min(time))
     }
 
+    /// Keeps [`SourceChain::status`] accurate for the next minute after `time`. Nothing else polls the finalized block.
+    pub async fn refresh(&self, time: u64) {
+        if self.finalized {
+            // A failure shows in the status, as a finalized block that is too old.
+            drop(self.horizon(time.saturating_add(60)).await);
+        }
+    }
+
     /// The state of the chain, for a timestamp of the AVS's chain. Sends no request.
     #[must_use]
     pub fn status(&self, time: u64) -> SourceStatus {

@@ -11,7 +11,7 @@ use eigenshift_types::logic::EventFilter;
 use parking_lot::Mutex;
 
 use super::feed::{Event, Feed, read_logs};
-use super::source_events::{self, SourceReader, is_of_chain};
+use super::source_events::{self, SourceReader};
 
 /// Maximum number of blocks in one query.
 const MAX_SPAN_BLOCKS: u64 = 500;
@@ -121,7 +121,7 @@ impl EventFinder {
         now: Duration,
     ) -> Result<Option<Event>, Error> {
         let mut outcome = Ok(None);
-        for feed in feeds.iter().filter(|feed| is_of_chain(id.position.log_index, feed.chain_id())) {
+        for feed in feeds.iter().filter(|feed| feed.may_have(id)) {
             let found = match &feed.source {
                 Some(source) => source_events::find(chain, source, &feed.filters, id).await,
                 None => self.find_log(chain, &feed.filters, id, now).await.map(|log| log.map(Event::of_own_chain)),

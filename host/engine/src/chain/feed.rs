@@ -47,6 +47,11 @@ impl Feed {
         self.source.as_ref().map(|source| source.id())
     }
 
+    /// Whether a question can be an event of this feed's chain.
+    pub fn may_have(&self, id: &QuestionId) -> bool {
+        source_events::is_of_chain(id.position.log_index, self.chain_id())
+    }
+
     pub const fn is_empty(&self) -> bool {
         self.filters.is_empty()
     }

@@ -67,9 +67,8 @@ async fn logs_between(
     before: &Header,
     last: &Header,
 ) -> Result<Vec<EventLog>, Error> {
-    let Some(end) = source.anchor(last.timestamp).await?.map(|anchor| anchor.block.number) else {
-        return Ok(Vec::new());
-    };
+    let Some(anchor) = source.anchor(last.timestamp).await? else { return Ok(Vec::new()) };
+    let end = anchor.block.number;
     let mut from = source.anchor(before.timestamp).await?.map_or(0, |anchor| anchor.block.number.saturating_add(1));
     let mut to = end;
     let mut logs = Vec::new();
@@ -84,6 +83,10 @@ async fn logs_between(
                 to = end;
             }
         }
+    }
+    // After a failover, the endpoint may lack the anchor. It then returns the events that it has, without an error.
+    if !source.chain().is_canonical(anchor.block).await? {
+        return Err(Error::UnknownBlock(anchor.block.hash));
     }
     Ok(logs)
 }

@@ -300,8 +300,11 @@ impl Cluster {
             ..EmbeddedOptions::default()
         };
         let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
+        let is_attacked = matches!(kind, Kind::Attacked(Attack { is_honest: false, .. }));
         let source = match has_source_chain {
-            true => Some(Arc::new(set_up("the source chain", Source::start(seed, nodes, &env, &owner)).await)),
+            true => {
+                Some(Arc::new(set_up("the source chain", Source::start(seed, nodes, is_attacked, &env, &owner)).await))
+            }
             false => None,
         };
         let by_owner = setup(&chain, &env, &owner);

@@ -82,7 +82,7 @@ impl Source {
         let from = DEVELOPMENT_ACCOUNTS[0];
         let next_nonce = quantity(&self.rpc("eth_getTransactionCount", json!([from, "latest"])).await).unwrap();
         for (message, nonce) in messages.iter().zip(next_nonce..) {
-            let data = Bytes::from(sendCall { message: message.clone().into() }.abi_encode());
+            let data = Bytes::from(sendCall { message: message.clone().into_bytes().into() }.abi_encode());
             // With a fixed gas price, a transaction that is sent again has the same hash.
             let transaction = json!({
                 "from": from,

@@ -165,7 +165,8 @@ pub(crate) async fn task_of_event(
     }
     let source =
         logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
-    let feeds = feeds_of(ctx, logic).await.map_err(call_failed)?;
+    let mut feeds = feeds_of(ctx, logic).await.map_err(call_failed)?;
+    feeds.retain(|feed| feed.source.is_none() || !feed.is_empty());
     let event = ctx.events.find(&*ctx.chain, &feeds, &id, ctx.now()).await.map_err(NoResponse::later)?;
     let event =
         event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;

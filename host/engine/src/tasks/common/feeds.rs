@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use eigenshift_chain::source::SourceChain;
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use futures::future::join_all;
@@ -68,14 +69,18 @@ pub(crate) async fn plan_event(source: &dyn TaskSource, event: &Event) -> Result
     plan_trigger(source, event.id.block(), &Trigger::Event(event.log.clone()), event.chain_id).await
 }
 
-/// The source chains whose events the active logic subscribes to. None while that logic is not loaded.
-fn subscribed_sources(ctx: &AvsContext) -> Option<BTreeSet<u64>> {
-    let feeds = source_feeds(ctx, ctx.active_logic()?.as_ref());
-    Some(feeds.iter().filter(|feed| !feed.is_empty()).filter_map(Feed::chain_id).collect())
+/// A source chain of the active logic.
+pub(crate) fn source_chain(ctx: &AvsContext, chain_id: u64) -> Option<Arc<SourceChain>> {
+    ctx.active_logic()?.source_chains().iter().find(|chain| chain.id() == chain_id).cloned()
 }
 
-/// Runs `work` for each source chain whose events the active logic subscribes to, concurrently, so that no chain waits for another. When
-/// that set of chains changes, cancels all work and starts again.
+/// The ids of the active logic's source chains. None while that logic is not loaded.
+fn source_ids(ctx: &AvsContext) -> Option<BTreeSet<u64>> {
+    Some(ctx.active_logic()?.source_chains().iter().map(|chain| chain.id()).collect())
+}
+
+/// Runs `work` for each source chain of the active logic, concurrently, so that no chain waits for another. When that set of chains
+/// changes, cancels all work and starts again.
 pub(crate) async fn for_each_source<W: Future<Output = ()>>(ctx: &AvsContext, work: impl Fn(u64) -> W) {
     let mut changes = ctx.ledger.changes();
     let mut sources = BTreeSet::new();
@@ -83,7 +88,7 @@ pub(crate) async fn for_each_source<W: Future<Output = ()>>(ctx: &AvsContext, wo
         let change = async {
             loop {
                 changes.mark_unchanged();
-                match subscribed_sources(ctx) {
+                match source_ids(ctx) {
                     Some(current) if current != sources => return Some(current),
                     Some(_) => changes.changed().await.ok()?,
                     None => {}

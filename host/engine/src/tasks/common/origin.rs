@@ -19,8 +19,9 @@ use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
 use parking_lot::Mutex;
 
+use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
-use crate::context::blocks::confirmed_number;
+use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::health::Health;
 use crate::logic::{Callbacks, Schedule, TaskSource, catch_panic};
 use crate::rpc::requests;
@@ -178,7 +179,46 @@ impl OriginChecker {
         if !self.is_deep_enough(block.number).await? {
             return Err(NoResponse::Unconfirmed("the task's event is not confirmed yet".to_owned()));
         }
-        self.check_request(task, logic).await
+        match self.check_request(task, logic).await {
+            Err(NoResponse::Later(why, _)) if self.is_beyond_source(task, logic).await => {
+                Err(NoResponse::Unconfirmed(why))
+            }
+            checked => checked,
+        }
+    }
+
+    /// Whether a task claims an event of a source chain whose anchor neither this node nor most voters know. An honest leader needed that
+    /// anchor to find the event. Without this check, it could fill the queue with forged events while the chain is halted.
+    async fn is_beyond_source(&self, task: &Task, logic: &dyn Callbacks) -> bool {
+        let TriggerId::Event { log_index, .. } = task.trigger else { return false };
+        let time = task.spec.reference_time;
+        for chain in logic.source_chains().iter().filter(|chain| is_of_chain(log_index, Some(chain.id()))) {
+            if chain.horizon(time).await.is_ok_and(|horizon| horizon < time)
+                && !self.health.majority_reads_source(chain.id(), time).await
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Checks that a cron task does not read a block from long before its slot. Endpoints may have pruned that block's state, so the task
+    /// would expire without an accusation, and use up the slot. This check needs only headers.
+    pub(crate) async fn check_cron_block(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let ctx = &self.ctx;
+        let slot = logic.source().and_then(|source| schedule_of(source, &task.trigger));
+        let Some((Schedule::Cron { .. }, start_ms)) = slot else { return Ok(()) };
+        let margin = ctx.setting(|settings| settings.reference_lag).saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
+        let later = ctx.chain.header_by_number(task.spec.reference_block.number.saturating_add(margin)).await;
+        let head_time = ctx.chain.heads().borrow().timestamp;
+        // A development chain's clock may be far behind, so the chain must also have reached the slot's time.
+        let is_before_slot = |time: u64| time.saturating_mul(1000).saturating_add(MAX_EARLY_MS) < start_ms;
+        match later.map_err(NoResponse::later)? {
+            Some(later) if is_before_slot(later.timestamp) && !is_before_slot(head_time) => {
+                Err(NoResponse::invalid("the task's reference block is much older than its slot"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether this node has verified that `task` matches its event.
@@ -238,7 +278,7 @@ impl OriginChecker {
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
         }
-        let why = if ignores_trigger_kind(source, block, &trigger, &own).await? {
+        let why = if ignores_trigger_kind(logic, source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
         } else if matches!(own, Ok(TriggerPlan::Transact(_)))
             || self.is_numbered_by_contract(logic, source, block).await?
@@ -434,6 +474,7 @@ fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
 /// Whether the plugin ignores this kind of trigger regardless of content, and gets its tasks from timers or events instead. `own` is what
 /// this node's plugin returned for `trigger`.
 async fn ignores_trigger_kind(
+    logic: &dyn Callbacks,
     source: &dyn TaskSource,
     block: BlockRef,
     trigger: &Trigger,
@@ -449,7 +490,11 @@ async fn ignores_trigger_kind(
     if !matches!(plan(source, block, &other).await?, Ok(TriggerPlan::Ignore(_))) {
         return Ok(false);
     }
-    Ok(first_timer(source).is_some() || !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty())
+    let has_source_events =
+        logic.source_chains().iter().any(|chain| !source.chain_event_filters(chain.id()).is_empty());
+    Ok(has_source_events
+        || first_timer(source).is_some()
+        || !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty())
 }
 
 #[cfg(test)]

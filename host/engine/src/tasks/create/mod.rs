@@ -8,14 +8,14 @@
 pub(crate) mod gather;
 pub(crate) mod planned;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::{Error, revert};
 use eigenshift_ledger::command::{Cause, Command, CreateTask, HealthIssue};
-use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 
 use crate::chain::operator_sets::{self, TaskOperators};
+use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::health::{ChainRead, Health};
@@ -184,8 +185,8 @@ pub(crate) struct TaskCreator {
     pub causes: Arc<RecentTriggers>,
     /// The term in which this node leads, provided that no event or timer is waiting for capacity. Otherwise none.
     idle_term: watch::Sender<Option<u64>>,
-    /// The source chains that have an event which is waiting for capacity.
-    waiting_sources: Arc<Mutex<BTreeSet<u64>>>,
+    /// For each chain, the position of the event that is waiting for capacity. The key is none for the AVS's own chain.
+    waiting_events: Arc<Mutex<BTreeMap<Option<u64>, Position>>>,
     /// Whether the last task that this node created came from a request.
     last_was_request: Arc<AtomicBool>,
     /// Whether capacity for one task is reserved for the retry of a question (a contract event) in the [queue](crate::tasks::queue).
@@ -258,7 +259,7 @@ impl TaskCreator {
             fresh_head: Arc::default(),
             causes: Arc::default(),
             idle_term: watch::Sender::new(None),
-            waiting_sources: Arc::default(),
+            waiting_events: Arc::default(),
             last_was_request: Arc::default(),
             reserved: Arc::default(),
         }
@@ -268,10 +269,18 @@ impl TaskCreator {
         self.idle_term.send_if_modified(|idle_term| std::mem::replace(idle_term, term) != term);
     }
 
-    pub(crate) fn set_source_waiting(&self, chain_id: u64, is_waiting: bool) {
-        let mut sources = self.waiting_sources.lock();
-        sources.remove(&chain_id);
-        sources.extend(is_waiting.then_some(chain_id));
+    pub(crate) fn set_waiting_event(&self, chain_id: Option<u64>, position: Option<Position>) {
+        let mut events = self.waiting_events.lock();
+        events.remove(&chain_id);
+        events.extend(position.map(|position| (chain_id, position)));
+    }
+
+    /// Whether an older event of another chain is waiting for capacity. It goes first, or the voters would take it for withheld.
+    fn is_behind_other_chain(&self, id: &QuestionId) -> bool {
+        let is_older = |(chain_id, position): (&Option<u64>, &Position)| {
+            *position < id.position && !is_of_chain(id.position.log_index, *chain_id)
+        };
+        self.waiting_events.lock().iter().any(is_older)
     }
 
     /// Whether a manual request must let an event or timer go first. Any member may send requests, so while events or timers are waiting,
@@ -287,7 +296,7 @@ impl TaskCreator {
 
     fn has_waiting_triggers(&self) -> bool {
         *self.idle_term.borrow() != Some(self.ctx.group.leadership().borrow().term)
-            || !self.waiting_sources.lock().is_empty()
+            || !self.waiting_events.lock().is_empty()
     }
 
     /// Whether an event, timer or request is waiting for capacity.
@@ -462,10 +471,11 @@ impl TaskCreator {
             }
             // A restarted task replaces the former one, so it needs no extra capacity.
             let can_create = |state: &State| {
-                let is_queued =
-                    QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
+                let question = QuestionId::of_trigger(id, block);
+                let is_queued = question.is_some_and(|id| state.queue.waiting.contains_key(&id));
+                let is_next = is_queued || question.is_none_or(|id| !self.is_behind_other_chain(&id));
                 let reserved_capacity = usize::from(self.reserved.load(Ordering::Relaxed) && !is_queued);
-                (has_capacity(state) && free_capacity(state) > reserved_capacity)
+                (is_next && has_capacity(state) && free_capacity(state) > reserved_capacity)
                     || previous_tasks(state, id).any(Task::is_live)
             };
             if ctx.ledger.read(can_create) && !self.must_yield(id) {

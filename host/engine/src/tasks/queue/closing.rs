@@ -87,7 +87,12 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepErr
     match chain.header_by_number(id.position.block).await? {
         Some(header) if header.block != id.block() => Ok(true),
         Some(_) => {
-            let found = ctx.events.find(chain, &feeds(ctx).await?, id, ctx.now()).await?;
+            let feeds = feeds(ctx).await?;
+            // The active bundle may no longer list the event's chain.
+            if !feeds.iter().any(|feed| feed.may_have(id)) {
+                return Ok(false);
+            }
+            let found = ctx.events.find(chain, &feeds, id, ctx.now()).await?;
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
         }
@@ -136,7 +141,11 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
                 let head = ctx.chain.heads().borrow().block;
                 Ok(assess(ctx, &event, head).await? == Assessment::Unwanted)
             }
-            None => Ok(ctx.events.find(&*ctx.chain, &feeds(ctx).await?, id, ctx.now()).await?.is_some()),
+            None => {
+                let feeds = feeds(ctx).await?;
+                let is_listed = feeds.iter().any(|feed| feed.may_have(id));
+                Ok(!is_listed || ctx.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?.is_some())
+            }
         },
     }
 }

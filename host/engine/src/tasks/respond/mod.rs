@@ -145,6 +145,7 @@ impl Responder {
         for block in &event_blocks {
             check_reorged_out(&*ctx.chain, *block).await?;
         }
+        self.origins.check_cron_block(task, logic.as_ref()).await?;
         check_against_chain(ctx, task, self.keys.bls.scheme(), self.account).await?;
         self.origins.check(task, logic.as_ref(), creator).await?;
         if let Some(observer) = logic.observer() {

@@ -84,8 +84,8 @@ pub(crate) struct Events {
     releases: u64,
     /// The block number of an event for which a former leader did not create a task.
     withheld: Option<u64>,
-    /// Whether the last scan stopped at an event for lack of task capacity.
-    pub is_waiting_for_capacity: bool,
+    /// The event at which the last scan stopped for lack of task capacity.
+    pub waiting_for_capacity: Option<Position>,
     /// The digest of a plugin bundle, and its cached feed, if it has one for this chain.
     feed: Option<(B256, Option<Feed>)>,
     pager: Pager,
@@ -112,7 +112,7 @@ impl Events {
             must_rewind: true,
             releases: 0,
             withheld: None,
-            is_waiting_for_capacity: false,
+            waiting_for_capacity: None,
             feed: None,
             pager: Pager::default(),
             cursor: 0,
@@ -150,7 +150,7 @@ impl Events {
 
     /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
     pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, StepError> {
-        self.is_waiting_for_capacity = false;
+        self.waiting_for_capacity = None;
         let known = self.feed.take();
         let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
         if logic.source().is_none() {
@@ -172,7 +172,6 @@ impl Events {
             self.rewind(ctx, releases).await?;
         }
         if let Some(delay) = self.retry_waiting(ctx, creator).await {
-            self.is_waiting_for_capacity = true;
             return Ok(Some(delay));
         }
         let has_more = !self.unread.is_empty() || self.read(ctx, &feed).await?;
@@ -232,7 +231,7 @@ impl Events {
                 match self.create_task(ctx, creator, &mut waiting).await {
                     NextStep::Done => {}
                     NextStep::Blocked(delay) => {
-                        self.is_waiting_for_capacity = true;
+                        self.waiting_for_capacity = Some(id.position);
                         return Some(delay);
                     }
                     NextStep::Gathering => {
@@ -294,6 +293,7 @@ impl Events {
             match next {
                 NextStep::Done => continue,
                 NextStep::Blocked(delay) => {
+                    self.waiting_for_capacity = Some(id.position);
                     self.waiting.insert(id, waiting);
                     return Some(delay);
                 }

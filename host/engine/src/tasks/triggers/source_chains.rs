@@ -2,38 +2,40 @@
 
 use std::time::Duration;
 
+use eigenshift_ledger::queue::Position;
+
 use super::TriggerSources;
 use super::concurrent::ConcurrentCreator;
 use super::events::Events;
-use crate::context::{AvsContext, Backoff};
+use crate::context::Backoff;
 use crate::health::{ChainRead, Health};
 use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::for_each_source;
+use crate::tasks::common::feeds::{for_each_source, source_chain};
 use crate::tasks::create::TaskCreator;
 
 /// Interval of scans, and of comparisons with the other voters, while this node cannot read a source chain up to the newest block.
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates tasks from the events of all source chains while this node leads.
+/// While this node leads, creates tasks from the events of all source chains, and watches whether it can read those chains.
 pub(crate) async fn run(sources: TriggerSources) {
     for_each_source(&sources.ctx, |chain_id| scan(&sources, chain_id)).await;
 }
 
-/// Tells the creator whether a chain's events wait for capacity, until it is dropped.
+/// Tells the creator which of a chain's events waits for capacity, until it is dropped.
 struct CapacityClaim<'a> {
     creator: &'a TaskCreator,
     chain_id: u64,
 }
 
 impl CapacityClaim<'_> {
-    fn set(&self, is_waiting: bool) {
-        self.creator.set_source_waiting(self.chain_id, is_waiting);
+    fn set(&self, position: Option<Position>) {
+        self.creator.set_waiting_event(Some(self.chain_id), position);
     }
 }
 
 impl Drop for CapacityClaim<'_> {
     fn drop(&mut self) {
-        self.set(false);
+        self.set(None);
     }
 }
 
@@ -54,10 +56,10 @@ async fn scan(sources: &TriggerSources, chain_id: u64) {
         }
         let time = heads.borrow_and_update().timestamp;
         let scanned = events.scan(ctx, &creator).await;
-        claim.set(events.is_waiting_for_capacity);
+        claim.set(events.waiting_for_capacity);
         let trouble = match &scanned {
             Err(StepError::Chain(error)) => Some(error.to_string()),
-            _ => waiting_reason(ctx, chain_id, time),
+            _ => source_chain(ctx, chain_id).and_then(|source| source.status(time).waiting),
         };
         match &trouble {
             Some(_) if ctx.now() < next_comparison => {}
@@ -75,10 +77,6 @@ async fn scan(sources: &TriggerSources, chain_id: u64) {
             () = ctx.env.clock.sleep(delay.unwrap_or_default()), if delay.is_some() => {}
         }
     }
-}
-
-fn waiting_reason(ctx: &AvsContext, chain_id: u64, time: u64) -> Option<String> {
-    ctx.active_logic()?.source_chains().iter().find(|chain| chain.id() == chain_id)?.status(time).waiting
 }
 
 /// Counts the trouble against this node only if most voters do not have it. If the chain itself has halted, every node would otherwise

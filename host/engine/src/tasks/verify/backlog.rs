@@ -18,7 +18,7 @@ use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::tasks::common::assess::{Assessment, assess, block_time, find_event, first_open, window_floor};
 use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::{feed_of, for_each_source};
+use crate::tasks::common::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
 use crate::telemetry::failures::Failures;
 
@@ -144,6 +144,10 @@ impl ChainBacklog {
         let mut scan_failures = Failures::new("backlog-failure", "events not read");
         loop {
             ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
+            if let Some(source) = self.chain_id.and_then(|chain_id| source_chain(ctx, chain_id)) {
+                let time = ctx.chain.heads().borrow().timestamp;
+                source.refresh(time).await;
+            }
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
             let checked = self.check_watched().await;
             check_failures.record(&ctx.counters, ctx.now(), &checked);
