@@ -84,7 +84,8 @@ const OWN_ERRORS: &str = "
     NamedByAnother(address,address) NoData(uint80) NoPrice(bytes32) NoQuorums() NoSigners() NonSignersNotAscending()
     NotAllowed(address) NotAnOperator(address) NotOnCurve() NotOwner(address) NotRegistered(address) NotTaskCreator(address)
     AllCallsFailed() BatchBlockOutOfRange(uint32,uint32) BatchOutOfGas(uint256) NestedBatch() NotInBatch(bytes32)
-    OtherBlock(uint32) OtherQuorums() SignatureRefused()
+    OtherBlock(uint32) OtherQuorums() SignatureRefused() AlreadyAttested(bytes32) MessageTooLong(uint256)
+    StakesTooOld(uint32) WrongMessage(bytes32,bytes32)
     OtherDigest(bytes32) PairingFailed() PointOperationFailed() PubkeyTaken(bytes32,address) QuorumsNotAscending()
     ResponseWindowClosed(uint32,uint256) StalePrice(uint64,uint64) TaskMismatch(uint32)
     ThresholdNotMet(bytes32,uint8,uint96,uint96) ThresholdNotMet(uint96,uint96) TooFewSources(uint256,uint32)
@@ -137,7 +138,12 @@ mod tests {
     #[test]
     fn every_error_of_this_projects_contracts_has_its_name() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let folders = ["contracts/out", "examples/price-oracle/contracts/out", "plugins/onchain-squares/contracts/out"];
+        let folders = [
+            "contracts/out",
+            "examples/price-oracle/contracts/out",
+            "plugins/onchain-squares/contracts/out",
+            "plugins/message-attestor/contracts/out",
+        ];
         let files = folders.iter().filter_map(|folder| std::fs::read_dir(root.join(folder)).ok()).flatten().flatten();
         let mut seen = 0;
         for file in files {

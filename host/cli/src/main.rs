@@ -125,7 +125,7 @@ pub(crate) enum CliError {
     #[error("{code}: {0}", code = .0.code())]
     Key(#[from] keys::KeyError),
     #[error(transparent)]
-    Devkit(#[from] eigenshift_devkit::Error),
+    Devkit(Box<eigenshift_devkit::Error>),
     /// The node refused a request, or sent an unexpected reply.
     #[error(transparent)]
     Refused(eigenshift_engine::http::PostError),
@@ -169,6 +169,12 @@ pub(crate) enum CliError {
     NoHealthyMember,
     #[error("there is no previous version to roll back to")]
     NoPreviousVersion,
+}
+
+impl From<eigenshift_devkit::Error> for CliError {
+    fn from(error: eigenshift_devkit::Error) -> Self {
+        Self::Devkit(Box::new(error))
+    }
 }
 
 fn main() -> ExitCode {
