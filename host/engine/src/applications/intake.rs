@@ -1,19 +1,19 @@
 //! Admits the requests of applications at the leader, and tracks them on every member.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::Bytes;
 use eigenshift_types::logic::Trigger;
-use eigenshift_types::{B256, Bytes};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::key_of;
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
+use crate::context::applications::key_of;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
 
 /// How long a request waits for capacity, or for its turn to be sent to the leader.
@@ -27,9 +27,6 @@ const MAX_RECEIVED_REQUESTS: usize = 64;
 
 /// Half of the plans that the ledger holds.
 const MAX_PLANS: usize = 32;
-
-/// Number of transactions that create tasks on chain which a member remembers after their plans have closed.
-const MAX_REMEMBERED_TRANSACTIONS: usize = 1024;
 
 /// The leader's reply to a request.
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,8 +69,6 @@ pub(crate) struct Intake {
     recent: Mutex<RecentRequests>,
     /// The keys of the requests that are becoming a task or a plan. Two concurrent requests with one key would send two transactions.
     creating: Mutex<BTreeSet<String>>,
-    /// The transactions of the latest plans, each with its request's key, oldest first.
-    transactions: Mutex<VecDeque<(B256, String)>>,
     sent: Semaphore,
     received: Semaphore,
 }
@@ -94,7 +89,6 @@ impl Intake {
             creator,
             recent: Mutex::default(),
             creating: Mutex::default(),
-            transactions: Mutex::default(),
             sent: Semaphore::new(MAX_SENT_REQUESTS),
             received: Semaphore::new(MAX_RECEIVED_REQUESTS),
         }
@@ -111,11 +105,6 @@ impl Intake {
     pub async fn turn_to_send(&self) -> Result<SemaphorePermit<'_>, TriggerError> {
         let permit = self.ctx.env.timeout(CAPACITY_TIMEOUT, self.sent.acquire()).await;
         permit.and_then(Result::ok).ok_or(TriggerError::NoRoom(CAPACITY_TIMEOUT))
-    }
-
-    /// The transactions that were sent to create a request's task on chain, oldest first.
-    pub fn transactions(&self, key: &str) -> Vec<B256> {
-        self.transactions.lock().iter().filter(|(_, known)| known == key).map(|(tx, _)| *tx).collect()
     }
 
     /// Creates the task of a request, as the leader.
@@ -219,16 +208,10 @@ impl Intake {
             self.recent.lock().note(key, now);
         }
         for (key, plan) in state.plans.iter().filter_map(|(id, plan)| Some((key_of(id)?, plan))) {
-            let mut transactions = self.transactions.lock();
             for tx in &plan.txs {
-                if transactions.iter().any(|(known, _)| known == tx) {
-                    continue;
+                if self.ctx.application_tasks.note_transaction(*tx, key) {
+                    self.recent.lock().note(key, now);
                 }
-                if transactions.len() >= MAX_REMEMBERED_TRANSACTIONS {
-                    transactions.pop_front();
-                }
-                transactions.push_back((*tx, key.to_owned()));
-                self.recent.lock().note(key, now);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The tasks that applications request: the AVS's permission, the cluster's rate, and their share of the capacity.
 //!
 //! # Layout
-//! - this file: how a task is recognized as an application's, and why a request is refused.
+//! - this file: a request's key in the ledger, and why a request is refused.
 //! - `intake`: the leader admits requests. Every member counts the admitted ones, so that the rate survives a change of leader.
 //! - `rate`: the tasks of the last minute.
 //!
@@ -12,25 +12,14 @@
 pub(crate) mod intake;
 mod rate;
 
-use eigenshift_ledger::TriggerId;
 use eigenshift_types::{B256, OperatorId, frame, keccak256};
 
+use crate::context::applications::KEY_PREFIX;
 use crate::rpc::requests::RequestError;
-
-/// The ledger has no trigger of its own for applications. Their requests are those whose key has this prefix.
-const KEY_PREFIX: &str = "application/";
 
 /// The idempotency key in the ledger, of 78 bytes. Other members cannot predict it, and so cannot use it first, if `key` holds a secret.
 pub(crate) fn ledger_key(operator: OperatorId, key: B256) -> String {
     format!("{KEY_PREFIX}{}", keccak256(frame::canonical(&(operator, key))))
-}
-
-/// The idempotency key of a trigger, if the trigger is an application's request.
-fn key_of(trigger: &TriggerId) -> Option<&str> {
-    match trigger {
-        TriggerId::Request { key } if key.starts_with(KEY_PREFIX) => Some(key),
-        _ => None,
-    }
 }
 
 /// Why an application's request returns no task.
@@ -88,7 +77,10 @@ impl ApplicationError {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_ledger::TriggerId;
+
     use super::*;
+    use crate::context::applications::key_of;
 
     #[test]
     fn a_key_is_scoped_to_its_operator_and_fits_the_ledger() {

@@ -79,7 +79,7 @@ impl AvsHandle {
 
     /// Finds the task of a request by its trigger. The leader's reply serves only as a hint.
     fn task_of_request(&self, state: &State, key: &str, triggered: &Triggered) -> Option<TaskIndex> {
-        let txs = self.intake.transactions(key);
+        let txs = self.ctx.application_tasks.transactions(key);
         let is_caused = |trigger: &TriggerId| match trigger {
             TriggerId::Request { key: known } => known == key,
             TriggerId::Event { tx, .. } => txs.contains(tx),
@@ -94,7 +94,7 @@ impl AvsHandle {
 
     fn missing_task(&self, key: &str, triggered: &Triggered) -> ApplicationError {
         let id = TriggerId::Request { key: key.to_owned() };
-        match self.intake.transactions(key).last() {
+        match self.ctx.application_tasks.transactions(key).last() {
             Some(tx) => ApplicationError::Pending(format!("transaction {tx} has not created a task yet")),
             None if *triggered == Triggered::Used && self.read(|state| state.is_used(&id)) => ApplicationError::KeyUsed,
             None => ApplicationError::Pending("this node does not have its task yet".to_owned()),

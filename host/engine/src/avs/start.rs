@@ -22,6 +22,7 @@ use crate::bundles::trust::Trust;
 use crate::bundles::{Bundles, activate, disagreements};
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
+use crate::context::applications::ApplicationTasks;
 use crate::context::{AvsContext, Timeouts};
 use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
@@ -175,6 +176,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         first_seen: Mutex::default(),
         events: EventFinder::default(),
         refusals: Refusals::default(),
+        application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
         stop: CancellationToken::new(),
     });

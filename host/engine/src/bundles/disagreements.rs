@@ -3,6 +3,8 @@
 //!
 //! An operator also reports its response if the task expired without a certificate for the response key. The ledger then compares the
 //! responses of all members. Once the bundle fails for operators with a third of the stake, the leader rolls it back.
+//!
+//! The tasks of applications count neither in the trial nor in the baseline, because a client chooses their payloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
 
 use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
+use crate::context::applications::ApplicationTasks;
 use crate::signing::guard::{GuardedTask, SignedResponse};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +25,10 @@ struct EndedTask {
 }
 
 impl EndedTask {
-    fn of(task: &Task) -> Option<Self> {
+    fn of(task: &Task, requested: &ApplicationTasks) -> Option<Self> {
+        if requested.contains(&task.trigger) {
+            return None;
+        }
         let Phase::Closed(outcome) = &task.phase else { return None };
         let certified = task.certificates.iter().map(|(key, certificate)| (key.clone(), certificate.digest));
         let expired = *outcome == Outcome::Expired;
@@ -32,13 +38,21 @@ impl EndedTask {
 
 /// The tasks of the active bundle that ended since `State::ends` had the value `ends`. Empty if the bundle's trial is over, or if there is
 /// no previous bundle to roll back to.
-fn tasks_ended_during_trial(state: &State, ends: u64, compared: &BTreeSet<TaskIndex>) -> Vec<EndedTask> {
+fn tasks_ended_during_trial(
+    state: &State,
+    ends: u64,
+    compared: &BTreeSet<TaskIndex>,
+    requested: &ApplicationTasks,
+) -> Vec<EndedTask> {
     let on_trial = state.settings.as_ref().is_some_and(|settings| state.trial.tasks <= settings.trial.tasks);
     if !on_trial || state.former_bundles.is_empty() {
         return Vec::new();
     }
     let ended = state.ended_since(ends).filter(|task| task.spec.bundle_digest == state.bundle);
-    ended.filter(|task| !compared.contains(&task.spec.index)).filter_map(EndedTask::of).collect()
+    ended
+        .filter(|task| !compared.contains(&task.spec.index))
+        .filter_map(|task| EndedTask::of(task, requested))
+        .collect()
 }
 
 /// The commands that report this operator's differing responses.
@@ -76,7 +90,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     loop {
         changes.borrow_and_update();
         let (activation, ended) = ctx.ledger.read(|state| {
-            let ended = tasks_ended_during_trial(state, std::mem::replace(&mut ends, state.ends), &compared);
+            let since = std::mem::replace(&mut ends, state.ends);
+            let ended = tasks_ended_during_trial(state, since, &compared, &ctx.application_tasks);
             if !ended.is_empty() {
                 compared.retain(|index| state.tasks.contains_key(index));
             }
@@ -134,7 +149,7 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
 async fn baseline_rate(ctx: &AvsContext) -> DisagreementRate {
     let tasks: Vec<EndedTask> = ctx.ledger.read(|state| {
         let ended = state.ended_since(0).filter(|task| task.spec.bundle_digest != state.bundle);
-        ended.take(BASELINE_TASKS).filter_map(EndedTask::of).collect()
+        ended.filter_map(|task| EndedTask::of(task, &ctx.application_tasks)).take(BASELINE_TASKS).collect()
     });
     let mut record = DisagreementRate::default();
     for task in tasks {

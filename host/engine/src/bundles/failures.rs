@@ -12,7 +12,8 @@ use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
 
 /// Reports a plugin failure to the cluster, unless the previous version also fails on the task. Once operators with a third of the stake
-/// have reported failures of the active bundle, the leader rolls the bundle back.
+/// have reported failures of the active bundle, the leader rolls the bundle back. The tasks of applications do not count: a client
+/// could otherwise roll back a plugin with a payload that makes it fail.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
     let ctx = &bundles.ctx;
     let plugin_failed = match error {
@@ -25,6 +26,12 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     let is_unreported = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
     if !plugin_failed || !is_unreported {
         return;
+    }
+    let is_requested = ctx
+        .ledger
+        .read(|state| state.tasks.get(&spec.index).is_some_and(|task| ctx.application_tasks.contains(&task.trigger)));
+    if is_requested {
+        return ctx.counters.count("no-answer", "application");
     }
     let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
     let bundles = Arc::clone(bundles);

@@ -1,6 +1,7 @@
 //! The context that all components of one AVS share: the ledger (the Raft state machine), the chain client, the AVS's logic (a plugin or
 //! native callbacks), and the timeouts.
 
+pub(crate) mod applications;
 pub(crate) mod blocks;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use tracing::Span;
 
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
+use crate::context::applications::ApplicationTasks;
 use crate::logic::Callbacks;
 use crate::logic::observed::Observed;
 use crate::logic::refusals::Refusals;
@@ -109,6 +111,7 @@ pub(crate) struct AvsContext {
     pub first_seen: Mutex<Since<TaskId>>,
     pub events: EventFinder,
     pub refusals: Refusals,
+    pub application_tasks: ApplicationTasks,
     pub counters: Counters,
     pub stop: CancellationToken,
 }

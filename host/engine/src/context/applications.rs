@@ -1,0 +1,86 @@
+//! Recognizes the tasks that applications have requested.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use eigenshift_ledger::TriggerId;
+use eigenshift_types::B256;
+use parking_lot::Mutex;
+
+/// The ledger has no trigger of its own for applications. Their requests are those whose key has this prefix.
+pub(crate) const KEY_PREFIX: &str = "application/";
+
+/// Number of transactions that create tasks on chain which a member remembers after their plans have closed.
+const MAX_REMEMBERED_TRANSACTIONS: usize = 1024;
+
+/// The idempotency key of a trigger, if the trigger is an application's request.
+pub(crate) fn key_of(trigger: &TriggerId) -> Option<&str> {
+    match trigger {
+        TriggerId::Request { key } if key.starts_with(KEY_PREFIX) => Some(key),
+        _ => None,
+    }
+}
+
+/// The latest transactions that were sent to create an application's task on chain. The ledger knows such a task only by its event, so a
+/// node that restarts after the plan has closed takes it for any other event's task. Never read the ledger while holding this lock.
+#[derive(Default)]
+pub(crate) struct ApplicationTasks(Mutex<Transactions>);
+
+/// Both fields hold the same transactions.
+#[derive(Default)]
+struct Transactions {
+    /// The idempotency key of each transaction's request.
+    keys: BTreeMap<B256, String>,
+    oldest_first: VecDeque<B256>,
+}
+
+impl ApplicationTasks {
+    /// Remembers a transaction of the request `key`. Returns whether it is new.
+    pub fn note_transaction(&self, tx: B256, key: &str) -> bool {
+        let mut known = self.0.lock();
+        if known.keys.contains_key(&tx) {
+            return false;
+        }
+        if known.keys.len() >= MAX_REMEMBERED_TRANSACTIONS
+            && let Some(oldest) = known.oldest_first.pop_front()
+        {
+            known.keys.remove(&oldest);
+        }
+        known.keys.insert(tx, key.to_owned());
+        known.oldest_first.push_back(tx);
+        true
+    }
+
+    /// The transactions of a request, oldest first.
+    pub fn transactions(&self, key: &str) -> Vec<B256> {
+        let known = self.0.lock();
+        known.oldest_first.iter().copied().filter(|tx| known.keys.get(tx).is_some_and(|own| own == key)).collect()
+    }
+
+    /// Whether an application caused this trigger, directly or through a transaction.
+    pub fn contains(&self, trigger: &TriggerId) -> bool {
+        match trigger {
+            TriggerId::Request { .. } => key_of(trigger).is_some(),
+            TriggerId::Event { tx, .. } => self.0.lock().keys.contains_key(tx),
+            TriggerId::Timer { .. } => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_is_an_applications_by_its_key_or_by_its_transaction() {
+        let [own, other] = [1, 2].map(B256::repeat_byte);
+        let event = |tx| TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx, log_index: 0 };
+        let request = |key: &str| TriggerId::Request { key: key.to_owned() };
+        let tasks = ApplicationTasks::default();
+        assert!(tasks.note_transaction(own, "application/a"));
+        assert!(!tasks.note_transaction(own, "application/a"));
+        assert_eq!(tasks.transactions("application/a"), [own]);
+        assert!(tasks.transactions("application/b").is_empty());
+        let triggers = [request("application/b"), request("b"), event(own), event(other)];
+        assert_eq!(triggers.map(|trigger| tasks.contains(&trigger)), [true, false, true, false]);
+    }
+}
