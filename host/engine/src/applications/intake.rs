@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
+use crate::tasks::common::feeds::feeds_of;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
 
 /// How long a request waits for capacity, or for its turn to be sent to the leader.
@@ -34,6 +35,7 @@ const MAX_PLANS: usize = 32;
 pub(crate) enum Admission {
     Admitted(Triggered),
     NotAllowed,
+    NoSpareCapacity,
     OverRate { per_minute: u32, seconds: u64 },
 }
 
@@ -66,6 +68,8 @@ impl Load {
 pub(crate) struct Intake {
     ctx: Arc<AvsContext>,
     creator: TaskCreator,
+    /// Whether this node's own configuration has timers.
+    has_own_timers: bool,
     recent: Mutex<RecentRequests>,
     /// The keys of the requests that are becoming a task or a plan. Two concurrent requests with one key would send two transactions.
     creating: Mutex<BTreeSet<String>>,
@@ -83,10 +87,11 @@ impl Drop for Creating<'_> {
 }
 
 impl Intake {
-    pub fn new(ctx: Arc<AvsContext>, creator: TaskCreator) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, creator: TaskCreator, has_own_timers: bool) -> Self {
         Self {
             ctx,
             creator,
+            has_own_timers,
             recent: Mutex::default(),
             creating: Mutex::default(),
             sent: Semaphore::new(MAX_SENT_REQUESTS),
@@ -127,6 +132,9 @@ impl Intake {
             return Ok(Admission::Admitted(Triggered::Used));
         }
         let _permit = self.received.try_acquire().map_err(|_| TriggerError::NoRoom(Duration::ZERO))?;
+        if ctx.setting(|settings| settings.max_open_tasks) < 2 && self.has_other_triggers().await? {
+            return Ok(Admission::NoSpareCapacity);
+        }
         let admitted = self.recent.lock().admit(key, per_minute, ctx.now());
         if let Err(delay) = admitted {
             return Ok(Admission::OverRate { per_minute, seconds: delay.as_secs() + 1 });
@@ -141,6 +149,18 @@ impl Intake {
             });
         }
         created.map(Admission::Admitted)
+    }
+
+    /// Whether events or timers create tasks too.
+    async fn has_other_triggers(&self) -> Result<bool, TriggerError> {
+        let logic = self.ctx.active_logic();
+        let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
+        let Some(source) = logic.source() else { return Ok(false) };
+        if self.has_own_timers || !source.timers().is_empty() || !source.schedules().is_empty() {
+            return Ok(true);
+        }
+        let feeds = feeds_of(&self.ctx, logic.as_ref()).await.map_err(TriggerError::Plugin)?;
+        Ok(feeds.iter().any(|feed| !feed.is_empty()))
     }
 
     async fn create(&self, key: &str, id: &TriggerId, trigger: &Trigger) -> Result<Triggered, TriggerError> {

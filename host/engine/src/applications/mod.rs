@@ -30,6 +30,13 @@ pub enum ApplicationError {
         "this AVS takes no requests from applications; its developers must deploy a version with [applications] in avs.toml"
     )]
     NotAllowed,
+    /// The cluster allows a single open task, and the AVS also has events or timers. An application's task that no operator can respond to
+    /// would block them until it expires.
+    #[error(
+        "this cluster keeps its only open task for events and timers; its operators must set max-open-tasks to at least 2, which needs \
+         rotation-mode = \"assignment\""
+    )]
+    NoSpareCapacity,
     /// The applications of all operators together have reached `tasks-per-minute` in the AVS's `avs.toml`.
     #[error("applications have reached this AVS's limit of {per_minute} tasks per minute; retry in {seconds} s")]
     OverRate { per_minute: u32, seconds: u64 },
@@ -53,6 +60,7 @@ impl ApplicationError {
     pub fn code(&self) -> &str {
         match self {
             Self::NotAllowed => "applications-not-allowed",
+            Self::NoSpareCapacity => "no-spare-capacity",
             Self::OverRate { .. } => "cluster-rate-limit",
             Self::Ignored(_) => "request-ignored",
             Self::Pending(_) => "task-pending",
@@ -65,7 +73,7 @@ impl ApplicationError {
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
-            Self::NotAllowed => 403,
+            Self::NotAllowed | Self::NoSpareCapacity => 403,
             Self::OverRate { .. } => 429,
             Self::Ignored(_) => 422,
             Self::Pending(_) | Self::KeyUsed => 409,

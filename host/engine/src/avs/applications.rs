@@ -71,6 +71,7 @@ impl AvsHandle {
             Admission::Admitted(Triggered::Ignored { reason }) => Err(ApplicationError::Ignored(reason)),
             Admission::Admitted(triggered) => Ok(triggered),
             Admission::NotAllowed => Err(ApplicationError::NotAllowed),
+            Admission::NoSpareCapacity => Err(ApplicationError::NoSpareCapacity),
             Admission::OverRate { per_minute, seconds } => {
                 Err(ApplicationError::OverRate { per_minute, seconds: seconds.clamp(1, 60) })
             }

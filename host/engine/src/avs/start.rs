@@ -222,7 +222,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ctx: ctx.clone(),
         replica,
         collector: collector.clone(),
-        intake: Arc::new(Intake::new(ctx.clone(), creator.clone())),
+        intake: Arc::new(Intake::new(ctx.clone(), creator.clone(), !options.timers.is_empty())),
         results: Arc::new(ResultReader::new(ctx.clone())),
         creator,
         bundles: bundles.clone(),
