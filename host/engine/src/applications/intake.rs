@@ -45,7 +45,7 @@ struct Load {
     max_open: usize,
     /// All live tasks.
     live: usize,
-    /// The live tasks of applications.
+    /// The live tasks of applications, including those that their transactions have created on chain.
     own_tasks: usize,
     own_plans: usize,
     /// Requests of applications that are becoming a task or a plan.
@@ -198,7 +198,7 @@ impl Intake {
             let load = Load {
                 max_open: state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize),
                 live: state.live_tasks().count(),
-                own_tasks: state.live_tasks().filter_map(|task| key_of(&task.trigger)).count(),
+                own_tasks: state.live_tasks().filter(|task| self.ctx.application_tasks.contains(&task.trigger)).count(),
                 own_plans: state.plans.keys().filter_map(key_of).count(),
                 creating: creating.len(),
                 is_contested,
