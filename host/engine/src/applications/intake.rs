@@ -140,6 +140,10 @@ impl Intake {
             return Ok(Admission::OverRate { per_minute, seconds: delay.as_secs() + 1 });
         }
         let created = self.create(key, &id, &Trigger::Request(payload)).await;
+        // The operators have been asked for observations, which is most of a task's work.
+        if matches!(created, Err(TriggerError::NotObserved(_))) {
+            self.recent.lock().charge_failure(ctx.now());
+        }
         // After `NotNow`, the task may still be committed.
         if !matches!(created, Ok(Triggered::Task { .. } | Triggered::Planned { .. }) | Err(TriggerError::NotNow(_))) {
             ctx.ledger.read(|state| {

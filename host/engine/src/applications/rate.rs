@@ -5,37 +5,48 @@ use std::time::Duration;
 
 const WINDOW: Duration = Duration::from_secs(60);
 
-/// When each idempotency key of the last minute was counted (monotonic). A key counts once, however often it is repeated.
+/// When each request of the last minute was counted (monotonic).
 #[derive(Default)]
-pub(super) struct RecentRequests(BTreeMap<String, Duration>);
+pub(super) struct RecentRequests {
+    /// The requests that have or may get a task. A key counts once, because it creates at most one task.
+    by_key: BTreeMap<String, Duration>,
+    /// The attempts that cost the operators work, but created nothing. Each counts, whatever its key.
+    failed: Vec<Duration>,
+}
 
 impl RecentRequests {
     fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, at| now.saturating_sub(*at) < WINDOW);
+        self.by_key.retain(|_, at| now.saturating_sub(*at) < WINDOW);
+        self.failed.retain(|at| now.saturating_sub(*at) < WINDOW);
     }
 
     /// Counts a request unless that exceeds `per_minute`. Otherwise returns the time until the oldest request stops counting.
     pub fn admit(&mut self, key: &str, per_minute: u32, now: Duration) -> Result<(), Duration> {
         self.expire(now);
-        if self.0.len() >= per_minute as usize && !self.0.contains_key(key) {
-            let oldest = self.0.values().min().copied().unwrap_or(now);
+        if self.by_key.len() + self.failed.len() >= per_minute as usize && !self.by_key.contains_key(key) {
+            let oldest = self.by_key.values().chain(&self.failed).min().copied().unwrap_or(now);
             return Err((oldest + WINDOW).saturating_sub(now));
         }
-        self.0.entry(key.to_owned()).or_insert(now);
+        self.by_key.entry(key.to_owned()).or_insert(now);
         Ok(())
     }
 
     /// Counts a request that is in the ledger, whoever admitted it.
     pub fn note(&mut self, key: &str, now: Duration) {
-        if !self.0.contains_key(key) {
+        if !self.by_key.contains_key(key) {
             self.expire(now);
-            self.0.insert(key.to_owned(), now);
+            self.by_key.insert(key.to_owned(), now);
         }
     }
 
     /// Stops counting a request that created nothing.
     pub fn refund(&mut self, key: &str) {
-        self.0.remove(key);
+        self.by_key.remove(key);
+    }
+
+    /// Counts an attempt that created nothing, but had a cost. No refund undoes that.
+    pub fn charge_failure(&mut self, now: Duration) {
+        self.failed.push(now);
     }
 }
 
@@ -55,5 +66,18 @@ mod tests {
         assert_eq!(recent.admit("c", 2, at(60)), Err(at(10)));
         recent.refund("b");
         assert_eq!(recent.admit("c", 2, at(60)), Ok(()));
+    }
+
+    #[test]
+    fn each_costly_failure_counts_even_if_its_key_is_repeated() {
+        let at = Duration::from_secs;
+        let mut recent = RecentRequests::default();
+        for second in [0, 10] {
+            assert_eq!(recent.admit("a", 2, at(second)), Ok(()));
+            recent.charge_failure(at(second));
+            recent.refund("a");
+        }
+        assert_eq!(recent.admit("a", 2, at(20)), Err(at(40)));
+        assert_eq!(recent.admit("a", 2, at(60)), Ok(()));
     }
 }
