@@ -13,7 +13,7 @@ use crate::applications::intake::Admission;
 use crate::applications::{ApplicationError, ledger_key};
 use crate::results::{Cursor, Feed, ResultError, TaskResult};
 use crate::rpc::requests::{self, RequestError};
-use crate::tasks::create::Triggered;
+use crate::tasks::create::{TriggerError, Triggered};
 
 /// How long this node may take to apply the task that the leader has just committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,23 +35,19 @@ impl AvsHandle {
     ) -> Result<TaskResult, ApplicationError> {
         let deadline = self.ctx.now() + wait;
         let request = TaskRequest { key: ledger_key(self.ctx.operator_id, key), payload };
-        let triggered = self.send_to_leader(&request).instrument(self.span.clone()).await;
-        match &triggered {
-            Ok(_) => self.ctx.counters.count("application-request", "accepted"),
-            // The code may be the leader's.
-            Err(error @ ApplicationError::Request(_)) => {
-                self.ctx.counters.count_foreign("application-request", error.code());
-            }
-            Err(error) => self.ctx.counters.count("application-request", error.code()),
-        }
-        let triggered = triggered?;
+        let key = request.key.clone();
+        let handle = self.clone();
+        // A client that disconnects drops this future. That must not interrupt the creation of a task or transaction.
+        let job = self.ctx.spawn(Box::pin(async move { handle.admit_and_count(&request).await }));
+        let stopped = || RequestError::from(TriggerError::not_now("the request was interrupted on this node"));
+        let triggered = job.await.ok().flatten().ok_or_else(stopped)??;
         let left = || deadline.saturating_sub(self.ctx.now());
         let find = |state: &State| {
-            let task = state.tasks.get(&self.task_of_request(state, &request.key, &triggered)?)?;
+            let task = state.tasks.get(&self.task_of_request(state, &key, &triggered)?)?;
             Some(task.spec.clone())
         };
         let Some(spec) = self.results.until(left().max(APPLY_TIMEOUT), find).await else {
-            return Err(self.missing_task(&request.key, &triggered));
+            return Err(self.missing_task(&key, &triggered));
         };
         match self.result(spec.index, left()).await {
             Some(Ok(result)) => Ok(result),
@@ -60,6 +56,19 @@ impl AvsHandle {
                 self.results.open_result(&spec).map_err(|error| ApplicationError::Pending(error.to_string()))
             }
         }
+    }
+
+    async fn admit_and_count(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
+        let triggered = self.send_to_leader(request).instrument(self.span.clone()).await;
+        match &triggered {
+            Ok(_) => self.ctx.counters.count("application-request", "accepted"),
+            // The code may be the leader's.
+            Err(error @ ApplicationError::Request(_)) => {
+                self.ctx.counters.count_foreign("application-request", error.code());
+            }
+            Err(error) => self.ctx.counters.count("application-request", error.code()),
+        }
+        triggered
     }
 
     async fn send_to_leader(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
