@@ -2,7 +2,7 @@
 //!
 //! If a full listener refused new connections, one client could block it by holding connections open. So a full listener evicts a
 //! connection instead. Each connection has an *owner*: the address of an unauthenticated client, or the key of an authenticated member. The
-//! owner with the most connections loses its longest-idle connection.
+//! owner with the most idle connections loses its longest-idle connection.
 //!
 //! Many clients can share one address, for example behind a reverse proxy. An address may use all capacity that is otherwise unused, so a
 //! shared address needs no special treatment.
@@ -103,15 +103,15 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
 }
 
 impl<O: Copy + Ord> Table<O> {
-    /// Evicts the longest-idle connection of the owner whose connections have the highest total `cost`. Connections with a
-    /// cost of zero are never evicted.
+    /// Evicts the longest-idle connection of the owner whose idle connections have the highest total `cost`. Connections with a
+    /// cost of zero are never evicted. Busy ones do not count, or an owner with many open streams would lose each new connection first.
     fn evict_one(&mut self, cost: impl Fn(u64, &Entry<O>) -> usize) -> bool {
         let mut costs: BTreeMap<O, usize> = BTreeMap::new();
         let mut waiting = Vec::new();
         for (number, taken) in &self.taken {
             let cost = cost(*number, taken);
-            *costs.entry(taken.owner).or_default() += cost;
             if let Some(since) = taken.idle_since.filter(|_| cost > 0) {
+                *costs.entry(taken.owner).or_default() += cost;
                 waiting.push((taken.owner, (since, *number)));
             }
         }
@@ -289,6 +289,17 @@ mod tests {
         assert!(permits.take('c').is_none(), "both wait for a reply");
         held[0].answered(10);
         assert!(permits.take('c').is_some() && is_closed(&held[0]));
+    }
+
+    #[test]
+    fn connections_that_are_being_served_do_not_count_against_their_owner() {
+        let permits = ConnectionLimiter::new(&Env::real(), 5);
+        let held = take(&permits, "aaabb");
+        held[0].requested();
+        held[1].requested();
+        let _newcomer = permits.take('c').unwrap();
+        let closed: Vec<bool> = held.iter().map(is_closed).collect();
+        assert_eq!(closed, [false, false, false, true, false]);
     }
 
     #[test]
