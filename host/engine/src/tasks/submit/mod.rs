@@ -240,9 +240,10 @@ impl Submission<'_> {
                 let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
                 let plugin_task = ctx.task(&task.spec);
                 let head = ctx.chain.head().await?.block;
+                let is_optional = self.state.reverted_since.is_some() || results.plugin.is_some();
                 results.is_answered = Some(match catch_panic(submission.is_answered(&plugin_task, head)).await {
-                    // A broken `is-answered` must not stop the retries of a submission that has reverted.
-                    Err(error) if self.state.reverted_since.is_some() && !error.is_transient() => false,
+                    // A broken `is-answered` must not stop the retries of a submission that has reverted, or override the plugin's decision.
+                    Err(error) if is_optional && !error.is_transient() => false,
                     is_answered => is_answered?,
                 });
             }
@@ -276,7 +277,7 @@ impl Submission<'_> {
                     Decision::Submit
                 }
                 Err(error) if error.is_operator_policy() => return Err(SubmitError::Policy(error)),
-                Err(error) => Decision::Fail(format!("{}: {error}", error.code())),
+                Err(error) => Decision::Forbidden(format!("{}: {error}", error.code())),
             },
             SubmissionDecision::NotYet => Decision::NotYet,
             SubmissionDecision::Fail(reason) => Decision::Fail(reason),

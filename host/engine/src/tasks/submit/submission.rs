@@ -74,6 +74,8 @@ pub(crate) enum Decision {
     Submit,
     NotYet,
     Fail(String),
+    /// The manifest does not allow the plugin's transaction. That is reported as a failure, whatever the contract has.
+    Forbidden(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,8 +207,11 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
     if inputs.certificates == 0 || state.not_yet_inputs == Some(inputs) {
         return Step::Wait(WakeUp::Tick);
     }
-    // Asking the contract only after a revert keeps the usual case free of an additional call.
-    if state.reverted_since.is_some()
+    // A plugin may decline to submit because somebody else has answered.
+    let gives_up = matches!(results.plugin, Some(Decision::Fail(_)))
+        || (inputs.is_final && results.plugin == Some(Decision::NotYet));
+    // Asking the contract only in these cases keeps the usual one free of an additional call.
+    if (state.reverted_since.is_some() || gives_up)
         && let Some(step) = end_if_answered(task, local, results, state)
     {
         return step;
@@ -219,7 +224,7 @@ fn decide(task: &Task, local: &LocalView, results: &QueryResults, state: &mut Su
             state.not_yet_inputs = Some(inputs);
             Step::Wait(WakeUp::Tick)
         }
-        Some(Decision::Fail(reason)) => fail_task(reason),
+        Some(Decision::Fail(reason) | Decision::Forbidden(reason)) => fail_task(reason),
     }
 }
 
@@ -313,8 +318,8 @@ fn track_transactions(
             Some(true) => {}
         }
     }
-    // The replacement of a stuck transaction reverts if somebody else was faster.
-    if state.reverted_since.is_some()
+    // The replacement of a stuck transaction reverts if somebody else was faster. After a restart, the plugin may refuse to build it.
+    if (state.reverted_since.is_some() || matches!(results.plugin, Some(Decision::Fail(_))))
         && let Some(step) = end_if_answered(task, local, results, state)
     {
         return step;
@@ -346,8 +351,10 @@ fn track_transactions(
         Some(Decision::NotYet) => Step::Wait(WakeUp::Retry),
         // Do not fail the task while more certificates may arrive: a malicious former aggregator may have recorded an intent only to end
         // that wait early.
-        Some(Decision::Fail(_)) if !is_complete(task) && !is_final(task, local) => Step::Wait(WakeUp::Block),
-        Some(Decision::Fail(reason)) => fail_task(reason),
+        Some(Decision::Fail(_) | Decision::Forbidden(_)) if !is_complete(task) && !is_final(task, local) => {
+            Step::Wait(WakeUp::Block)
+        }
+        Some(Decision::Fail(reason) | Decision::Forbidden(reason)) => fail_task(reason),
     }
 }
 
@@ -362,7 +369,7 @@ fn rebroadcast_or_replace(task: &Task, nonce: u64, local: &LocalView, results: &
             record_intent(task, local, Some(ReplacedTx::unknown(nonce, task.intents.len())), false)
         }
         (None, Some(Decision::NotYet)) => Step::Wait(WakeUp::Block),
-        (None, Some(Decision::Fail(reason))) => fail_task(reason),
+        (None, Some(Decision::Fail(reason) | Decision::Forbidden(reason))) => fail_task(reason),
     }
 }
 

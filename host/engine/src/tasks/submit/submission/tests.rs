@@ -114,6 +114,7 @@ fn the_plugin_is_asked_after_each_certificate_and_before_expiry() {
     open.results.plugin = Some(Decision::Submit);
     assert_eq!(open.next(), NEW);
     open.results.plugin = Some(Decision::Fail("no price".to_owned()));
+    open.results.is_answered = Some(false);
     fails_with(open.next(), "no price");
 
     (open.results, open.state) = Default::default();
@@ -239,6 +240,22 @@ fn an_open_task_whose_submission_reverts_ends_as_answered_once_the_contracts_ans
 }
 
 #[test]
+fn a_task_that_the_plugin_gives_up_ends_as_answered_if_somebody_else_has_answered() {
+    for (decision, seconds) in [(Decision::Fail("too late".to_owned()), 0), (Decision::NotYet, 55)] {
+        let mut open = Aggregator::new();
+        open.local.age = Duration::from_secs(seconds);
+        open.results.plugin = Some(decision);
+        assert_eq!(open.next(), Step::Read(Query::Contract));
+        open.results.is_answered = Some(true);
+        open.results.block_status = Some(BlockStatus::Confirmed);
+        assert_eq!(open.next(), Step::Close(Outcome::answered_elsewhere()));
+    }
+    let mut open = Aggregator::new();
+    open.results.plugin = Some(Decision::Forbidden("not listed".to_owned()));
+    fails_with(open.next(), "not listed");
+}
+
+#[test]
 fn a_stuck_transaction_is_not_sent_again_once_somebody_else_has_answered() {
     let mut stuck = Aggregator::submitting();
     stuck.results.tx_status = Some(TxStatus::Own);
@@ -257,6 +274,7 @@ fn the_reason_of_an_answered_question_is_reserved_and_a_plugin_cannot_use_it() {
     assert!(Outcome::Failed { reason: reason.clone() }.is_answered_elsewhere());
     let mut open = Aggregator::new();
     open.results.plugin = Some(Decision::Fail(reason));
+    open.results.is_answered = Some(false);
     fails_with(open.next(), "the plugin refuses");
 }
 
