@@ -11,7 +11,7 @@ use std::time::Duration;
 use eigenshift_aggregation::{ContractParts, contract_parts};
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{Blame, ProcessError};
-use eigenshift_types::{B256, Certificate, Outcome, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -250,8 +250,7 @@ impl ResultReader {
         let fault = certificate_fault(ctx, logic.as_ref(), spec, certificate).await;
         match fault.map_err(|error| unverified(spec, error))? {
             Some(fault) => Err(invalid(spec, fault)),
-            // The plugin needs more than a payload to derive a digest, so no node can check this certificate.
-            None if domain == SigningDomain::Plain => Ok(certificate.digest),
+            // The signatures cover only the digest, so without this link the aggregator could have chosen any payload.
             None => Err(unverified(spec, "the plugin derives no digest from the payload alone")),
         }
     }
