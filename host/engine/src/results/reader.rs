@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use eigenshift_aggregation::{ContractParts, contract_parts};
@@ -33,8 +34,14 @@ const MAX_CONCURRENT_VERIFICATIONS: usize = 2;
 /// Timeout for verifying a task, including the wait for its turn.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a transient failure is cached.
+/// How long the first transient failure is cached. The time doubles with each further attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Minimum time between two verifications that readers can repeat at will: retries, and tasks that are too old for the cache. The first
+/// verification of a recent task does not wait, because the cluster's own rate bounds those.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the verdict that a result is invalid is cached.
 const INVALID_LIFETIME: Duration = Duration::from_secs(60);
@@ -45,6 +52,10 @@ type Verdict = Result<Vec<ResultCertificate>, ResultError>;
 struct CachedProofs {
     spec: TaskSpec,
     certificates: Vec<Certificate>,
+    /// Whether newer tasks fill the cache, so that the next miss evicts this one.
+    is_old: bool,
+    /// Number of verifications that were started, including those that a reader has cancelled.
+    attempts: AtomicU32,
     /// The verdict and its monotonic expiry time. Locked during the verification, so that concurrent readers share it.
     verdict: tokio::sync::Mutex<Option<(Verdict, Duration)>>,
 }
@@ -54,6 +65,8 @@ pub(crate) struct ResultReader {
     ctx: Arc<AvsContext>,
     cache: Mutex<BTreeMap<TaskIndex, Arc<CachedProofs>>>,
     verifications: Semaphore,
+    /// Held for [`REPEAT_INTERVAL`] before each repeatable verification.
+    repeat_turn: tokio::sync::Mutex<()>,
 }
 
 fn state_of(task: &Task) -> ResultState {
@@ -76,9 +89,19 @@ fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
     ResultError::Invalid { index: spec.index, why: why.to_string() }
 }
 
+/// How long a transient failure is cached.
+fn retry_interval(earlier_attempts: u32) -> Duration {
+    RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(earlier_attempts)).min(MAX_RETRY_INTERVAL)
+}
+
 impl ResultReader {
     pub fn new(ctx: Arc<AvsContext>) -> Self {
-        Self { ctx, cache: Mutex::default(), verifications: Semaphore::new(MAX_CONCURRENT_VERIFICATIONS) }
+        Self {
+            ctx,
+            cache: Mutex::default(),
+            verifications: Semaphore::new(MAX_CONCURRENT_VERIFICATIONS),
+            repeat_turn: Default::default(),
+        }
     }
 
     pub fn is_stopped(&self) -> bool {
@@ -167,8 +190,15 @@ impl ResultReader {
         if cache.len() >= MAX_CACHED_TASKS {
             cache.pop_first();
         }
+        let is_old = cache.range(task.spec.index..).count() >= MAX_CACHED_TASKS - 1;
         let certificates = task.certificates.values().cloned().collect();
-        let cached = Arc::new(CachedProofs { spec: task.spec.clone(), certificates, verdict: Default::default() });
+        let cached = Arc::new(CachedProofs {
+            spec: task.spec.clone(),
+            certificates,
+            is_old,
+            attempts: AtomicU32::new(0),
+            verdict: Default::default(),
+        });
         cache.insert(task.spec.index, Arc::clone(&cached));
         cached
     }
@@ -182,11 +212,19 @@ impl ResultReader {
         {
             return verdict.clone();
         }
-        let verdict = ctx.env.timeout(VERIFY_TIMEOUT, Box::pin(self.verify(&cached.spec, &cached.certificates))).await;
+        let earlier_attempts = cached.attempts.fetch_add(1, Ordering::Relaxed);
+        let verify = async {
+            if cached.is_old || earlier_attempts > 0 {
+                let _turn = self.repeat_turn.lock().await;
+                ctx.env.clock.sleep(REPEAT_INTERVAL).await;
+            }
+            self.verify(&cached.spec, &cached.certificates).await
+        };
+        let verdict = ctx.env.timeout(VERIFY_TIMEOUT, Box::pin(verify)).await;
         let verdict = verdict.unwrap_or_else(|| Err(unverified(&task.spec, "the verification timed out")));
         let lifetime = match &verdict {
             Ok(_) => Duration::MAX,
-            Err(error) if error.is_transient() => RETRY_INTERVAL,
+            Err(error) if error.is_transient() => retry_interval(earlier_attempts),
             Err(_) => INVALID_LIFETIME,
         };
         ctx.counters.count("proof", verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
@@ -267,5 +305,16 @@ impl ResultReader {
         };
         let parts = self.ctx.bls_pool.run(work).await.map_err(|error| unverified(spec, error))?;
         parts.ok_or_else(|| unverified(spec, "the task's operator set is no longer retained"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_that_persists_is_cached_for_longer() {
+        let seconds = [0, 1, 4, 5, u32::MAX].map(|attempts| retry_interval(attempts).as_secs());
+        assert_eq!(seconds, [1, 2, 16, 30, 30]);
     }
 }
