@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
+use eigenshift_engine::Triggered;
 use eigenshift_engine::results::{ResultState, TaskResult};
 use eigenshift_types::{B256, Bytes, TaskIndex, sha256};
 use http::{HeaderMap, StatusCode, header};
@@ -67,6 +68,13 @@ fn scoped_key(client: &Client, key: &[u8]) -> B256 {
     sha256(&[client.key_sha256.as_slice(), key].concat())
 }
 
+/// Logs an accepted request. One that repeats an idempotency key has neither `task` nor `tx`.
+fn audit(client: &str, avs: &str, triggered: &Triggered) {
+    let task = if let Triggered::Task { index } = triggered { Some(*index) } else { None };
+    let tx = if let Triggered::Planned { tx } = triggered { Some(tx.to_string()) } else { None };
+    tracing::info!(target: "eigenshift::audit", event = "application-request", %client, %avs, task, tx = tx.as_deref());
+}
+
 /// Request a task
 ///
 /// Creates a task from the payload, and waits up to `wait` seconds for its result. The AVS must allow applications in its `avs.toml`.
@@ -123,9 +131,9 @@ pub(super) async fn request_task(
         Some(key) => scoped_key(&access.client, key.as_bytes()),
         None => B256::from(state.env.random_32()),
     };
-    let result = access.until_revoked(Box::pin(avs.request_for_application(key, payload, wait))).await??;
-    let client = &access.client.name;
-    tracing::info!(target: "eigenshift::audit", event = "application-request", %client, avs = %name, task = result.index);
+    let client = access.client.name.clone();
+    let on_accepted = move |triggered: &Triggered| audit(&client, &name, triggered);
+    let result = access.until_revoked(Box::pin(avs.request_for_application(key, payload, wait, on_accepted))).await??;
     Ok(reply(result))
 }
 
