@@ -41,7 +41,8 @@ pub struct ApplicationsConfig {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ClientConfig {
-    /// Name of the client: 1 to 64 letters, digits, `-`, `_` and `.`. Idempotency keys are scoped to it, so keep it when you replace the key.
+    /// Name of the client: 1 to 64 letters, digits, `-`, `_` and `.`. It appears in the log. Idempotency keys are scoped to the API
+    /// key, not to the name.
     /// Required.
     /// Example: `name = "shop"`
     pub name: String,
