@@ -242,7 +242,7 @@ impl Submission<'_> {
                 let head = ctx.chain.head().await?.block;
                 let is_optional = self.state.reverted_since.is_some() || results.plugin.is_some();
                 results.is_answered = Some(match catch_panic(submission.is_answered(&plugin_task, head)).await {
-                    // A broken `is-answered` must not stop the retries of a submission that has reverted, or override the plugin's decision.
+                    // A broken `is-answered` must not stop the retries after a revert, or override the plugin's decision.
                     Err(error) if is_optional && !error.is_transient() => false,
                     is_answered => is_answered?,
                 });
