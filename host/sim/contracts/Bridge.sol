@@ -40,12 +40,12 @@ contract Bridge {
         }
     }
 
-    /// @notice Stakes never change in these runs, so a proof holds for any block.
-    function answer(Request calldata, Response calldata response, bytes calldata proof) external {
+    /// @notice `request.createdBlock` must be the task's reference block on this chain.
+    function answer(Request calldata request, Response calldata response, bytes calldata proof) external {
         if (isAnswered[response.question]) revert AlreadyAnswered();
         isAnswered[response.question] = true;
         (uint96[] memory signed, uint96[] memory total) =
-            registry.checkCertificate(keccak256(abi.encode(response)), hex"00", uint32(block.number - 1), proof);
+            registry.checkCertificate(keccak256(abi.encode(response)), hex"00", request.createdBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) revert ThresholdNotMet();
         emit Answered(response);
     }

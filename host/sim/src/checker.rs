@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_chain::{Chain, Error, LogFilter, registry};
-use eigenshift_engine::AvsHandle;
+use eigenshift_chain::{Chain, Error, Header, LogFilter, registry};
+use eigenshift_engine::{AvsHandle, source_question_id};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
@@ -24,6 +24,7 @@ use crate::batches;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
 use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
+use crate::source_chain::{CHAIN_ID, Source};
 
 /// The reason text in every command of a malicious member.
 pub const INVENTED: &str = "invented";
@@ -224,7 +225,7 @@ impl Checker {
             record.operators = Some(registry::operators(chain, settings.registry, settings.curve, &[0], head).await?);
         }
         if let Some(source) = &cluster.source {
-            record.questions = source.questions(chain, header, &before).await?;
+            record.questions = source_questions(source, chain, header, &before).await?;
         }
         let filter =
             LogFilter { address: cluster.service.service_manager, topics0: Vec::new(), from: 0, to: head.number };
@@ -485,4 +486,33 @@ impl Checker {
 /// Returns the ids of the unsettled tasks (`Ok`), and of the triggers that have a pending plan (`Err`).
 fn unfinished(state: &State) -> BTreeSet<Result<TaskId, TriggerId>> {
     state.unsettled_tasks().map(|task| Ok(task.id())).chain(state.plans.keys().cloned().map(Err)).collect()
+}
+
+/// The source chain's questions that have a position on the AVS's chain up to `head`.
+async fn source_questions(
+    source: &Source,
+    chain: &dyn Chain,
+    head: Header,
+    before: &Record,
+) -> Result<Vec<Question>, Error> {
+    let to = source.chain.heads().borrow().block.number;
+    let mut questions: Vec<Question> = Vec::new();
+    for log in source.chain.logs(&LogFilter { address: source.contract, topics0: Vec::new(), from: 0, to }).await? {
+        let Some(request) = questions::asked(&log) else { continue };
+        let mut location = None;
+        if let Some(known) = before.questions.iter().find(|known| known.source_block == Some(log.block)) {
+            let is_settled = known.event.block.number + 10 < head.block.number;
+            if is_settled || chain.is_canonical(known.event.block).await? {
+                location = Some((known.event.block, known.time));
+            }
+        }
+        if location.is_none() {
+            location = source.locate(chain, head, log.block).await?.map(|header| (header.block, header.timestamp));
+        }
+        let Some((block, time)) = location else { break };
+        let index = source_question_id(CHAIN_ID, &log, block).position.log_index;
+        let source_block = Some(log.block);
+        questions.push(Question { event: EventLog { block, index, ..log }, request, time, source_block });
+    }
+    Ok(questions)
 }

@@ -11,7 +11,7 @@
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
-//! - `source_chain`: the second chain of a run with `--source-chain`, its faults and its scenarios.
+//! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
@@ -43,6 +43,7 @@ mod rounds;
 mod scenarios;
 mod settings;
 mod source_chain;
+mod source_faults;
 mod statements;
 mod storm;
 mod truth;
@@ -143,7 +144,7 @@ fn options() -> Option<Options> {
             }
             "--scenario" => {
                 let name = arguments.next()?;
-                let cases = batches::CASES.iter().map(|case| case.name).chain(source_chain::NAMES);
+                let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
                 options.script =
                     scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
                 options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
@@ -168,7 +169,7 @@ fn options() -> Option<Options> {
             _ => return None,
         }
     }
-    options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_chain::SCENARIO_PREFIX));
+    options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
     Some(options).filter(|options| !(options.source_chain && options.batch))
 }
 
@@ -201,7 +202,7 @@ async fn attack(options: &Options) -> String {
     let has_only_faults = options.source_chain && !options.adversary && attack.is_none() && honest.is_none();
     let attack = match attack.or(honest).or(case.map(batches::Case::cluster)) {
         Some(attack) => attack,
-        None if has_only_faults => source_chain::cluster(options.script.is_some(), &dice),
+        None if has_only_faults => source_faults::cluster(options.script.is_some(), &dice),
         None => Attack::draw(&dice),
     };
     let attack = style.map_or(attack, |style| Attack { style, version: 4, ..attack });
@@ -213,7 +214,7 @@ async fn attack(options: &Options) -> String {
     let summary = match (case, outages) {
         (Some(case), _) => case.run(&cluster).await,
         (None, Some(outages)) => outages::run(&cluster, &dice, &outages).await,
-        (None, None) if has_only_faults => source_chain::run(&cluster, &dice, options.script).await,
+        (None, None) if has_only_faults => source_faults::run(&cluster, &dice, options.script).await,
         (None, None) => adversary::run(&cluster, &dice, tactics).await,
     };
     let summary = format!("{summary}{}", batches::summary(&cluster).await);

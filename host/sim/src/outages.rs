@@ -16,7 +16,7 @@ use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, Order, until};
 use crate::endpoint::Health;
 use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS, URGENT};
 use crate::report::{fail, untested};
-use crate::source_chain;
+use crate::source_faults;
 use crate::storm::{any, isolate, leader, seconds};
 
 /// The maximum number of events in an endpoint's reply, unless they are all in one block.
@@ -131,7 +131,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
     cluster.operators.iter().for_each(|operator| operator.endpoint.limit_logs(MAX_LOGS));
     cluster.source.iter().for_each(|source| source.limit_logs(MAX_LOGS));
     let checker = Checker::start(cluster, &[], dice).await;
-    source_chain::keep_failing(cluster, &checker);
+    source_faults::keep_failing(cluster, &checker);
     checker.until_all_vote().await;
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     for outage in outages {

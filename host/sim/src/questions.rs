@@ -304,6 +304,11 @@ impl TaskSubmission for Answerer {
         let (Ok((request, _)), Ok(response)) = (self.response(task), Response::abi_decode(&certificate.payload)) else {
             return Ok(SubmissionDecision::Fail("the request or the response is malformed".to_owned()));
         };
+        let request = match self.source {
+            // The contract checks the stakes at this block, so it cannot be one of the source chain.
+            Some(_) => Request { createdBlock: task.reference_block.number as u32, ..request },
+            None => request,
+        };
         let data = answerCall { request, response, proof: certificate.proof.clone() }.abi_encode().into();
         Ok(SubmissionDecision::Submit(Transaction { to: self.contract, data, value: U256::ZERO }))
     }

@@ -168,6 +168,7 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
         },
         "counters": { "join-refused/stale-block": 1 },
         "halted": null,
+        "source_chains": [{ "id": 8453, "lag_seconds": 60, "head": 7, "head_time": 1000, "waiting": "why" }],
         "spending": { "account": address(), "today": "0.1 ether", "most_per_day": "1 ether", "most_per_gas": "90 gwei",
                       "balance": "2 ether", "unpaid": "insufficient-funds: why" },
         "head": block(),

@@ -52,6 +52,8 @@ fn check(workspace: &Workspace, url: &str, bearer: Option<&str>, filter: &[&str]
 async fn every_reply_conforms_to_the_document_of_its_listener() {
     let _alone = alone();
     let workspace = Workspace::new().await;
+    // In the mode `leadership`, the only open task is reserved for the contract's events.
+    workspace.edit(1, |config| config["avs"][0]["cluster"]["rotation-mode"] = "assignment".into());
     let (applications, key) = allow_applications(&workspace);
     // With a finished task, the replies have certificates and outcomes, and not only empty lists.
     let mut cluster = Cluster::start_at(workspace).await;

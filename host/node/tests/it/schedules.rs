@@ -20,7 +20,7 @@ fn blocks(every: u64) -> Schedule {
 }
 
 /// Any three of the four operators certify a task. A request becomes a task as it is.
-async fn start(plan: Plan) -> Cluster {
+async fn start(plan: Plan, schedule: Option<Schedule>) -> Cluster {
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
         settings.confirmations = Some(3);
@@ -28,6 +28,9 @@ async fn start(plan: Plan) -> Cluster {
     let mut cluster = Cluster::prepare(&Plan { settings, ..plan }).await;
     for number in 0..4 {
         let probe = cluster.operators[number].probe.clone().timed();
+        if let Some(schedule) = &schedule {
+            probe.schedule(schedule.clone());
+        }
         probe.on_triggers(|trigger| {
             let Trigger::Request(request) = trigger else { return None };
             Some(Ok(TriggerPlan::Create(NewTask { index: None, request: request.clone(), keys_expected: 1 })))
@@ -37,12 +40,6 @@ async fn start(plan: Plan) -> Cluster {
     }
     cluster.wait_voters(4).await;
     cluster
-}
-
-/// Gives the schedule to these operators. Then wakes the leader's loop, as the activation of a bundle would.
-async fn deploy(cluster: &Cluster, operators: impl Iterator<Item = usize>, schedule: &Schedule) {
-    operators.for_each(|number| cluster.operators[number].probe.schedule(schedule.clone()));
-    cluster.handle(cluster.leader().await).rotate().await.unwrap();
 }
 
 /// The certified tasks of the schedule, with the starts of their slots.
@@ -57,8 +54,7 @@ fn at_least(count: usize) -> impl Fn(&State) -> Option<Vec<(u64, Task)>> {
 
 /// Kills the leader between tasks of the schedule, and checks that no slot gets a second task. Returns the certified tasks.
 async fn across_a_leader_change(schedule: Schedule) -> Vec<(u64, Task)> {
-    let mut cluster = start(Plan { failover: true, ..Plan::of(4) }).await;
-    deploy(&cluster, 0..4, &schedule).await;
+    let mut cluster = start(Plan { failover: true, ..Plan::of(4) }, Some(schedule)).await;
     wait(cluster.handle(0), "tasks of the schedule", at_least(2)).await;
     let first = cluster.leader().await;
     cluster.kill(first);
@@ -90,7 +86,8 @@ async fn a_block_schedule_creates_one_task_at_each_of_its_blocks_under_any_leade
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_withholds_the_tasks_of_a_schedule_is_replaced() {
-    let cluster = start(Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(3), ..Plan::of(4) }).await;
+    let cluster =
+        start(Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(3), ..Plan::of(4) }, None).await;
     let leader = cluster.leader().await;
     for number in (0..4).filter(|number| *number != leader) {
         cluster.operators[number].probe.schedule(blocks(10));
@@ -105,7 +102,7 @@ async fn voters_reject_a_task_for_an_invented_firing_or_a_future_block() {
     for (schedule, start_of_slot, slot) in
         [(cron("0 0 * * *"), noon, noon / 1000), (blocks(1_000_000), 1_000_000, 1_u64)]
     {
-        let cluster = start(Plan::of(4)).await;
+        let cluster = start(Plan::of(4), None).await;
         let (genuine, _) = cluster.ended(cluster.request("first", *b"x").await).await;
         let leader = cluster.leader().await;
         for number in (0..4).filter(|number| *number != leader) {

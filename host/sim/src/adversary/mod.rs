@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep};
 use crate::checker::Checker;
 use crate::cluster::{Cluster, Operator, Order};
 use crate::endpoint::Health;
-use crate::source_chain;
+use crate::source_faults;
 use crate::storm::{isolate, seconds};
 use commands::{GENERATORS, View};
 use loot::Loot;
@@ -145,7 +145,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
         members.extend(pick(dice, others));
     }
     let checker = Checker::start(cluster, &members, dice).await;
-    source_chain::keep_failing(cluster, &checker);
+    source_faults::keep_failing(cluster, &checker);
     let adversary = Arc::new(Adversary {
         cluster: Arc::clone(cluster),
         checker: Arc::clone(&checker),

@@ -86,7 +86,7 @@ impl Cluster {
                     batch: self.batch,
                     service: Arc::clone(&self.web_service),
                     delays: Default::default(),
-                    source: self.source.as_ref().map(|source| (Arc::clone(source), source.view(operator, env))),
+                    source: self.source.as_ref().map(|source| (Arc::clone(source), source.view(operator.number, env))),
                 }))
             }
             None => Logic::NativeVersions { first: Arc::new(oracle), others },
