@@ -103,7 +103,8 @@ impl Loot {
         self.submitted.insert(certificate.digest);
         let set = record.operators.clone()?;
         Some(Submission {
-            request: question.request.clone(),
+            // For a question of the source chain, the contract expects the block on its own chain.
+            request: Request { createdBlock: question.event.block.number as u32, ..question.request },
             response,
             certificate,
             set,
