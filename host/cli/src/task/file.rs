@@ -1,6 +1,7 @@
 //! `eigenshift task verify FILE --rpc URL`: verifies a result without a node. Trusts only the endpoint and the command line.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use eigenshift_chain::registry::verify::{Proof, ProofError};
@@ -21,6 +22,11 @@ const MAX_FILE_BYTES: u64 = 32 << 20;
 
 /// Each certificate costs requests to the endpoint.
 const MAX_CERTIFICATES: usize = 1024;
+
+/// Covers two missed slots on Ethereum.
+const NEXT_BLOCK_TIMEOUT: Duration = Duration::from_secs(40);
+/// An endpoint that is further behind the reference block is not waited for.
+const MAX_BLOCKS_BEHIND: u64 = 16;
 
 #[derive(Args, Debug)]
 pub(super) struct FileArgs {
@@ -65,6 +71,10 @@ pub(super) async fn verify(path: &Path, rpc: &str, avs: Option<&str>, args: &Fil
     args.terms.check_contracts(&result)?;
     let env = Env::real();
     let chain = EthereumChain::connect(&rpc.parse::<RpcUrl>()?, EthereumOptions::default(), &env).await?;
+    if result.chain_id != chain.chain_id() {
+        return Err(ResultFileError::Mismatch { flag: "--rpc", found: format!("chain {}", result.chain_id) });
+    }
+    wait_for_block_after(&chain, result.reference_block.number).await;
     check_block(&chain, &result).await?;
     args.terms.check_age(&result, chain.head().await?.timestamp)?;
     let mut certificates = Vec::new();
@@ -113,10 +123,15 @@ fn parse(text: &str) -> Result<TaskResult, ResultFileError> {
     }
 }
 
+/// Registries verify only for past blocks, and a task is often certified before the next block exists.
+async fn wait_for_block_after(chain: &dyn Chain, number: u64) {
+    let mut heads = chain.heads();
+    let is_over = |head: u64| number.checked_sub(head).is_none_or(|behind| behind > MAX_BLOCKS_BEHIND);
+    // After a timeout, the checks report what is missing.
+    let _ = tokio::time::timeout(NEXT_BLOCK_TIMEOUT, heads.wait_for(|head| is_over(head.block.number))).await;
+}
+
 async fn check_block(chain: &dyn Chain, result: &TaskResult) -> Result<(), ResultFileError> {
-    if result.chain_id != chain.chain_id() {
-        return Err(ResultFileError::Mismatch { flag: "--rpc", found: format!("chain {}", result.chain_id) });
-    }
     let block = result.reference_block;
     match chain.header_by_number(block.number).await? {
         Some(header) if header.block == block && header.timestamp == result.reference_time => Ok(()),
@@ -218,5 +233,16 @@ mod tests {
         assert!(parses("result.json --rpc http://127.0.0.1:1 --threshold 67"));
         assert!(!parses("result.json --rpc http://127.0.0.1:1"));
         assert!(!parses("7 --threshold 67"));
+    }
+
+    #[tokio::test]
+    async fn a_result_of_the_newest_block_waits_for_the_next_one() {
+        use eigenshift_chain::{EmbeddedChain, EmbeddedOptions};
+
+        let options = EmbeddedOptions { block_interval: Duration::from_millis(100), ..EmbeddedOptions::default() };
+        let chain = EmbeddedChain::start(options, &Env::real()).unwrap();
+        let newest = chain.head().await.unwrap().block.number;
+        wait_for_block_after(&chain, newest).await;
+        assert!(chain.head().await.unwrap().block.number > newest);
     }
 }
