@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use eigenshift_engine::logic::Schedule;
-use eigenshift_ledger::command::CreateTask;
+use eigenshift_ledger::command::{Cause, CreateTask, PlanTask};
 use eigenshift_ledger::{Command, Phase, Settings, State, Task, TriggerId};
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{Bytes, Outcome, TaskSpec};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, Outcome, TaskSpec};
 
 const NAME: &str = "job";
 
@@ -24,6 +24,8 @@ async fn start(plan: Plan, schedule: Option<Schedule>) -> Cluster {
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
         settings.confirmations = Some(3);
+        // Otherwise the leader soon closes a plan whose transaction is not mined.
+        settings.reassign_grace = 10_000;
     };
     let mut cluster = Cluster::prepare(&Plan { settings, ..plan }).await;
     for number in 0..4 {
@@ -117,4 +119,36 @@ async fn voters_reject_a_task_for_an_invented_firing_or_a_future_block() {
         assert!(task.certificates.is_empty() && matches!(outcome, Outcome::Failed { .. }), "{schedule:?}: {outcome:?}");
         cluster.end().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_cannot_use_up_a_slot_with_a_plan() {
+    let cluster =
+        start(Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(3), ..Plan::of(4) }, None).await;
+    let leader = cluster.leader().await;
+    for number in (0..4).filter(|number| *number != leader) {
+        cluster.operators[number].probe.schedule(blocks(1_000_000));
+    }
+    let id = TriggerId::Timer { name: NAME.to_owned(), start: 0 };
+    let block = cluster.chain.head().await.unwrap().block;
+    let cause = Cause { id: id.clone(), trigger: Trigger::Request(Bytes::new()), block };
+    let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
+    cluster.handle(leader).propose(&Command::PlanTask(Box::new(plan))).await.unwrap();
+    wait(cluster.handle(leader), "the slot is free", |state| (!state.is_used(&id)).then_some(())).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_cannot_use_up_a_slot_with_a_task_for_a_future_block() {
+    let cluster =
+        start(Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(3), ..Plan::of(4) }, None).await;
+    let (genuine, _) = cluster.ended(cluster.request("first", *b"x").await).await;
+    let leader = cluster.leader().await;
+    let reference_block = BlockRef { number: 1_000_000, hash: B256::repeat_byte(1) };
+    let spec = TaskSpec { index: genuine.spec.index + 1, reference_block, ..genuine.spec };
+    let id = TriggerId::Timer { name: NAME.to_owned(), start: 0 };
+    let forged = Command::creating(CreateTask { trigger: id.clone(), spec, submits: false }, 0);
+    cluster.handle(leader).propose(&forged).await.unwrap();
+    wait(cluster.handle(leader), "the slot is free", |state| (!state.is_used(&id)).then_some(())).await;
+    cluster.end().await;
 }

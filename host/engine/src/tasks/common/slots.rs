@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use eigenshift_chain::Error;
+use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::BlockRef;
-use eigenshift_types::logic::Trigger;
+use eigenshift_types::logic::{Trigger, TriggerPlan};
 
 use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
-use crate::logic::{Schedule, TaskSource};
+use crate::logic::{Schedule, TaskSource, catch_panic};
 use crate::telemetry::times::millis;
 
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
@@ -90,6 +91,28 @@ pub(crate) fn slot_number(schedule: &Schedule, start: u64) -> Option<u64> {
     }
 }
 
+/// Whether a plan is for a slot from which this node's plugin creates a task directly. With such a plan and any mined transaction, a leader
+/// could use up the slot. The trigger is rebuilt from the plan's id, because the recorded one is the leader's choice.
+pub(crate) async fn needs_no_plan(ctx: &AvsContext, cause: &Cause) -> bool {
+    let TriggerId::Timer { name, start } = &cause.id else { return false };
+    let logic = ctx.active_logic();
+    let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { return false };
+    let slot = match schedule_of(source, &cause.id) {
+        Some((schedule, start)) => slot_number(&schedule, start),
+        None => source.timers().iter().find(|timer| timer.name == *name).map(|timer| slot_at(timer.every, *start).0),
+    };
+    let Some(slot) = slot else { return false };
+    let trigger = Trigger::Timer { name: name.clone(), slot };
+    let head = ctx.chain.heads().borrow().block;
+    // The leader may name a block that cannot be read.
+    for block in [cause.block, head] {
+        if let Ok(plan) = catch_panic(source.on_trigger(block, &trigger)).await {
+            return matches!(plan, TriggerPlan::Create(_));
+        }
+    }
+    false
+}
+
 /// How far time and chain have advanced, as this node sees them.
 #[derive(Clone, Copy)]
 pub(crate) struct Progress {
@@ -136,7 +159,10 @@ impl Progress {
                 let now = self.unix_ms?;
                 let number = schedule.last_firing(now / 1000)?;
                 let start = number.saturating_mul(1000);
-                if last_used.is_none() && now.saturating_sub(start) > FIRST_SLOT_TIMEOUT_MS {
+                // A rejected task frees its slot, but still shows that the schedule is not new.
+                let is_new =
+                    || last_used.is_none() && state.tasks.values().all(|task| task.trigger.slot_of(&name).is_none());
+                if now.saturating_sub(start) > FIRST_SLOT_TIMEOUT_MS && is_new() {
                     return None;
                 }
                 Slot { name, number, start, ready_block: None }
@@ -216,6 +242,16 @@ mod tests {
         assert_eq!(number(&[], noon), None);
         assert_eq!(number(&[], TODAY + FIRST_SLOT_TIMEOUT_MS), Some(TODAY / 1000));
         assert_eq!(number(&[TODAY], TODAY - 1000), None, "the last leader's clock is ahead");
+    }
+
+    #[test]
+    fn a_late_cron_slot_is_due_again_after_its_task_is_rejected() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, false));
+        let mut state = sim.state().clone();
+        state.tasks.get_mut(&0).unwrap().trigger = TriggerId::Timer { name: "job".to_owned(), start: TODAY };
+        let noon = Progress { unix_ms: Some(TODAY + DAY_MS / 2), head: 0, ready_block: None };
+        assert_eq!(noon.due_slot(&state, &daily()).map(|slot| slot.start), Some(TODAY));
     }
 
     #[test]

@@ -21,6 +21,7 @@ use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, find_event};
 use crate::tasks::common::errors::{StepError, SubmitError};
+use crate::tasks::common::slots::needs_no_plan;
 use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 
@@ -69,7 +70,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
     let latest = &plan.latest;
     let trigger = &plan.latest.cause.id;
     if outbox.pending_tx(latest.tx).is_none() && is_misplanned(ctx, &latest.cause).await? {
-        tracing::warn!(?trigger, "a former leader has planned a transaction for an event that needs a task");
+        tracing::warn!(?trigger, "a former leader has planned a transaction for a trigger that needs a task");
         return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
     }
     if let Some(receipt) = receipt(&*ctx.chain, plan).await? {
@@ -132,10 +133,12 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
     }
 }
 
-/// Whether the plan's trigger is an event that needs no transaction, according to this node's plugin. Without this check, a leader could
-/// mark the event as handled by pointing to any mined transaction.
+/// Whether the plan's trigger is an event or a slot that needs no transaction, according to this node's plugin. Without this check, a
+/// leader could mark it as handled by pointing to any mined transaction.
 async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, StepError> {
-    let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
+    let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else {
+        return Ok(needs_no_plan(ctx, cause).await);
+    };
     let Some(event) = find_event(ctx, &id).await? else { return Ok(true) };
     Ok(!matches!(assess(ctx, &event, event.id.block()).await?, Assessment::Transacts))
 }
@@ -227,7 +230,7 @@ pub(crate) async fn approve_mined(ctx: &AvsContext, trigger: &TriggerId) -> Resu
     let plan = ctx.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;
     if is_misplanned(ctx, &plan.latest.cause).await.map_err(RequestError::not_now)? {
-        return Err(RequestError::not_now("its plugin wants no transaction for this event"));
+        return Err(RequestError::not_now("its plugin wants no transaction for this trigger"));
     }
     let receipt = receipt(&*ctx.chain, &plan).await.map_err(RequestError::not_now)?;
     let block = receipt.map(|receipt| receipt.block).ok_or_else(|| RequestError::not_now("no transaction is mined"))?;

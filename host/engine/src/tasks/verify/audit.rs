@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::Outcome;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::common::own_responses::OwnResponses;
-use crate::tasks::common::slots::{Progress, Slot, name_of, newest_slot, slot_at};
+use crate::tasks::common::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::create::free_capacity;
 use crate::tasks::submit::submission::is_complete;
 
@@ -63,8 +64,8 @@ struct WatchedTask {
 /// A schedule whose current slot has no task.
 #[derive(Clone, Copy)]
 struct WatchedSchedule {
-    /// Start of its last used slot.
-    last_used: Option<u64>,
+    /// Start of the slot for which the deadline began.
+    first: u64,
     /// Start of the last slot about which this node has asked its plugin.
     asked: u64,
     /// None if the plugin wanted no task for that slot.
@@ -72,6 +73,11 @@ struct WatchedSchedule {
 }
 
 impl WatchedSchedule {
+    /// Tasks for slots before `first` do not count, or a leader could fall behind without limit.
+    fn is_outstanding(&self, last_used: Option<u64>) -> bool {
+        last_used < Some(self.first)
+    }
+
     /// Whether the plugin must be asked about the slot at `start`: when that slot is new, and again before an accusation. A plugin that
     /// declined a slot at first may want it hours later, when an honest leader no longer asks.
     fn must_ask(&self, start: u64, now: Duration) -> bool {
@@ -114,6 +120,8 @@ struct AuditState {
     /// For each timer whose current slot is unused: the start of its last used slot, and the deadline.
     timers: BTreeMap<String, (Option<u64>, Deadline)>,
     schedules: BTreeMap<String, WatchedSchedule>,
+    /// The open plans that this node has checked, with a deadline for each that it found wrong.
+    plans: BTreeMap<TriggerId, Option<Deadline>>,
     /// A task that the leader should have closed.
     expired: Option<(TaskId, Deadline)>,
 }
@@ -175,6 +183,7 @@ impl Audit {
             self.check_expiry(&mut audit_state);
             let logic = ctx.active_logic();
             let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { continue };
+            self.check_plans(&mut audit_state).await;
             self.check_timers(source, &mut audit_state).await;
             self.check_schedules(source, &mut audit_state).await;
         }
@@ -246,6 +255,34 @@ impl Audit {
         };
     }
 
+    /// A slot with a plan counts as used, so the other checks do not notice a wrong plan.
+    async fn check_plans(&self, audit_state: &mut AuditState) {
+        let ctx = &self.ctx;
+        let mut before = std::mem::take(&mut audit_state.plans);
+        let causes: Vec<Cause> = ctx.ledger.read(|state| {
+            let of_slots = state.plans.iter().filter(|(id, _)| matches!(id, TriggerId::Timer { .. }));
+            of_slots.map(|(_, plan)| plan.latest.cause.clone()).collect()
+        });
+        for cause in causes {
+            let now = ctx.now();
+            let deadline = match before.remove(&cause.id) {
+                Some(known) => known,
+                None => needs_no_plan(ctx, &cause).await.then_some(Deadline {
+                    at: now,
+                    wait: ctx.timeouts.overdue,
+                    rounds: 0,
+                }),
+            };
+            let deadline = match deadline {
+                Some(due) if now >= due.at => {
+                    Some(self.accuse(due, "it has planned a transaction for a slot that needs a task"))
+                }
+                other => other,
+            };
+            audit_state.plans.insert(cause.id, deadline);
+        }
+    }
+
     async fn check_timers(&self, source: &dyn TaskSource, audit_state: &mut AuditState) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
@@ -286,22 +323,21 @@ impl Audit {
             let (due, last_used) =
                 ctx.ledger.read(|state| (progress.due_slot(state, schedule), progress.last_used(state, schedule)));
             let Some(slot) = due else { continue };
-            let known = before.remove(name_of(schedule)).filter(|known| known.last_used == last_used);
+            let known = before.remove(name_of(schedule)).filter(|known| known.is_outstanding(last_used));
             let watched = match known {
                 Some(known) if !known.must_ask(slot.start, ctx.now()) => Some(known),
-                _ => self.judge_slot(source, &slot, known.and_then(|known| known.deadline), last_used).await.or(known),
+                _ => self.judge_slot(source, &slot, known).await.or(known),
             };
             audit_state.schedules.extend(watched.map(|watched| (slot.name, watched)));
         }
     }
 
-    /// Asks the plugin about a slot that has no task, and accuses the leader if a deadline has `passed`. None after a transient failure.
+    /// Asks the plugin about a slot that has no task, and accuses the leader if `known` has a deadline. None after a transient failure.
     async fn judge_slot(
         &self,
         source: &dyn TaskSource,
         slot: &Slot,
-        passed: Option<Deadline>,
-        last_used: Option<u64>,
+        known: Option<WatchedSchedule>,
     ) -> Option<WatchedSchedule> {
         let ctx = &self.ctx;
         let head = ctx.chain.heads().borrow().block;
@@ -312,7 +348,9 @@ impl Audit {
             Err(error) if error.is_transient() => return None,
             _ => false,
         };
-        let deadline = match passed {
+        let passed = known.filter(|known| known.deadline.is_some());
+        let first = passed.map_or(slot.start, |passed| passed.first);
+        let deadline = match passed.and_then(|passed| passed.deadline) {
             _ if !is_wanted => None,
             None => Some(Deadline::after(ctx.timeouts.overdue, ctx.now())),
             Some(deadline) => {
@@ -326,7 +364,7 @@ impl Audit {
                 })
             }
         };
-        Some(WatchedSchedule { last_used, asked: slot.start, deadline })
+        Some(WatchedSchedule { first, asked: slot.start, deadline })
     }
 
     /// Whether a trigger has a legitimate reason to wait: at least half of the task capacity is in use, and a task for which `goes_first`
@@ -380,10 +418,16 @@ mod tests {
     #[test]
     fn a_declined_slot_is_never_held_against_the_leader() {
         let minute = Duration::from_secs(60);
-        let declined = WatchedSchedule { last_used: None, asked: 10, deadline: None };
+        let declined = WatchedSchedule { first: 10, asked: 10, deadline: None };
         assert_eq!([10, 20].map(|start| declined.must_ask(start, 1000 * minute)), [false, true]);
         let wanted = WatchedSchedule { deadline: Some(Deadline::after(minute, Duration::ZERO)), ..declined };
         assert_eq!([minute / 2, minute].map(|now| wanted.must_ask(20, now)), [false, true]);
+    }
+
+    #[test]
+    fn tasks_for_earlier_slots_do_not_reset_a_schedules_deadline() {
+        let watched = WatchedSchedule { first: 30, asked: 30, deadline: None };
+        assert_eq!([None, Some(20), Some(30)].map(|used| watched.is_outstanding(used)), [true, true, false]);
     }
 
     #[test]

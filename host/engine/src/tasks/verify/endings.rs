@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::leader::approvals;
-use crate::logic::catch_panic;
+use crate::logic::{Callbacks, catch_panic};
 use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::assess::{is_answered, is_past_deadline};
@@ -71,14 +71,14 @@ impl EndingApprover {
     /// Approves ending a task as answered if this node's own plugin and endpoint find the answer. No timeout replaces that.
     pub async fn approve_answered(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
         let ctx = &self.outbox.ctx;
-        let (task, settings) = self.unsettled_task(from, id)?;
+        let (task, _) = self.unsettled_task(from, id)?;
         let _check = self.checks.acquire().await;
         let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let has_answer =
             is_answered(logic.as_ref(), &ctx.task(&task.spec), head).await.map_err(RequestError::not_now)?;
-        // The second check refuses a task without valid certificates, whose index may be that of another answer.
-        if !has_answer || !self.cannot_finish(&task, &settings).await? {
+        // A task without valid certificates may have the index of another answer.
+        if !has_answer || !self.is_certified(&task, logic.as_ref()).await? {
             return Err(RequestError::not_now("this node finds no answer to the task in the contract"));
         }
         Ok(approvals::sign(ctx, Claim::Answered(id)))
@@ -97,12 +97,24 @@ impl EndingApprover {
         })
     }
 
+    /// Whether the task has certificates, and all of them are valid.
+    async fn is_certified(&self, task: &Task, logic: &dyn Callbacks) -> Result<bool, RequestError> {
+        for certificate in task.certificates.values() {
+            let fault = certificate_fault(&self.outbox.ctx, logic, &task.spec, certificate).await;
+            if fault.map_err(RequestError::not_now)?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(!task.certificates.is_empty())
+    }
+
     async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
         let ctx = &self.outbox.ctx;
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let reference = task.spec.reference_block;
         if reference.number > head.number.saturating_add(MAX_ENDPOINT_LAG_BLOCKS) {
-            return Ok(true);
+            // A failed task would use up its slot. The voters reject it instead, which frees the slot.
+            return Ok(!matches!(task.trigger, TriggerId::Timer { .. }));
         }
         if let TriggerId::Event { .. } = task.trigger {
             let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
@@ -111,16 +123,10 @@ impl EndingApprover {
             }
         }
         let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
-        let Some(submission) = logic.submission().filter(|_| !task.certificates.is_empty()) else { return Ok(false) };
+        let Some(submission) = logic.submission() else { return Ok(false) };
         // With an invalid certificate, an aggregator could make any task look impossible to finish.
-        for certificate in task.certificates.values() {
-            if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate)
-                .await
-                .map_err(RequestError::not_now)?
-                .is_some()
-            {
-                return Ok(false);
-            }
+        if !self.is_certified(task, logic.as_ref()).await? {
+            return Ok(false);
         }
         let plugin_task = ctx.task(&task.spec);
         if catch_panic(submission.is_answered(&plugin_task, head)).await.map_err(RequestError::not_now)? {
