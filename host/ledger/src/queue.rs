@@ -29,6 +29,9 @@ pub struct Position {
     pub log_index: u32,
 }
 
+/// The log index of an event of a source chain is synthetic. It has this flag, which no real one reaches.
+pub const SOURCE_FLAG: u32 = 1 << 31;
+
 impl Position {
     /// The position before all events of a block.
     #[must_use]

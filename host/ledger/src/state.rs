@@ -45,6 +45,15 @@ pub const MIN_SLOT_TIME_MS: u64 = 1_000_000_000_000;
 pub const MAX_TIMERS: usize = 256;
 
 impl TriggerId {
+    /// The transaction and the synthetic log index, if this is an event of a source chain. A reorg of the AVS's chain changes neither.
+    #[must_use]
+    pub const fn source_event(&self) -> Option<(B256, u32)> {
+        match self {
+            Self::Event { tx, log_index, .. } if *log_index >= crate::queue::SOURCE_FLAG => Some((*tx, *log_index)),
+            _ => None,
+        }
+    }
+
     #[must_use]
     pub const fn of_event(chain_id: u64, event: &EventLog) -> Self {
         Self::Event { chain_id, block_hash: event.block.hash, tx: event.tx, log_index: event.index }

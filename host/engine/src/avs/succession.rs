@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
+use crate::chain::source_events::is_of_chain;
 use crate::logic::Callbacks;
 use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, find_event, first_open, is_answered};
@@ -188,7 +189,9 @@ impl AvsHandle {
         });
         // If one question's block is unreadable, try the next question instead of failing the recovery.
         let mut unreadable_question = None;
-        for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
+        let candidates = open.into_iter().chain(samples.first().map(|(id, _)| *id));
+        // The cluster always numbers the tasks of a source chain, so there is no need to read that chain.
+        for id in candidates.filter(|id| is_of_chain(id.position.log_index, None)) {
             let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match plan_event(source, &event).await {
@@ -233,7 +236,10 @@ impl AvsHandle {
             let mut pager = Pager::default();
             let mut from = queue.cursor.unwrap_or_default();
             while from.block <= to {
-                let page = pager.read(&*ctx.chain, feed, from, to).await.map_err(RequestError::not_now)?;
+                let page = match pager.read(&*ctx.chain, feed, from, to).await {
+                    Err(_) if feed.source.is_some() => break,
+                    page => page.map_err(RequestError::not_now)?,
+                };
                 for event in page.events {
                     let head = ctx.chain.heads().borrow().block;
                     if self.read(|state| state.intake(&event.id)) == Intake::New

@@ -9,15 +9,14 @@ use std::collections::BTreeMap;
 use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::source::search::{boundary, header};
 use eigenshift_chain::{Chain, Error, Header};
-use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_ledger::queue::{Position, QuestionId, SOURCE_FLAG};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, EventLog};
 
 use super::feed::{Event, read_logs};
 
-/// A synthetic log index has this flag, which no real one reaches. Below it follow a tag of the chain id, and the low bits of the event's
-/// block number and log index. With the transaction hash, these identify the event: one transaction has gas for fewer than 2^18 events.
-const SOURCE_FLAG: u32 = 1 << 31;
+/// Below [`SOURCE_FLAG`], a synthetic log index has a tag of the chain id, and the low bits of the event's block number and log index. With
+/// the transaction hash, these identify the event: one transaction has gas for fewer than 2^18 events.
 const TAG_SHIFT: u32 = 27;
 const BLOCK_SHIFT: u32 = 18;
 /// The number of tags. With 13, Ethereum, Optimism, Base, Arbitrum, Polygon, BNB Chain and Avalanche all have their own.

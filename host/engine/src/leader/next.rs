@@ -38,6 +38,8 @@ pub(super) struct LeaderState {
     members: Since<NodeId>,
     /// When the leader first saw each open task.
     open: Since<TaskId>,
+    /// When the leader first saw each task open for twice its lifetime. Kept across terms, because a malicious member may keep terms short.
+    old: Since<TaskId>,
     /// The open tasks, keyed by the values that change when an aggregator makes progress.
     progress: Since<(TaskIndex, u64, usize)>,
     /// Like `progress`, for tasks that have a transaction. Kept across terms, because a term may be shorter than the wait for a
@@ -55,7 +57,13 @@ impl LeaderState {
     pub fn lead(&mut self, term: u64, now: Duration) -> bool {
         let is_new = self.term != term;
         if is_new {
-            *self = Self { term, rotated: now, submitting: std::mem::take(&mut self.submitting), ..Self::default() };
+            *self = Self {
+                term,
+                rotated: now,
+                submitting: std::mem::take(&mut self.submitting),
+                old: std::mem::take(&mut self.old),
+                ..Self::default()
+            };
         }
         is_new
     }
@@ -180,17 +188,15 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
     let open = || state.live_tasks().filter(|task| task.phase == Phase::Open);
     local.open.see(open().map(Task::id), view.now);
     let Some(expiry) = state.settings.as_ref().map(|settings| settings.expiry) else { return Vec::new() };
+    let is_old = |task: &&Task| matches!(expiry, Expiry::Ms(ms) if view.first_seen.age(&task.id(), view.now) / 2 >= Duration::from_millis(ms));
+    local.old.see(open().filter(is_old).map(Task::id), view.now);
     let close = |task: &Task| {
         let open_for = local.open.age(&task.id(), view.now);
         // Each leader restarts the expiry timer, because the cluster may have been leaderless. But leader changes must not keep a task open
         // forever.
-        let is_old = |lifetime: Duration| {
-            view.first_seen.age(&task.id(), view.now) / 2 >= lifetime && open_for >= timeouts.idle_after
-        };
+        let is_overdue = is_old(&task) && open_for.max(local.old.age(&task.id(), view.now)) >= timeouts.idle_after;
         let (outcome, at) = match expiry {
-            Expiry::Ms(ms) if open_for >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
-                (Outcome::Expired, None)
-            }
+            Expiry::Ms(ms) if open_for >= Duration::from_millis(ms) || is_overdue => (Outcome::Expired, None),
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {
                 let reference = task.spec.reference_block.number;

@@ -311,6 +311,23 @@ fn leader_changes_extend_a_task_to_about_twice_its_expiry() {
 }
 
 #[test]
+fn short_terms_do_not_keep_an_old_task_open() {
+    let mut leader = Leader::with(|settings| settings.ledger_version = 4);
+    leader.create(0);
+    leader.view.first_seen.see([leader.sim.state().tasks[&0].id()], leader.view.now);
+    leader.view.now += Duration::from_secs(600);
+    let expires_in = |term| {
+        leader.local.lead(term, leader.view.now);
+        leader.after(0);
+        leader
+            .after(8)
+            .iter()
+            .any(|command| matches!(command, Command::EndTask(end) if end.outcome == Outcome::Expired))
+    };
+    assert_eq!([2, 3].map(expires_in), [false, true]);
+}
+
+#[test]
 fn an_accused_leader_tries_the_next_voter_when_the_due_one_fails() {
     let mut leader = Leader::with(|_| {});
     let complaint =

@@ -205,12 +205,14 @@ pub(super) fn create(
     let index = spec.index;
     let moved = replaceable_task(state, index, &trigger);
     let is_event = matches!(trigger, TriggerId::Event { .. });
-    let is_forgotten = !is_event && index < state.index_floor;
+    let is_source_event = trigger.source_event().is_some() && settings.ledger_version >= 4;
+    let needs_new_index = !is_event || (is_source_event && moved.is_none());
+    let is_forgotten = needs_new_index && index < state.index_floor;
     if is_forgotten || (moved.is_none() && state.tasks.contains_key(&index)) {
         return Err(Refusal::IndexUsed { index });
     }
     // The contract assigns the indices of event tasks, and may have used many before the cluster was bootstrapped.
-    if !is_event && index > state.next_index.saturating_add(MAX_INDEX_STEP) {
+    if needs_new_index && index > state.next_index.saturating_add(MAX_INDEX_STEP) {
         return Err(Refusal::InvalidTask { why: "its index is more than 1,024 above the last one" });
     }
     if spec.request.len() > settings.max_request_bytes as usize {
@@ -312,10 +314,16 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
 /// trusts the leader. Each operator verifies the event before signing.
 fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
+    // The cluster numbers the tasks of source chains. If another event could take such an index, the operators that have signed under it
+    // would refuse the new task, while the others sign it, and neither group might be a majority.
+    let changes_source_event = known.trigger.source_event() != trigger.source_event() && state.version() >= 4;
+    if changes_source_event && trigger.source_event().is_some() {
+        return None;
+    }
     if let Some(id) = QuestionId::of_task(known).filter(|_| state.version() >= 4) {
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
         // Events before the cursor are beyond the reach of reorgs.
-        let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id);
+        let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id) && !changes_source_event;
         let is_over = matches!(known.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
             && state.queue.waiting_for(known).is_none();
         return Some(known).filter(|_| has_moved || is_over);

@@ -2,10 +2,11 @@
 
 use alloy_primitives::B256;
 use eigenshift_ledger::command::CreateTask;
+use eigenshift_ledger::queue::SOURCE_FLAG;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Phase, TriggerId};
-use eigenshift_testing::ledger::{Sim, outcome};
-use eigenshift_types::{BlockRef, Outcome};
+use eigenshift_testing::ledger::{Sim, block, outcome, service};
+use eigenshift_types::{BlockRef, Outcome, TaskSpec};
 
 use crate::table::{finalized, must};
 
@@ -80,4 +81,35 @@ fn a_moved_task_needs_no_extra_capacity() {
     let moved = create(&sim, SECOND);
     must(&mut sim, 0, &moved);
     assert_eq!(sim.state().live_tasks().count(), 1);
+}
+
+#[test]
+fn the_index_of_a_source_chains_event_goes_to_no_other_event() {
+    let create = |sim: &mut Sim, index, number, log_index| {
+        let reference_block = block(number);
+        let trigger = TriggerId::Event {
+            chain_id: service().chain_id,
+            block_hash: reference_block.hash,
+            tx: B256::ZERO,
+            log_index,
+        };
+        let spec = TaskSpec { reference_block, ..sim.spec(index) };
+        outcome(&sim.log_as(0, &Command::creating(CreateTask { trigger, spec, submits: true }, 0))).to_owned()
+    };
+    let source = SOURCE_FLAG;
+    for (first, second, expected) in [
+        (source, source, "accepted"),
+        (source, source + 1, "index-used"),
+        (source, 0, "index-used"),
+        (0, source, "index-used"),
+        (0, 1, "accepted"),
+    ] {
+        let mut sim = Sim::with(|settings| {
+            settings.ledger_version = 4;
+            settings.rotation.mode = Mode::Assignment;
+        });
+        assert_eq!(create(&mut sim, u32::MAX, 20, source), "invalid-task");
+        assert_eq!(create(&mut sim, 0, 20, first), "accepted");
+        assert_eq!(create(&mut sim, 0, 21, second), expected, "{first}, {second}");
+    }
 }

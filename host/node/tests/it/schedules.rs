@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use eigenshift_engine::logic::Schedule;
 use eigenshift_ledger::command::{Cause, CreateTask, PlanTask};
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Command, Phase, Settings, State, Task, TriggerId};
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
@@ -140,8 +141,19 @@ async fn a_leader_cannot_use_up_a_slot_with_a_plan() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_cannot_use_up_a_slot_with_a_task_for_a_future_block() {
-    let cluster =
-        start(Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(3), ..Plan::of(4) }, None).await;
+    let plan = Plan {
+        // Only with this kind of expiry does the leader try to fail such a task.
+        settings: |settings| {
+            keep_leader(settings);
+            settings.expiry = Expiry::Blocks(100_000);
+        },
+        timeouts: |timeouts| {
+            timeouts.overdue = Duration::from_secs(12);
+            timeouts.idle_after = Duration::from_secs(2);
+        },
+        ..Plan::of(4)
+    };
+    let cluster = Cluster::start(plan).await;
     let (genuine, _) = cluster.ended(cluster.request("first", *b"x").await).await;
     let leader = cluster.leader().await;
     let reference_block = BlockRef { number: 1_000_000, hash: B256::repeat_byte(1) };

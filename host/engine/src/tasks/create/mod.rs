@@ -214,7 +214,11 @@ fn previous_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item
         (
             TriggerId::Event { tx: former, block_hash: before, .. },
             TriggerId::Event { tx: current, block_hash: now, .. },
-        ) => former == current && (before != now || (task.trigger == *id && !task.certificates.is_empty())),
+        ) => {
+            former == current
+                && task.trigger.source_event() == id.source_event()
+                && (before != now || (task.trigger == *id && !task.certificates.is_empty()))
+        }
         _ => false,
     })
 }

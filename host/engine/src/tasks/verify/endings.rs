@@ -113,8 +113,9 @@ impl EndingApprover {
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let reference = task.spec.reference_block;
         if reference.number > head.number.saturating_add(MAX_ENDPOINT_LAG_BLOCKS) {
-            // A failed task would use up its slot. The voters reject it instead, which frees the slot.
-            return Ok(!matches!(task.trigger, TriggerId::Timer { .. }));
+            // A failed task uses up its slot, so the voters first get time to reject it, which frees the slot.
+            let has_slot = matches!(task.trigger, TriggerId::Timer { .. });
+            return Ok(!has_slot || ctx.age(task.id()) >= ctx.timeouts.overdue * 2);
         }
         if let TriggerId::Event { .. } = task.trigger {
             let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
