@@ -30,6 +30,9 @@ use crate::settings;
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// How long voters suspend a leader for its first offence.
 const SUSPENSION: Duration = Duration::from_secs(300);
+/// How long after the faults a suspension that they caused may reach the ledger. The voters agree on it once their links are back, and must
+/// then elect a leader.
+const SUSPENSION_DELAY: Duration = Duration::from_secs(20);
 /// A healthy cluster finishes a task in this time.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for each operator's disk.
@@ -380,9 +383,13 @@ pub async fn recover(cluster: &Cluster) {
     let is_suspended = |state: &State| {
         state.members.values().any(|member| member.obstacles.values().any(|issue| *issue == HealthIssue::Obstructive))
     };
-    let has_suspension = cluster.operators.iter().filter_map(Operator::handle).any(|handle| handle.read(is_suspended));
-    let timeout = RECOVERY_TIMEOUT + if has_suspension { SUSPENSION } else { Duration::ZERO };
-    until("everybody recovers", timeout, || cluster.problem()).await;
+    let has_suspension =
+        || cluster.operators.iter().filter_map(Operator::handle).any(|handle| handle.read(is_suspended));
+    let stopped_at = Instant::now();
+    let may_still_suspend = || stopped_at.elapsed() < SUSPENSION_DELAY && !has_suspension();
+    until("everybody recovers", RECOVERY_TIMEOUT, || cluster.problem().filter(|_| may_still_suspend())).await;
+    let timeout = RECOVERY_TIMEOUT + if has_suspension() { SUSPENSION } else { Duration::ZERO };
+    until("everybody recovers", timeout.saturating_sub(stopped_at.elapsed()), || cluster.problem()).await;
     until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
 }
 
