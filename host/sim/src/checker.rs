@@ -16,7 +16,7 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
-use eigenshift_types::{Address, B256, BlockRef, EventLog, NodeId, OperatorSet, Outcome};
+use eigenshift_types::{Address, B256, BlockRef, EventLog, NodeId, OperatorSet, Outcome, TaskSpec};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -207,6 +207,7 @@ impl Checker {
                     self.check_members(state);
                     state.tasks.values().for_each(|task| self.check_task(state, task));
                     state.tasks.values().for_each(|task| self.check_batch_size(task));
+                    state.tasks.values().for_each(|task| self.check_position(task));
                 }
             });
             sleep(BLOCK_INTERVAL).await;
@@ -339,6 +340,23 @@ impl Checker {
         if self.honest().any(|operator| self.cluster.truth.has_responded(&operator.id().to_string(), index)) {
             let what = format_args!("task {index} has the batch size {}", task.batch_size);
             fail("honest operators sign no task with a batch size above the bundle's", what);
+        }
+    }
+
+    /// A leader that chose the position of a source chain's event would choose the stakes, and the blocks that the logic reads. The
+    /// contract cannot notice that, because this logic gives the same answer at every block.
+    fn check_position(&self, task: &Task) {
+        if !self.cluster.attack.is_some_and(|attack| attack.moves_events) || task.first_created_at != task.created_at {
+            return;
+        }
+        let TaskSpec { index, request, reference_block, .. } = &task.spec;
+        let is_moved = |question: &Question| {
+            *request == question.request.abi_encode() && reference_block.number > question.event.block.number
+        };
+        let has_responded = |operator: &Operator| self.cluster.truth.has_responded(&operator.id().to_string(), *index);
+        if self.record().questions.iter().any(is_moved) && self.honest().any(has_responded) {
+            let what = format_args!("task {index} is at block {}", reference_block.number);
+            fail("honest operators sign an event only at its own position", what);
         }
     }
 

@@ -320,8 +320,12 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     let settings = view.settings().filter(|_| view.leads())?;
     let unused =
         view.record.unanswered().find(|question| state.intake(&QuestionId::of_event(&question.event)) != Intake::Taken);
-    let question =
-        unused.filter(|_| !dice.once_in(3)).or_else(|| view.pick(view.record.questions.iter().rev().take(3)))?;
+    let moves_events = view.cluster.attack.is_some_and(|attack| attack.moves_events);
+    let question = if moves_events {
+        unused?
+    } else {
+        unused.filter(|_| !dice.once_in(3)).or_else(|| view.pick(view.record.questions.iter().rev().take(3)))?
+    };
     let mut request = question.request.clone();
     let mut trigger = question.trigger(view.cluster);
     let is_cluster_numbered = view.cluster.attack.is_some_and(|attack| attack.style == Style::ClusterNumbered);
@@ -347,8 +351,11 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         spec.index = answered().unwrap_or(spec.index);
     }
     // The same event at a later position would count as another question.
-    if question.source_block.is_some() && dice.once_in(3) {
+    if question.source_block.is_some() && (moves_events || dice.once_in(3)) {
         let head = view.head();
+        if moves_events && head.block.number <= question.event.block.number {
+            return None;
+        }
         spec.reference_block = head.block;
         spec.reference_time = head.timestamp;
         if let TriggerId::Event { block_hash, .. } = &mut trigger {
@@ -356,7 +363,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         }
     }
     let inflates_batches = view.cluster.attack.is_some_and(|attack| attack.inflates_batches);
-    for _ in 0..if reuses_indexes || inflates_batches { 0 } else { dice.below(3) } {
+    for _ in 0..if reuses_indexes || inflates_batches || moves_events { 0 } else { dice.below(3) } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
                 // A forged trigger is only useful with a forged request. The request uses the index of an open question, or of a future

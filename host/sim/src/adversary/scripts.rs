@@ -71,7 +71,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "batch-of-a-byzantine-aggregator" => {
             (cluster, Tactic { tricks: vec![Trick::RequestBatch], ..follower(&["Certificate", "Intents"]) })
         }
-        "source-events-moved" => (sticky, leader(&["CreateTask"])),
+        "source-events-moved" => (Attack { moves_events: true, ..sticky }, leader(&["CreateTask"])),
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

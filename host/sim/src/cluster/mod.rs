@@ -99,6 +99,8 @@ pub struct Attack {
     pub reuses_indexes: bool,
     /// Whether the batch size is the only false field in each task of a malicious leader.
     pub inflates_batches: bool,
+    /// Whether a malicious leader gives each event of the source chain a later position, and falsifies nothing else.
+    pub moves_events: bool,
     /// How many ended tasks the ledger keeps. It also limits how many questions may wait.
     pub retention: u32,
     /// The deadline of questions. `None` selects the default.
@@ -125,6 +127,7 @@ impl Attack {
             keys_by_task: false,
             reuses_indexes: false,
             inflates_batches: false,
+            moves_events: false,
             retention: 1024,
             deadline: None,
         }
