@@ -10,7 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use eigenshift_plugin::compile;
+use eigenshift_testing::process::free_port;
 use eigenshift_testing::root;
+use eigenshift_types::sha256;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::commands::config;
@@ -59,15 +61,19 @@ fn node(folder: &Path) -> (Command, SocketAddr) {
     (eigenshift(folder, ["run"]), table["node"]["http"].as_str().unwrap().parse().unwrap())
 }
 
+/// Returns the whole reply to a GET request. Each of the `headers` ends with CRLF.
+fn get(address: SocketAddr, path: &str, headers: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes()).ok()?;
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).ok()?;
+    Some(reply)
+}
+
 fn until_healthy(address: SocketAddr) {
-    until("/healthz replies", || {
-        let mut stream = TcpStream::connect(address).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.write_all(b"GET /healthz HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n").ok()?;
-        let mut reply = String::new();
-        stream.read_to_string(&mut reply).ok()?;
-        reply.starts_with("HTTP/1.1 200").then_some(())
-    });
+    until("/healthz replies", || get(address, "/healthz", "").filter(|reply| reply.starts_with("HTTP/1.1 200")));
 }
 
 /// Gives a command output streams on which every write blocks, as long as the returned reader lives.
@@ -116,6 +122,42 @@ fn a_node_keeps_running_after_sighup() {
     process.signal(Signal::TERM);
     assert_eq!(process.exit_code(), Some(0));
     assert!(fs::read_to_string(&log).unwrap().contains("stopping"), "the last lines are lost");
+}
+
+#[test]
+fn sighup_replaces_the_api_keys_unless_the_configuration_is_invalid() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut run, _) = node(folder.path());
+    let listener = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let path = folder.path().join("eigenshift.toml");
+    let base = fs::read_to_string(&path).unwrap();
+    let allow = |key: &str| {
+        let hash = hex::encode(sha256(key.as_bytes()));
+        let client = format!("name = \"shop\"\nkey-sha256 = \"{hash}\"\navs = [\"price-oracle\"]");
+        let text = format!("{base}\n[applications]\nlisten = \"{listener}\"\n[[applications.client]]\n{client}\n");
+        fs::write(&path, text).unwrap();
+    };
+    let is_accepted = |key: &str| {
+        let header = format!("authorization: Bearer {key}\r\n");
+        let reply = until("the listener replies", || get(listener, "/v1/avs/price-oracle/results/0", &header));
+        !reply.starts_with("HTTP/1.1 401")
+    };
+    allow("old");
+    let log = folder.path().join("log");
+    let process = Process(run.stderr(File::create(&log).unwrap()).spawn().unwrap());
+    let reload = |message: &str| {
+        process.signal(Signal::HUP);
+        until(message, || fs::read_to_string(&log).unwrap().contains(message).then_some(()));
+    };
+    assert_eq!(["old", "new"].map(is_accepted), [true, false]);
+
+    allow("new");
+    reload("reloaded the clients");
+    assert_eq!(["old", "new"].map(is_accepted), [false, true]);
+
+    fs::write(&path, "[applications").unwrap();
+    reload("the previous API keys stay valid");
+    assert_eq!(["old", "new"].map(is_accepted), [false, true]);
 }
 
 #[test]

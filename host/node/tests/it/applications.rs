@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use eigenshift_engine::logic::Callbacks;
+use eigenshift_engine::Timer;
 use eigenshift_engine::logic::signer::Signer;
+use eigenshift_engine::logic::{Callbacks, TaskSource};
 use eigenshift_engine::results::{ResultState, TaskResult};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Mode;
@@ -63,6 +64,10 @@ impl Callbacks for Echo {
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
         self.probe.on_leader_process_task_response(task, response).await
+    }
+
+    fn source(&self) -> Option<&dyn TaskSource> {
+        self.probe.source()
     }
 
     fn applications(&self) -> Option<ApplicationSettings> {
@@ -259,6 +264,15 @@ async fn applications_leave_half_of_the_capacity_to_others() {
     stage.cluster.release_answers();
     let certified = result(stage.get(0, SHOP, &format!("results/{}?wait=40", open.index)).await, 200);
     assert_eq!(certified.certificates.len(), 1);
+    stage.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn applications_never_take_the_only_open_task_from_a_timer() {
+    let timers = vec![Timer { name: "hourly".to_owned(), every: Duration::from_secs(3_600) }];
+    let settings: fn(&mut Settings) = |settings| settings.max_open_tasks = 1;
+    let stage = Stage::start(Plan { settings, timers, ..Plan::of(1) }, Some(UNLIMITED)).await;
+    assert_eq!(stage.request(0, SHOP, "a", 0).await.refusal(), refusal(403, "no-spare-capacity"));
     stage.cluster.end().await;
 }
 
