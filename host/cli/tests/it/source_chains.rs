@@ -148,6 +148,20 @@ impl Bridge {
         number
     }
 
+    /// Waits until an operator's metrics and `doctor` report whether its endpoint for the source chain is behind.
+    async fn until_diagnosed(&self, number: usize, is_behind: bool) {
+        let workspace = &self.cluster.workspace;
+        let labels = format!("{{avs=\"price-oracle\",chain=\"{CHAIN_ID}\"}}");
+        let waiting = format!("eigenshift_source_chain_waiting{labels} {}\n", u8::from(is_behind));
+        let scrape = async || workspace.page(number, "/metrics").await.filter(|page| page.contains(&waiting));
+        let metrics = workspace.until(&waiting, scrape).await;
+        assert!(metrics.contains(&format!("eigenshift_source_chain_head_age_seconds{labels} ")), "{metrics}");
+
+        let finding = format!("{}  price-oracle chain {CHAIN_ID}: ", if is_behind { "warn" } else { "good" });
+        let is_reported = async || workspace.command(number, &["doctor"]).out.contains(&finding).then_some(());
+        workspace.until(&finding, is_reported).await;
+    }
+
     /// Returns whether each transaction to the contract `Inbox` has succeeded.
     async fn submissions(&self) -> Vec<bool> {
         let chain = &self.cluster.workspace.chain;
@@ -196,4 +210,7 @@ async fn long_each_message_is_attested_once_despite_a_killed_leader_a_lagging_en
     // A message includes its block's number, so one from a replaced block differs too.
     assert_eq!(attested, sent);
     assert_eq!(bridge.submissions().await, [true; 100], "an attestation was sent twice");
+
+    bridge.until_diagnosed(1, false).await;
+    bridge.until_diagnosed(LAGGING_OPERATOR, true).await;
 }
