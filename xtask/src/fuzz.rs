@@ -54,6 +54,13 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
+/// The `fuzz-lock` stage. CI does not build the targets, and each new dependency of the crates that they use outdates their lock file.
+pub fn check_lock_file(workspace: &Workspace) -> Result<()> {
+    let what = "checking host/bls/fuzz/Cargo.lock (run `cargo update --workspace` there)";
+    let mut update = workspace.cargo(&folder(workspace));
+    workspace::run_quietly(update.args(["update", "--workspace", "--locked"]), what).map(drop)
+}
+
 /// The arguments of `cargo xtask fuzz`.
 #[derive(Debug)]
 enum Request<'a> {

@@ -57,6 +57,7 @@ const STAGES: &[Stage] = &[
     background(Tier::First, "lints", |workspace| checks::lints(workspace, &workspace.root)),
     background(Tier::First, "guests", guest_tests),
     stage(Tier::Extended, "planted", sim::check_patches),
+    stage(Tier::Extended, "fuzz-lock", fuzz::check_lock_file),
     stage(Tier::Extended, "contracts", contracts::check),
     stage(Tier::Extended, "licences", checks::licences),
     stage(Tier::Extended, "sim", sim::stage),
