@@ -52,11 +52,7 @@ impl Pager {
             let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
             match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
-                    if events.len() > 2 * PAGE_EVENTS {
-                        self.span = half;
-                    } else if events.len() < PAGE_EVENTS / 2 {
-                        self.span = (self.span + self.span.div_ceil(4)).min(MAX_SPAN_BLOCKS);
-                    }
+                    self.span = next_span(self.span, events.iter().map(|event| event.id.position.block));
                     events.retain(|event| event.id.position >= from);
                     return Ok(Page { events, last_block });
                 }
@@ -79,6 +75,19 @@ impl Pager {
         events.sort_by_key(|event| event.id);
         Ok(events)
     }
+}
+
+/// The block range of the next query. `blocks` has the block number of each event that the last query returned, in order.
+///
+/// The density of events counts, not their number: a query that ends at the head sees only the start of a flood.
+fn next_span(span: u64, mut blocks: impl DoubleEndedIterator<Item = u64> + ExactSizeIterator) -> u64 {
+    let count = blocks.len();
+    if count < PAGE_EVENTS / 2 {
+        return (span + span.div_ceil(4)).min(MAX_SPAN_BLOCKS);
+    }
+    let first = blocks.next().unwrap_or_default();
+    let occupied = blocks.next_back().unwrap_or(first).saturating_sub(first).saturating_add(1);
+    (occupied.saturating_mul(PAGE_EVENTS as u64) / count as u64).clamp(1, span)
 }
 
 /// Reads several feeds as one.
@@ -172,5 +181,37 @@ impl EventFinder {
             receipts.push_front((now, Arc::clone(receipt)));
         }
         Ok(receipt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    /// The next span after a query that found `per_block` events in each of `blocks`.
+    fn span_after(span: u64, blocks: Range<u64>, per_block: usize) -> u64 {
+        let events: Vec<u64> = blocks.flat_map(|block| std::iter::repeat_n(block, per_block)).collect();
+        next_span(span, events.into_iter())
+    }
+
+    #[test]
+    fn the_first_block_of_a_flood_limits_the_next_query_to_one_page() {
+        assert_eq!(span_after(MAX_SPAN_BLOCKS, 70..71, 500), 2);
+    }
+
+    #[test]
+    fn one_oversized_page_is_enough_to_find_the_span_of_a_page() {
+        assert_eq!(span_after(MAX_SPAN_BLOCKS, 70..91, 500), 2);
+        assert_eq!(span_after(MAX_SPAN_BLOCKS, 0..500, 20), 50);
+        assert_eq!(span_after(MAX_SPAN_BLOCKS, 70..71, 5_000), 1);
+    }
+
+    #[test]
+    fn the_span_stays_while_pages_are_at_least_half_full_and_grows_back_after_a_flood() {
+        assert_eq!(span_after(50, 0..50, 20), 50);
+        assert_eq!(span_after(50, 0..50, 10), 50);
+        assert_eq!((0..30).fold(1, |span, _| span_after(span, 0..0, 0)), MAX_SPAN_BLOCKS);
     }
 }
