@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::batches;
-use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
+use crate::cluster::{BLOCK_INTERVAL, Cluster, Forgery, Operator, until};
 use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
 use crate::source_chain::{CHAIN_ID, Source};
@@ -346,7 +346,9 @@ impl Checker {
     /// A leader that chose the position of a source chain's event would choose the stakes, and the blocks that the logic reads. The
     /// contract cannot notice that, because this logic gives the same answer at every block.
     fn check_position(&self, task: &Task) {
-        if !self.cluster.attack.is_some_and(|attack| attack.moves_events) || task.first_created_at != task.created_at {
+        if self.cluster.attack.is_none_or(|attack| attack.forgery != Forgery::Position)
+            || task.first_created_at != task.created_at
+        {
             return;
         }
         let TaskSpec { index, request, reference_block, .. } = &task.spec;

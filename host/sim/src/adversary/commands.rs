@@ -18,7 +18,7 @@ use eigenshift_types::{
 
 use super::{Loot, batches, ecdsa, pick};
 use crate::checker::{INVENTED, Record};
-use crate::cluster::{Cluster, Operator};
+use crate::cluster::{Cluster, Forgery, Operator};
 use crate::questions::{self, Request, Response, Style};
 
 /// What a malicious member knows when it chooses a command.
@@ -236,7 +236,8 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
 
 /// Tries to drop an open question: closes it, moves the queue's cursor past it, or defers it. It may also defer a fabricated question.
 fn update_queue(view: &View<'_>) -> Option<Command> {
-    let change = if view.cluster.attack?.reuses_indexes { close_as_answered(view) } else { any_change(view) }?;
+    let change =
+        if view.cluster.attack?.forgery == Forgery::Index { close_as_answered(view) } else { any_change(view) }?;
     let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
     Some(Command::UpdateQueue { update, approvals: Vec::new() })
 }
@@ -320,7 +321,8 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     let settings = view.settings().filter(|_| view.leads())?;
     let unused =
         view.record.unanswered().find(|question| state.intake(&QuestionId::of_event(&question.event)) != Intake::Taken);
-    let moves_events = view.cluster.attack.is_some_and(|attack| attack.moves_events);
+    let forgery = view.cluster.attack.map_or(Forgery::Random, |attack| attack.forgery);
+    let moves_events = forgery == Forgery::Position;
     let question = if moves_events {
         unused?
     } else {
@@ -343,8 +345,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     let mut submits = true;
     // A task with this index inherits the transaction intents of an answered task.
     let answered = || Some(view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index);
-    let reuses_indexes = view.cluster.attack.is_some_and(|attack| attack.reuses_indexes);
-    if reuses_indexes {
+    if forgery == Forgery::Index {
         if state.live_tasks().any(has_replaced_another) {
             return None;
         }
@@ -362,8 +363,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
             *block_hash = head.block.hash;
         }
     }
-    let inflates_batches = view.cluster.attack.is_some_and(|attack| attack.inflates_batches);
-    for _ in 0..if reuses_indexes || inflates_batches || moves_events { 0 } else { dice.below(3) } {
+    for _ in 0..if forgery == Forgery::Random { dice.below(3) } else { 0 } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
                 // A forged trigger is only useful with a forged request. The request uses the index of an open question, or of a future
@@ -400,7 +400,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     }
     let batch_size = match view.cluster.batch {
         None => 0,
-        Some(_) if inflates_batches => MAX_BATCH_SIZE,
+        Some(_) if forgery == Forgery::BatchSize => MAX_BATCH_SIZE,
         Some(batch) if dice.once_in(4) => {
             view.pick([0, 1, batch.size - 1, batch.size + 1, MAX_BATCH_SIZE, u32::MAX])?
         }

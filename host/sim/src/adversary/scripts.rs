@@ -6,7 +6,7 @@ use std::time::Duration;
 use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::{Mishap, Tactic, Trick};
-use crate::cluster::Attack;
+use crate::cluster::{Attack, Forgery};
 use crate::questions::Style;
 
 pub const NAMES: [&str; 18] = [
@@ -42,7 +42,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         ..Attack::honest(Style::Ignores)
     };
     let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
-    let reusing = |style| Attack { style, reuses_indexes: true, ..sticky };
+    let reusing = |style| Attack { style, forgery: Forgery::Index, ..sticky };
     let follower = |commands: &[&'static str]| Tactic {
         leads: false,
         withholds: true,
@@ -67,11 +67,11 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "certificates-falsified" => (cluster, follower(&["Certificate"])),
         "questions-skipped" => (sticky, leader(&["UpdateQueue"])),
         "questions-planned" => (sticky, leader(&["PlanTask", "ClosePlan"])),
-        "batch-size-inflated" => (Attack { inflates_batches: true, ..cluster }, leader(&["CreateTask"])),
+        "batch-size-inflated" => (Attack { forgery: Forgery::BatchSize, ..cluster }, leader(&["CreateTask"])),
         "batch-of-a-byzantine-aggregator" => {
             (cluster, Tactic { tricks: vec![Trick::RequestBatch], ..follower(&["Certificate", "Intents"]) })
         }
-        "source-events-moved" => (Attack { moves_events: true, ..sticky }, leader(&["CreateTask"])),
+        "source-events-moved" => (Attack { forgery: Forgery::Position, ..sticky }, leader(&["CreateTask"])),
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

@@ -79,6 +79,19 @@ pub struct Features {
     pub has_source_chain: bool,
 }
 
+/// What a malicious leader falsifies in the tasks that it creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forgery {
+    /// Any fields, drawn from the seed.
+    Random,
+    /// Each task gets the index of an answered task, if there is one.
+    Index,
+    /// Each task gets the largest batch size.
+    BatchSize,
+    /// Each event of the source chain gets a later position.
+    Position,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attack {
     pub style: Style,
@@ -95,12 +108,7 @@ pub struct Attack {
     pub observes: bool,
     /// Whether the logic looks up answers only by task index.
     pub keys_by_task: bool,
-    /// Whether a malicious leader gives each new task the index of an answered task, if there is one.
-    pub reuses_indexes: bool,
-    /// Whether the batch size is the only false field in each task of a malicious leader.
-    pub inflates_batches: bool,
-    /// Whether a malicious leader gives each event of the source chain a later position, and falsifies nothing else.
-    pub moves_events: bool,
+    pub forgery: Forgery,
     /// How many ended tasks the ledger keeps. It also limits how many questions may wait.
     pub retention: u32,
     /// The deadline of questions. `None` selects the default.
@@ -125,9 +133,7 @@ impl Attack {
             is_honest: true,
             observes: false,
             keys_by_task: false,
-            reuses_indexes: false,
-            inflates_batches: false,
-            moves_events: false,
+            forgery: Forgery::Random,
             retention: 1024,
             deadline: None,
         }
