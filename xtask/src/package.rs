@@ -19,7 +19,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ABOUT: Tool = Tool {
     name: "cargo-about",
     version: "0.9.3",
-    options: &["--features", "cli"],
+    // It compares each source file with the known licences, which takes half an hour without optimisation.
+    options: &["--features", "cli", "--config", "profile.dev.opt-level=2"],
     purpose: "collects the texts of licences",
 };
 const CYCLONEDX: Tool =

@@ -101,7 +101,7 @@ pub fn cargo_tool(workspace: &Workspace, tool: &Tool) -> Result<PathBuf> {
     let folder = cached(workspace, &format!("{name}-{version}"), &format!("{name} {version} ({purpose})"), |folder| {
         let mut install = workspace.cargo(&workspace.root);
         install.args(["install", "--locked", "--quiet", name, "--version", &format!("={version}"), "--root"]);
-        // The tools run for a second, so a fast build matters more than a fast program.
+        // Most tools run for a second, so a fast build matters more than a fast program.
         install.arg(folder).args(*options).args(["--debug", "--config", "profile.dev.debug=false"]);
         workspace::run(install.env_remove("CARGO_TARGET_DIR"), "cargo install")
     })?;
