@@ -34,11 +34,10 @@ pub(super) struct NewUrls {
     pub wallet: Arc<dyn Signer>,
 }
 
-/// Publishes this node's URLs if the operator has changed them since the node joined.
+/// Publishes this node's URLs if the operator has changed them since the node joined, and again whenever the node becomes unreachable.
 pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: HttpClient, new: NewUrls) {
-    let NewUrls { urls, statement, wallet } = new;
+    let urls = &new.urls;
     ctx.catch_up().await;
-    let mut backoff = Backoff::new(&ctx.timeouts);
     let node = ctx.identity.node;
     let (is_only_member, are_urls_published) = ctx.ledger.read(|state| {
         let own = state.members.get(&node).map(|member| &member.join.join);
@@ -55,13 +54,36 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
             "other operators may not reach this node: {error}; if your router does not support hairpin NAT, test from outside"
         );
     }
+    if !are_urls_published {
+        propose_urls(&ctx, &health, &new).await;
+        health.until_reached().await;
+    }
+    // The cluster may have committed other URLs, which this node proposed before a restart. The leader then sends the log to those URLs,
+    // so this node's ledger never shows the change.
+    loop {
+        health.until_unreachable().await;
+        tokio::select! {
+            biased;
+            () = health.until_reached() => {}
+            () = propose_urls(&ctx, &health, &new) => health.until_reached().await,
+        }
+    }
+}
+
+/// Proposes this node's URLs until the cluster has accepted them. Does nothing if the operator's signature is not available.
+async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
+    let NewUrls { urls, statement, wallet } = new;
+    let node = ctx.identity.node;
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut was_outdated = false;
     loop {
         let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
-        let Some(current_join) = current_join
-            .filter(|current_join| (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http))
-        else {
+        let Some(current_join) = current_join else { return };
+        let is_outdated = (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http);
+        // An earlier attempt was committed after all.
+        if std::mem::replace(&mut was_outdated, is_outdated) && !is_outdated {
             return;
-        };
+        }
         let refusal = ctx.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
         let previous =
             std::mem::replace(&mut *health.outbound_only_error.lock(), refusal.as_ref().map(JoinError::to_string));
@@ -79,19 +101,23 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
                 && join.block.number >= new_join.block.number
         });
         if statement.is_none() && wallet.is_elsewhere() {
-            health.own.lock().lacks_statement = true;
-            return tracing::warn!("{UNSIGNED_URLS_WARNING}");
+            if is_outdated {
+                health.own.lock().lacks_statement = true;
+                tracing::warn!("{UNSIGNED_URLS_WARNING}");
+            }
+            return;
         }
         let published = async {
             let join = match statement {
                 Some(statement) => statement.clone(),
-                None => sign(&ctx, wallet.as_ref(), new_join).await?,
+                None => sign(ctx, wallet.as_ref(), new_join).await?,
             };
             ctx.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(PublishError::Ledger)
         };
         match published.await {
             Ok(_) => {
-                tracing::info!("published this node's new URLs: {} and {}", urls.raft, urls.http);
+                let which = if is_outdated { "new URLs" } else { "URLs again" };
+                tracing::info!("published this node's {which}: {} and {}", urls.raft, urls.http);
                 return;
             }
             Err(why) => tracing::debug!("this node's new URLs are not published yet: {why}"),

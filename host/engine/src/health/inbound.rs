@@ -43,7 +43,7 @@ pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
         } else {
             Some(find_member_that_cannot_reach_us(ctx).await.map_or(Silence::Unexplained, Silence::Unreachable))
         };
-        let before = std::mem::replace(&mut *health.silence.lock(), silence);
+        let before = health.silence.send_replace(silence);
         match silence {
             _ if silence == before => {}
             Some(why) => tracing::warn!("this node is not ready: {why}"),

@@ -30,7 +30,7 @@ use eigenshift_ledger::command::HealthIssue;
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::context::AvsContext;
 use crate::rpc::requests;
@@ -64,7 +64,7 @@ pub(crate) struct Health {
     changed: Notify,
     pub contacts: Contacts,
     pub clocks: Clocks,
-    silence: Mutex<Option<Silence>>,
+    silence: watch::Sender<Option<Silence>>,
     /// Why the cluster cannot accept this node as outbound-only, although it is configured that way.
     pub outbound_only_error: Mutex<Option<String>>,
     /// All AVSs of this host share it.
@@ -81,7 +81,7 @@ impl Health {
             changed: Notify::new(),
             contacts: Contacts::default(),
             clocks: Clocks::default(),
-            silence: Mutex::default(),
+            silence: watch::Sender::new(None),
             outbound_only_error: Mutex::default(),
             peer_heads,
         }
@@ -91,6 +91,16 @@ impl Health {
     pub fn stop(&self) {
         self.own.lock().is_stopping = true;
         self.changed.notify_one();
+    }
+
+    /// Waits until this node hears no leader, and a member reports that it cannot reach this node.
+    pub async fn until_unreachable(&self) {
+        drop(self.silence.subscribe().wait_for(|silence| matches!(silence, Some(Silence::Unreachable(_)))).await);
+    }
+
+    /// Waits until this node receives the log.
+    pub async fn until_reached(&self) {
+        drop(self.silence.subscribe().wait_for(Option::is_none).await);
     }
 
     /// Records that a request did not reach the leader.
@@ -184,7 +194,7 @@ impl Health {
         let voters = ctx.ledger.read(|state| state.voters.clone());
         let reached = self.contacts.reached(own, &voters);
         let leadership = *ctx.group.leadership().borrow();
-        let silence = *self.silence.lock();
+        let silence = *self.silence.borrow();
         if let Some(why @ Silence::Unreachable(_)) = silence {
             problems.push(why.to_string());
         } else if reached * 2 <= voters.len() {

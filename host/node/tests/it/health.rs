@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{TransactionRequest, registry};
 use eigenshift_engine::Timeouts;
-use eigenshift_ledger::State;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::{Mode, Settings};
+use eigenshift_ledger::{Command, State};
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
-use eigenshift_types::Outcome;
+use eigenshift_types::{Join, Outcome};
 
 /// The leader stays the same, and each task gets the next aggregator.
 pub fn take_turns(settings: &mut Settings) {
@@ -188,6 +189,23 @@ async fn others_remove_a_member_only_when_its_operator_has_left_the_registry() {
     cluster.handle(0).remove_member(node).await.unwrap();
     let is_gone = |state: &State| (!state.members.contains_key(&node) && !state.voters.contains(&node)).then_some(());
     wait(cluster.handle(0), "the member is removed", is_gone).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_node_publishes_its_urls_again_if_the_cluster_has_committed_urls_that_it_gave_up() {
+    let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
+    let node = cluster.handle(2).identity().node;
+    let own = cluster.handle(2).read(|state| state.members[&node].join.join.clone());
+    // Nobody listens on this port.
+    let given_up = Join { raft_url: "https://127.0.0.1:1".to_owned(), ..own.clone() };
+    let join = Box::new(sign_join(&cluster.operators[2].keys.wallet, given_up).await.unwrap());
+    cluster.handle(2).propose(&Command::ChangeUrls { join }).await.unwrap();
+    let is_restored =
+        |state: &State| (state.members[&node].join.join.raft_url == own.raft_url).then_some(state.applied);
+    let restored_at = wait(cluster.handle(0), "the URL is restored", is_restored).await;
+    wait(cluster.handle(2), "the node receives the log", |state| (state.applied >= restored_at).then_some(())).await;
     cluster.end().await;
 }
 
