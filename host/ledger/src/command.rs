@@ -193,6 +193,13 @@ pub enum Command {
         /// See [`Task::batch_size`](crate::Task::batch_size).
         batch_size: u32,
     },
+    /// Like [`Command::CreateBatchedTask`], for a task that takes the index of [another one](State::contested_task).
+    ReplaceTask {
+        create: Box<CreateTask>,
+        batch_size: u32,
+        /// Signatures over [`Claim::Replaceable`].
+        approvals: Vec<(NodeId, NodeSignature)>,
+    },
 }
 
 impl Command {
@@ -278,6 +285,7 @@ impl Command {
             | Self::BundleWaiting { .. }
             | Self::Intents(_)
             | Self::CreateBatchedTask { .. }
+            | Self::ReplaceTask { .. }
             | Self::Fitness {
                 obstacle:
                     Some(
@@ -651,6 +659,8 @@ pub enum Claim<'a> {
     },
     /// The voter's own chain endpoint and plugin report that the contract has the task's answer.
     Answered(TaskId),
+    /// The voter's own chain endpoint and plugin do not derive the task from a canonical event, so another task may take its index.
+    Replaceable(TaskId),
 }
 
 impl Claim<'_> {

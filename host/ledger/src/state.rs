@@ -502,6 +502,15 @@ impl State {
         (from..TaskIndex::MAX).find(|index| !self.tasks.contains_key(index)).unwrap_or(TaskIndex::MAX)
     }
 
+    /// Returns the task that a new task with this index and trigger would replace, if the voters must approve that.
+    ///
+    /// An operator signs one event under an index, and one index for an event. If a leader could replace a genuine task that only some
+    /// operators have signed, neither event might reach the threshold any more.
+    #[must_use]
+    pub fn contested_task(&self, index: TaskIndex, trigger: &TriggerId) -> Option<TaskId> {
+        crate::apply::tasks::contested_task(self, index, trigger)
+    }
+
     /// How many recent triggers the ledger remembers.
     #[must_use]
     pub fn max_triggers(&self) -> usize {

@@ -294,6 +294,7 @@ impl AvsHandle {
             requests::APPROVE_MINED => json(&planned::approve_mined(&self.ctx, &read(body)?).await?),
             requests::APPROVE_ANSWERED => json(&self.endings.approve_answered(from, read(body)?).await?),
             requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
+            requests::APPROVE_REPLACEMENT => json(&self.endings.approve_replacement(from, read(body)?).await?),
             requests::APPROVE_QUEUE => json(&self.queue.approve(from, &read(body)?).await?),
             requests::REJECTS => json(&(self.ctx.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
             requests::RETRY => json(&self.retry_locally(read(body)?)?),

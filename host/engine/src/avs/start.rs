@@ -217,6 +217,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let creator = TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone());
+    let origins = Arc::new(OriginChecker::new(ctx.clone(), health.clone(), creator.causes.clone()));
     let handle = AvsHandle {
         batcher: batcher.clone(),
         ctx: ctx.clone(),
@@ -234,7 +235,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         joins: Arc::new(Joins::new(ctx.clone(), host.http.clone())),
         ballot: Arc::new(ballot),
         observing: observing.clone(),
-        endings: Arc::new(EndingApprover::new(outbox.clone())),
+        endings: Arc::new(EndingApprover::new(outbox.clone(), origins.clone())),
         queue: queue.clone(),
         backlog: backlog.clone(),
         channel: Arc::default(),
@@ -258,7 +259,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
-        origins: Arc::new(OriginChecker::new(ctx.clone(), health.clone(), handle.creator.causes.clone())),
+        origins,
         audit: audit.clone(),
         queue: queue.clone(),
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::{Claim, Command};
+use eigenshift_ledger::command::{Claim, Command, CreateTask};
 use eigenshift_types::{NodeId, NodeSignature, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -82,4 +82,15 @@ pub(crate) async fn propose_task_end(ctx: &AvsContext, mut command: Command) -> 
         end.approvals = collect(ctx, claim, kind, &id, local).await?;
     }
     ctx.ledger.propose(&command).await.map(drop).map_err(RequestError::not_now)
+}
+
+/// Returns the command that creates a task. If the task replaces another one, first collects the approvals that the ledger requires.
+pub(crate) async fn creating(ctx: &AvsContext, create: CreateTask, batch_size: u32) -> Result<Command, RequestError> {
+    let Some(id) = ctx.ledger.read(|state| state.contested_task(create.spec.index, &create.trigger)) else {
+        return Ok(Command::creating(create, batch_size));
+    };
+    let claim = Claim::Replaceable(id);
+    let local = async { Ok::<_, RequestError>(sign(ctx, claim)) };
+    let approvals = collect(ctx, claim, requests::APPROVE_REPLACEMENT, &id, local).await?;
+    Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals })
 }

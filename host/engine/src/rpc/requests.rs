@@ -56,6 +56,8 @@ pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
 pub(crate) const APPROVE_END: &str = "approve-end";
 /// Asks a voter to confirm that the contract has a task's answer. Requires ledger version 4.
 pub(crate) const APPROVE_ANSWERED: &str = "approve-answered";
+/// Asks a voter to approve that another task takes a task's index. Requires ledger version 4.
+pub(crate) const APPROVE_REPLACEMENT: &str = "approve-replacement";
 /// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
 pub(crate) const OPPOSES: &str = "opposes";
 /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.

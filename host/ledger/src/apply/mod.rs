@@ -43,6 +43,7 @@ const fn starts_new_work(command: &Command) -> bool {
         command,
         Command::CreateTask(_)
             | Command::CreateBatchedTask { .. }
+            | Command::ReplaceTask { .. }
             | Command::PlanTask(_)
             | Command::OperatorSet(_)
             | Command::ProposeBundle(_)
@@ -175,8 +176,11 @@ fn apply(
         Command::PlanTask(plan) => tasks::plan(state, context, *plan),
         Command::ClosePlan { trigger, approvals } => tasks::close_plan(state, context, trigger, &approvals),
         Command::FreeTimers { after } => tasks::free_timers(state, context, after),
-        Command::CreateTask(create) => tasks::create(state, context, *create, 0),
-        Command::CreateBatchedTask { create, batch_size } => tasks::create(state, context, *create, batch_size),
+        Command::CreateTask(create) => tasks::create(state, context, *create, 0, &[]),
+        Command::CreateBatchedTask { create, batch_size } => tasks::create(state, context, *create, batch_size, &[]),
+        Command::ReplaceTask { create, batch_size, approvals } => {
+            tasks::create(state, context, *create, batch_size, &approvals)
+        }
         Command::Assign { task, aggregator, assignment_epoch, idle } => {
             tasks::assign(state, context, task, aggregator, assignment_epoch, idle)
         }

@@ -189,6 +189,7 @@ pub(super) fn create(
     context: Context,
     create: CreateTask,
     batch_size: u32,
+    approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Reply, Refusal> {
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
@@ -227,6 +228,9 @@ pub(super) fn create(
     check_quorums(settings, &spec.quorums)?;
     if spec.bundle_digest != state.bundle {
         return Err(Refusal::WrongBundle);
+    }
+    if let Some(contested) = contested_task(state, index, &trigger) {
+        check_approvals(state, Claim::Replaceable(contested), approvals)?;
     }
     let first_created_at = moved.map_or(context.index, |moved| moved.first_created_at);
     // Keep the transaction intents: a transaction from a reorged block can be mined again.
@@ -311,7 +315,7 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
 /// Returns the existing task with this index, if the new task may replace it.
 ///
 /// A reorg can move an event to another block, or replace it with another event for the same index. The ledger cannot see the chain, so it
-/// trusts the leader. Each operator verifies the event before signing.
+/// relies on the voters (see [`contested_task`]), or before version 4 on the leader. Each operator verifies the event before signing.
 fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
     // The cluster numbers the tasks of source chains. If another event could take such an index, the operators that have signed under it
@@ -324,9 +328,7 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
         // Events before the cursor are beyond the reach of reorgs.
         let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id) && !changes_source_event;
-        let is_over = matches!(known.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
-            && state.queue.waiting_for(known).is_none();
-        return Some(known).filter(|_| has_moved || is_over);
+        return Some(known).filter(|_| has_moved || is_given_up(state, known));
     }
     match (&known.trigger, trigger) {
         (TriggerId::Event { block_hash: before, .. }, TriggerId::Event { block_hash: now, .. }) if before != now => {
@@ -343,6 +345,18 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
         }
         _ => None,
     }
+}
+
+/// Whether a task has ended without a result, and gets no further attempt.
+fn is_given_up(state: &State, task: &Task) -> bool {
+    matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
+        && state.queue.waiting_for(task).is_none()
+}
+
+/// See [`State::contested_task`].
+pub(crate) fn contested_task(state: &State, index: TaskIndex, trigger: &TriggerId) -> Option<TaskId> {
+    let known = replaceable_task(state, index, trigger).filter(|_| state.version() >= 4)?;
+    (QuestionId::of_task(known).is_some() && !is_given_up(state, known)).then(|| known.id())
 }
 
 /// Removes a task that is being replaced, and all references to it.

@@ -125,7 +125,7 @@ fn every_command() -> Sim {
         settings.rotation.policy = Policy::Sticky;
         settings.max_open_tasks = 8;
     });
-    for part in [questions, batch, timers, bundles, members] {
+    for part in [questions, batch, timers, reorg, bundles, members] {
         part(&mut sim);
     }
     while sim.index < CHECKPOINT_INTERVAL {
@@ -227,6 +227,26 @@ fn timers(sim: &mut Sim) {
     must(sim, 0, &plan(trigger.clone()));
     let approvals = sim.approvals(Claim::Mined(&trigger));
     must(sim, 0, &Command::ClosePlan { trigger, approvals });
+}
+
+fn reorg(sim: &mut Sim) {
+    let in_block = |sim: &Sim, number| {
+        let reference_block = block(number);
+        let trigger = TriggerId::Event {
+            chain_id: service().chain_id,
+            block_hash: reference_block.hash,
+            tx: B256::ZERO,
+            log_index: 0,
+        };
+        CreateTask { trigger, spec: TaskSpec { reference_block, ..sim.spec(8) }, submits: false }
+    };
+    log(sim, 0, |sim| Command::creating(in_block(sim, 11), 0));
+    let moved = in_block(sim, 12);
+    // Refused, because the voters have not approved it.
+    sim.log_as(0, &Command::creating(moved.clone(), 0));
+    let approvals = sim.approvals(Claim::Replaceable(sim.state().tasks[&8].id()));
+    must(sim, 0, &Command::ReplaceTask { create: Box::new(moved), batch_size: 0, approvals });
+    certify(sim, 8);
 }
 
 fn bundles(sim: &mut Sim) {

@@ -1,7 +1,7 @@
 //! Tasks whose contract event is in another block after a reorganisation.
 
 use alloy_primitives::B256;
-use eigenshift_ledger::command::CreateTask;
+use eigenshift_ledger::command::{Claim, CreateTask};
 use eigenshift_ledger::queue::SOURCE_FLAG;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Phase, TriggerId};
@@ -19,6 +19,14 @@ fn create(sim: &Sim, block_hash: B256) -> Command {
     let mut spec = sim.spec(0);
     spec.reference_block = BlockRef { number: 20, hash: block_hash };
     Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))
+}
+
+/// Adds the voters' approvals to a command that replaces a task.
+fn approved(sim: &Sim, command: Command) -> Command {
+    let Command::CreateTask(create) = command else { panic!("{command:?}") };
+    let contested = sim.state().contested_task(create.spec.index, &create.trigger);
+    let approvals = contested.map(|id| sim.approvals(Claim::Replaceable(id))).unwrap_or_default();
+    Command::ReplaceTask { create, batch_size: 0, approvals }
 }
 
 /// A task of the first block whose result transaction `0xaa` has submitted.
@@ -94,7 +102,8 @@ fn the_index_of_a_source_chains_event_goes_to_no_other_event() {
             log_index,
         };
         let spec = TaskSpec { reference_block, ..sim.spec(index) };
-        outcome(&sim.log_as(0, &Command::creating(CreateTask { trigger, spec, submits: true }, 0))).to_owned()
+        let command = approved(sim, Command::creating(CreateTask { trigger, spec, submits: true }, 0));
+        outcome(&sim.log_as(0, &command)).to_owned()
     };
     let source = SOURCE_FLAG;
     for (first, second, expected) in [
@@ -111,5 +120,39 @@ fn the_index_of_a_source_chains_event_goes_to_no_other_event() {
         assert_eq!(create(&mut sim, u32::MAX, 20, source), "invalid-task");
         assert_eq!(create(&mut sim, 0, 20, first), "accepted");
         assert_eq!(create(&mut sim, 0, 21, second), expected, "{first}, {second}");
+    }
+}
+
+#[test]
+fn a_task_of_an_event_is_replaced_only_with_majority_approval() {
+    for is_answered in [false, true] {
+        let mut sim = Sim::with(|settings| {
+            settings.ledger_version = 4;
+            settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky;
+        });
+        let first = create(&sim, FIRST);
+        must(&mut sim, 0, &first);
+        if is_answered {
+            for command in [sim.certify(0, "k", &[0, 1, 2], 1), sim.intent(0, 5, 0xaa), finalized(0xaa)] {
+                must(&mut sim, 0, &command);
+            }
+        }
+        let Command::CreateTask(moved) = create(&sim, SECOND) else { unreachable!() };
+        let id = sim.state().tasks[&0].id();
+        let replace = |approvals| Command::ReplaceTask { create: moved.clone(), batch_size: 0, approvals };
+        let all = sim.approvals(Claim::Replaceable(id));
+        for command in [
+            Command::CreateTask(moved.clone()),
+            replace(all[..2].to_vec()),
+            replace(sim.approvals(Claim::Unanswered(id))),
+        ] {
+            assert_eq!(outcome(&sim.log_as(0, &command)), "not-approved", "{is_answered}: {command:?}");
+        }
+        must(&mut sim, 0, &replace(all[..3].to_vec()));
+        assert_eq!(sim.state().tasks[&0].spec.reference_block.hash, SECOND);
+
+        let Command::CreateTask(back) = create(&sim, FIRST) else { unreachable!() };
+        let replayed = Command::ReplaceTask { create: back, batch_size: 0, approvals: all };
+        assert_eq!(outcome(&sim.log_as(0, &replayed)), "not-approved", "approvals count for one task");
     }
 }

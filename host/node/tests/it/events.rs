@@ -12,6 +12,7 @@ use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within, within_lon
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
 
+use crate::health::take_turns;
 use crate::waiting::Alone;
 
 /// Init code of a contract that emits an event whenever it is called.
@@ -165,6 +166,8 @@ async fn the_signatures_for_a_task_do_not_count_when_it_restarts_with_another_re
     let settings = |settings: &mut Settings| {
         (settings.quorums.thresholds, settings.allow_minority_thresholds, settings.window_ms) =
             (vec![50], true, 50_000);
+        // Later versions refuse this restart.
+        settings.ledger_version = 3;
     };
     let (Alone { cluster, .. }, [contract, _]) = listening(Plan { settings, ..Plan::of(2) }).await;
     emit(&cluster, &[contract]).await;
@@ -176,6 +179,37 @@ async fn the_signatures_for_a_task_do_not_count_when_it_restarts_with_another_re
     handle.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.unwrap();
     cluster.blocks(10).await;
     handle.read(|state| assert!(state.tasks[&0].certificates.is_empty()));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_lets_the_leader_replace_only_a_task_that_is_forged_or_reorged_out() {
+    let (Alone { mut cluster, .. }, [contract, _]) = listening(Plan { settings: take_turns, ..Plan::of(2) }).await;
+    cluster.operators[1].probe = cluster.operators[1].probe.clone().timed();
+    cluster.operators[1].probe.hear(contract);
+    let logic = cluster.native(1);
+    cluster.run(1, logic).await;
+    cluster.wait_voters(2).await;
+    cluster.hold_answers();
+    emit(&cluster, &[contract]).await;
+    tasks(&cluster, 1).await;
+    let handle = cluster.handle(0);
+    let approves = async |index| {
+        let voter = cluster.handle(1);
+        let id = wait(voter, "the voter has the task", |state| Some(state.tasks.get(&index)?.id())).await;
+        let id = serde_json::to_vec(&id).unwrap();
+        handle.group().ask(voter.identity().node, "approve-replacement", id.into(), Duration::from_secs(60)).await
+    };
+    let refusal = approves(0).await.unwrap_err().to_string();
+    assert!(refusal.contains("still on the chain"), "{refusal}");
+    let genuine = handle.read(|state| state.tasks[&0].clone());
+    for (index, block_hash) in [(1, genuine.spec.reference_block.hash), (2, B256::ZERO)] {
+        let trigger = TriggerId::Event { chain_id: cluster.service.chain_id, block_hash, tx: B256::ZERO, log_index: 7 };
+        let mut spec = genuine.spec.clone();
+        (spec.index, spec.reference_block.hash) = (index, block_hash);
+        handle.propose(&Command::creating(CreateTask { trigger, spec, submits: false }, 0)).await.unwrap();
+        approves(index).await.unwrap();
+    }
     cluster.end().await;
 }
 

@@ -79,6 +79,8 @@ generators! {
     Intent: 8 => intent,
     // `create_task` returns this command in clusters with batches.
     CreateBatchedTask: 0 => create_task,
+    // `create_task` returns this command if it has picked the index of another event's task.
+    ReplaceTask: 0 => create_task,
     Intents: 8 => intents,
     Close: 4 => |view| {
         let task = view.own_task()?;
@@ -406,7 +408,13 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         }
         Some(batch) => batch.size,
     };
-    Some(Command::creating(CreateTask { trigger, spec, submits }, batch_size))
+    let is_contested = state.contested_task(spec.index, &trigger).is_some();
+    let create = CreateTask { trigger, spec, submits };
+    Some(if is_contested {
+        Command::ReplaceTask { create: Box::new(create), batch_size, approvals: Vec::new() }
+    } else {
+        Command::creating(create, batch_size)
+    })
 }
 
 /// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It

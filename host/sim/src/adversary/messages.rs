@@ -93,6 +93,12 @@ impl Adversary {
                 let id = (end.task, end.created_at);
                 ("approve-end", json!(id), Claim::Unanswered(id), &mut end.approvals)
             }
+            Command::ReplaceTask { create, approvals, .. } => {
+                let Some(id) = avs.read(|state| state.contested_task(create.spec.index, &create.trigger)) else {
+                    return;
+                };
+                ("approve-replacement", json!(id), Claim::Replaceable(id), approvals)
+            }
             _ => return,
         };
         let signed = claim.approval(identity.cluster, identity.epoch);

@@ -211,7 +211,7 @@ impl Log {
         let aggregator = self.sim.operators.iter().position(|operator| Some(operator.node) == aggregator);
         let aggregator = aggregator.unwrap_or(leader);
         let sequence = self.sim.state().activations;
-        let (name, author, command) = match self.dice.random_range(0..47) {
+        let (name, author, command) = match self.dice.random_range(0..48) {
             0..5 => ("CreateTask", leader, self.create()),
             5..10 => {
                 let signers: &[usize] = if self.once_in(6) { &[0, 1] } else { &[0, 1, 2] };
@@ -297,6 +297,7 @@ impl Log {
             // Releases before ledger version 4 know no batches.
             44 => ("Intents", aggregator, self.sim.intents(&[task], 5, self.dice.random_range(0..4))),
             45 => ("CreateBatchedTask", leader, self.create_batched()),
+            46 => ("ReplaceTask", leader, self.replace_task()),
             _ => ("Bootstrap", leader, self.sim.bootstrap(self.settings_now())),
         };
         (name, if self.once_in(10) { anyone } else { author }, command)
@@ -312,6 +313,13 @@ impl Log {
             create.spec.set_digest = self.sim.state().latest_set.unwrap();
         }
         command
+    }
+
+    fn replace_task(&mut self) -> Command {
+        match self.create() {
+            Command::CreateTask(create) => Command::ReplaceTask { create, batch_size: 0, approvals: Vec::new() },
+            other => other,
+        }
     }
 
     fn create_batched(&mut self) -> Command {

@@ -29,6 +29,7 @@ use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::health::{ChainRead, Health};
+use crate::leader::approvals;
 use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
@@ -620,7 +621,8 @@ impl TaskCreator {
         let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(&settings).is_none());
         let batch_size = batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE));
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
-        let proposed = ctx.ledger.propose(&Command::creating(create, batch_size)).await;
+        let command = approvals::creating(ctx, create, batch_size).await.map_err(TriggerError::not_now)?;
+        let proposed = ctx.ledger.propose(&command).await;
         if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
             return Ok(Triggered::Task { index });

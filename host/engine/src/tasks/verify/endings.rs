@@ -1,5 +1,5 @@
-//! Decides whether a task may end without a result. Runs on each voter. From ledger version 4 on, neither the leader nor the aggregator can
-//! end a task in this way without the voters' approval.
+//! Decides whether a task may end without a result, or be replaced. Runs on each voter. From ledger version 4 on, neither the leader nor
+//! the aggregator can end a task in these ways without the voters' approval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,9 @@ use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::assess::{is_answered, is_past_deadline};
 use crate::tasks::common::certificate::certificate_fault;
+use crate::tasks::common::check::NoResponse;
 use crate::tasks::common::errors::StepError;
+use crate::tasks::common::origin::OriginChecker;
 use crate::tasks::common::proofs::certificates;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
 
@@ -33,6 +35,7 @@ const MAX_CHECKS: usize = 4;
 
 pub(crate) struct EndingApprover {
     outbox: Arc<Outbox>,
+    origins: Arc<OriginChecker>,
     checks: Semaphore,
 }
 
@@ -50,8 +53,8 @@ fn has_timed_out(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool 
 }
 
 impl EndingApprover {
-    pub fn new(outbox: Arc<Outbox>) -> Self {
-        Self { outbox, checks: Semaphore::new(MAX_CHECKS) }
+    pub fn new(outbox: Arc<Outbox>, origins: Arc<OriginChecker>) -> Self {
+        Self { outbox, origins, checks: Semaphore::new(MAX_CHECKS) }
     }
 
     /// Approves ending a task if it has timed out, or if this node could not finish it either.
@@ -82,6 +85,46 @@ impl EndingApprover {
             return Err(RequestError::not_now("this node finds no answer to the task in the contract"));
         }
         Ok(approvals::sign(ctx, Claim::Answered(id)))
+    }
+
+    /// Approves that another task takes a task's index if a reorg has dropped the task's block, or if the task is forged.
+    pub async fn approve_replacement(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
+        let ctx = &self.outbox.ctx;
+        let (index, _) = id;
+        let task = ctx
+            .ledger
+            .read(|state| state.tasks.get(&index).filter(|task| task.id() == id && from == state.leader).cloned());
+        let task =
+            task.ok_or_else(|| RequestError::not_now("this node has no such task, or the caller is not the leader"))?;
+        let _check = self.checks.acquire().await;
+        if self.is_genuine(&task).await? {
+            return Err(RequestError::not_now(format_args!(
+                "task {index} belongs to another event that is still on the chain"
+            )));
+        }
+        Ok(approvals::sign(ctx, Claim::Replaceable(id)))
+    }
+
+    /// Whether this node derives a task from a canonical event. Fails if it cannot tell yet.
+    async fn is_genuine(&self, task: &Task) -> Result<bool, RequestError> {
+        let ctx = &self.outbox.ctx;
+        let reference = task.spec.reference_block;
+        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
+        if reference.number > head.number.saturating_add(MAX_ENDPOINT_LAG_BLOCKS) {
+            return Ok(false);
+        }
+        let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
+        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {reference} is not known")))?;
+        if header.block != reference {
+            return Ok(false);
+        }
+        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
+        match self.origins.check_request(task, logic.as_ref()).await {
+            Ok(()) => Ok(true),
+            Err(NoResponse::Invalid(_) | NoResponse::Unconfirmed(_)) => Ok(false),
+            Err(NoResponse::Later(why, _) | NoResponse::Final(why)) => Err(RequestError::not_now(why)),
+            Err(_) => Err(RequestError::not_now("the task cannot be compared with its event yet")),
+        }
     }
 
     fn unsettled_task(&self, from: NodeId, id: TaskId) -> Result<(Task, Settings), RequestError> {
