@@ -84,7 +84,8 @@ fn a_stale_end_command_does_not_affect_a_task_recreated_after_a_reorg() {
     let late = approved(&sim, Outcome::Expired, 4);
     let Command::CreateTask(mut again) = event(&sim, block(11).hash, 0) else { unreachable!() };
     again.spec = TaskSpec { reference_block: block(11), ..again.spec };
-    must(&mut sim, 0, &Command::CreateTask(again));
+    let approvals = sim.approvals(Claim::Replaceable(sim.state().tasks[&0].id()));
+    must(&mut sim, 0, &Command::ReplaceTask { create: again, batch_size: 0, approvals });
     assert_eq!(outcome(&sim.log_as(0, &late)), "task-ended");
     assert!(sim.state().live_task(0).is_some());
 }
