@@ -18,6 +18,9 @@ use crate::waiting::Alone;
 /// Init code of a contract that emits an event whenever it is called.
 pub const EMITTER: [u8; 14] = [0x65, 0x60, 0x2a, 0x5f, 0x5f, 0xa1, 0, 0x5f, 0x52, 0x60, 6, 0x60, 26, 0xf3];
 
+/// How far the embedded chain lets a transaction's nonce exceed its account's.
+const MAX_NONCE_GAP: u64 = 64;
+
 /// Returns an operator that makes tasks of the events of two contracts.
 pub async fn prepare_listening(plan: Plan) -> (Alone, [Address; 2]) {
     let alone = Alone::prepare(plan).await;
@@ -36,12 +39,15 @@ pub async fn listening(plan: Plan) -> (Alone, [Address; 2]) {
     (alone.start().await, contracts)
 }
 
-/// Calls the contracts in this order, without waiting for blocks. Returns the transactions.
+/// Calls the contracts in this order. Waits for a block only if the chain's pool is full. Returns the transactions.
 pub async fn emit(cluster: &Cluster, contracts: &[Address]) -> Vec<B256> {
     let chain = &cluster.chain;
     let mut txs = Vec::new();
     let first = chain.pending_count(cluster.owner.address()).await.unwrap();
     for (contract, nonce) in contracts.iter().zip(first..) {
+        while nonce > chain.transaction_count(cluster.owner.address()).await.unwrap() + MAX_NONCE_GAP {
+            cluster.blocks(1).await;
+        }
         let call = TransactionRequest::call(*contract, Bytes::new());
         let signed = chain.prepare(&cluster.owner, &call, nonce, 0).await.unwrap();
         chain.send(&signed).await.unwrap();
