@@ -22,7 +22,7 @@ pub(super) struct Schedule {
     /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
     unit: Duration,
     entries: BTreeMap<QuestionId, Entry>,
-    /// When this node last started an attempt.
+    /// When the last attempt started, whichever node led.
     last_start: Option<Duration>,
 }
 
@@ -47,10 +47,14 @@ impl Schedule {
         for (id, waiting) in &state.queue.waiting {
             let known = before.remove(id);
             let first = known.as_ref().map_or(now, |known| known.first);
+            let was_idle = known.as_ref().is_some_and(|known| !known.is_running);
             let due = now + self.backoff(now.saturating_sub(first));
             let new = Entry { attempts: waiting.attempts, first, last: now, due, is_running: false };
             let mut entry = known.filter(|known| known.attempts == waiting.attempts).unwrap_or(new);
             entry.is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
+            if was_idle && entry.is_running {
+                self.last_start = Some(now);
+            }
             self.entries.insert(*id, entry);
         }
         // If a question left the queue during an attempt without being closed, the attempt succeeded. The other questions may have failed
@@ -161,5 +165,18 @@ mod tests {
         assert_eq!([1, 8, 256].map(|capacity| schedule.quota(capacity, false, SECOND)), [0, 3, 127]);
         schedule.start(&id(2), SECOND);
         assert_eq!([30, 31].map(|now| schedule.quota(8, true, now * SECOND)), [0, 1]);
+    }
+
+    #[test]
+    fn retries_stay_spaced_when_the_leader_changes() {
+        let mut schedule = Schedule::new(60 * SECOND);
+        let mut state = waiting(&[1, 2], 1);
+        schedule.see(&state, Duration::ZERO);
+        assert_eq!(schedule.quota(1, true, 10 * SECOND), 1);
+        state.unsettled.insert(1);
+        schedule.see(&state, 10 * SECOND);
+        schedule.see(&state, 60 * SECOND);
+        schedule.see(&waiting(&[1, 2], 2), 70 * SECOND);
+        assert_eq!([70, 249, 250].map(|now| schedule.quota(1, true, now * SECOND)), [0, 0, 1]);
     }
 }
