@@ -80,18 +80,23 @@ async fn use_web3signer(cluster: &mut Cluster, operator: usize) {
     cluster.operators[operator].setup = Box::new(move |setup| setup.options.bls = key.clone());
 }
 
-/// Waits until the tasks are finalized. Returns the tasks for which each transaction emitted `event`, the largest transaction first.
+/// Waits until the tasks are finalized, each with the transaction that emitted its `event`. Returns the tasks of each such transaction, the
+/// largest transaction first.
 async fn transactions(cluster: &Cluster, event: B256, tasks: Range<TaskIndex>) -> Vec<Vec<TaskIndex>> {
-    for index in tasks.clone() {
+    let mut reported = BTreeMap::new();
+    for index in tasks {
         let (_, outcome) = cluster.ended(index).await;
-        assert!(matches!(outcome, Outcome::Finalized { .. }), "task {index}: {outcome:?}");
+        let Outcome::Finalized { tx, .. } = outcome else { panic!("task {index}: {outcome:?}") };
+        reported.insert(index, tx);
     }
     let to = cluster.chain.head().await.unwrap().block.number;
     let filter = LogFilter { address: cluster.service.service_manager, topics0: vec![event], from: 0, to };
     let mut by_hash: BTreeMap<B256, Vec<TaskIndex>> = BTreeMap::new();
     for log in cluster.chain.logs(&filter).await.unwrap() {
-        if tasks.contains(&task_index(&log)) {
-            by_hash.entry(log.tx).or_default().push(task_index(&log));
+        let index = task_index(&log);
+        if let Some(tx) = reported.get(&index) {
+            assert_eq!(*tx, log.tx, "task {index} is finalized with a transaction that did not answer it");
+            by_hash.entry(log.tx).or_default().push(index);
         }
     }
     let mut transactions: Vec<Vec<TaskIndex>> = by_hash.into_values().collect();
@@ -109,6 +114,7 @@ struct Avs {
     size: u32,
     /// The number of questions whose answers may be submitted.
     released: watch::Sender<TaskIndex>,
+    is_pruned: watch::Sender<bool>,
 }
 
 impl Avs {
@@ -116,6 +122,7 @@ impl Avs {
         let contract = owner(&cluster).deploy(compiled, &checker.abi_encode()).await.unwrap();
         cluster.service.service_manager = contract;
         let released = watch::Sender::new(0);
+        let is_pruned = watch::Sender::new(false);
         let operators = cluster.operators.len();
         for number in 0..operators {
             let logic = Answerer {
@@ -124,11 +131,12 @@ impl Avs {
                 batch: BatchSettings { size, wait: WAIT },
                 dissents_on: dissents.iter().filter(|(who, _)| *who == number).map(|(_, task)| *task).collect(),
                 released: released.subscribe(),
+                is_pruned: is_pruned.subscribe(),
             };
             cluster.run(number, Logic::Native(Arc::new(logic))).await;
         }
         cluster.wait_voters(operators).await;
-        Self { cluster, size, released }
+        Self { cluster, size, released, is_pruned }
     }
 
     /// Starts a cluster on this project's own registry, with batches of four.
@@ -231,6 +239,15 @@ async fn a_batch_drops_one_answer_if_two_operators_dissent_on_different_tasks() 
     let sent = avs.ask(0).await;
     let expected: [Vec<Vec<TaskIndex>>; 2] = [vec![vec![0, 1, 3], vec![2]], vec![vec![0, 2, 3], vec![1]]];
     assert!(expected.contains(&sent), "{sent:?}: {}", warnings(&avs.cluster));
+    avs.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_that_reverted_in_a_batch_is_finalized_with_its_own_transaction_on_a_pruned_endpoint() {
+    let avs = Avs::small(BATCHED, 1, &[]).await;
+    avs.is_pruned.send_replace(true);
+    avs.send(abi::revertInBatchCall { index: 2 }).await;
+    assert_eq!(avs.ask(0).await, [vec![0, 1, 3], vec![2]]);
     avs.cluster.end().await;
 }
 

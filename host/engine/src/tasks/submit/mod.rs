@@ -323,6 +323,8 @@ impl Submission<'_> {
     /// Looks for a confirmed transaction that has submitted the task's result.
     async fn receipts(&mut self, task: &Task) -> Result<Receipts, SubmitError> {
         let mut failed = 0;
+        // The last transaction that may have submitted the result, if the endpoint no longer has the state to tell.
+        let mut presumed = None;
         for intent in &task.intents {
             let Some(receipt) = self.ctx.chain.receipt(intent.tx).await? else { continue };
             let is_own = self.is_own(task, intent);
@@ -335,7 +337,21 @@ impl Submission<'_> {
                 // A malicious aggregator may have recorded a transaction that does something else.
                 if is_result_on_chain(self.ctx, task, receipt.block).await? {
                     let submitted = Receipts::Submitted { tx: intent.tx, block: receipt.block };
-                    return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { submitted });
+                    let found = if is_unconfirmed { Receipts::Unconfirmed } else { submitted };
+                    // The result may come from a later transaction, whose block needs its own confirmations.
+                    let is_sole_candidate = task.intents.len() == 1 && !self.has_failed_in_batch;
+                    if is_sole_candidate {
+                        return Ok(found);
+                    }
+                    match is_answered_at(self.ctx, task, receipt.block).await {
+                        Ok(true) => return Ok(found),
+                        Ok(false) => {}
+                        Err(error) => {
+                            tracing::debug!(task = self.index, tx = %intent.tx, "effect of the transaction unknown: {error}");
+                            presumed = Some(found);
+                            continue;
+                        }
+                    }
                 }
                 let is_batch = self.outbox.call_of(intent.tx).is_some_and(|call| call.is_batch());
                 if is_batch && !std::mem::replace(&mut self.has_failed_in_batch, true) {
@@ -345,7 +361,7 @@ impl Submission<'_> {
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
             failed += usize::from(is_own);
         }
-        Ok(Receipts::Failed(failed))
+        Ok(presumed.unwrap_or(Receipts::Failed(failed)))
     }
 }
 
@@ -370,4 +386,11 @@ pub(crate) async fn is_result_on_chain(ctx: &AvsContext, task: &Task, block: Blo
         return Err(StepError::FutureBlock(block));
     }
     Ok(catch_panic(submission.is_answered(&ctx.task(&task.spec), head)).await?)
+}
+
+/// Whether the contract had the task's result in `block`. Like [`is_result_on_chain`], true if the plugin does not submit results.
+async fn is_answered_at(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, StepError> {
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+    let Some(submission) = logic.submission() else { return Ok(true) };
+    Ok(catch_panic(submission.is_answered(&ctx.task(&task.spec), block)).await?)
 }

@@ -24,6 +24,8 @@ pub struct Answerer {
     pub dissents_on: Vec<TaskIndex>,
     /// `submit` waits until this number is above its task's index.
     pub released: watch::Receiver<TaskIndex>,
+    /// While true, `is_answered` fails for blocks before the head, as it does if the endpoint has pruned their state.
+    pub is_pruned: watch::Receiver<bool>,
 }
 
 fn digest(task: &Task, payload: &Bytes) -> B256 {
@@ -114,6 +116,9 @@ impl TaskSubmission for Answerer {
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
+        if *self.is_pruned.borrow() && block.number < self.chain.head().await.unwrap().block.number {
+            return Err(CallError::Unavailable("missing trie node".to_owned()));
+        }
         let data = abi::isAnsweredCall { index: task.index }.abi_encode();
         let reply = self.chain.call(self.contract, data.into(), block.hash).await;
         let reply = reply.map_err(|error| CallError::Unavailable(error.to_string()))?;
