@@ -197,15 +197,21 @@ impl Checker {
 
     async fn watch(self: Arc<Self>) {
         loop {
+            // Voters may end a task once the contract has its answer. So endings are judged by a record that is newer than the ledger.
+            let earlier = self.is_attacked().then(|| self.read(State::clone)).flatten();
             match self.read_chain().await {
-                Ok(record) => *self.record.lock() = Arc::new(record),
+                Ok(record) => {
+                    *self.record.lock() = Arc::new(record);
+                    if let Some(state) = &earlier {
+                        state.tasks.values().for_each(|task| self.check_task(state, task));
+                    }
+                }
                 Err(error) => tracing::info!("the chain is not readable: {error}"),
             }
             self.read(|state| {
                 self.check_closings(state);
                 if self.is_attacked() {
                     self.check_members(state);
-                    state.tasks.values().for_each(|task| self.check_task(state, task));
                     state.tasks.values().for_each(|task| self.check_batch_size(task));
                     state.tasks.values().for_each(|task| self.check_position(task));
                 }
