@@ -12,6 +12,7 @@
 //! - [`memory`]: allocator tuning, and the memory limit of a container.
 //! - [`database`]: redb databases on the disk of an [`Env`].
 //! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory.
+//! - [`Backoff`]: the delays between retries.
 //! - [`boxed`], [`thread_safe!`]: keep asynchronous code quick to compile.
 //! - [`real`], [`sim`]: the two implementations.
 //!
@@ -23,6 +24,7 @@
 //! - [`Processes::run`] kills the program on timeout. When the program ends, all processes in its group are killed too.
 //! - A simulated environment is deterministic for a given seed, as long as its caller is single-threaded.
 
+mod backoff;
 pub mod clock;
 pub mod confine;
 pub mod connections;
@@ -54,6 +56,7 @@ pub use self::http::proxy;
 ///
 /// The body becomes an `async move` block: an argument that it does not use is dropped before the first poll.
 pub use async_recursion::async_recursion as boxed;
+pub use backoff::Backoff;
 pub use clock::Clock;
 pub use disk::Disk;
 use futures::future::BoxFuture;
