@@ -9,7 +9,7 @@
 //! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
 //! - `tasks`: the task lifecycle, by role: `create`, `respond`, `aggregate`, `submit` and `verify`. `queue` retries open questions,
-//!   `common` holds shared rules, and `runner` keeps one worker running for each of this node's duties.
+//!   `validate` checks tasks, and `runner` keeps one worker running for each of this node's duties.
 //! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
 //!   Includes the operator's [`spending`] limit.

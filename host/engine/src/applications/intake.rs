@@ -14,8 +14,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
-use crate::tasks::common::feeds::feeds_of;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
+use crate::tasks::sources::feeds::feeds_of;
 
 /// How long a request waits for capacity, or for its turn to be sent to the leader.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -23,9 +23,9 @@ use crate::health::reaches;
 use crate::logic::refusals;
 use crate::rpc::requests::{self, RequestCode, RequestError, json, read, refusal};
 use crate::settings::FIRST_RELEASE;
-use crate::tasks::common::batch_relay;
 use crate::tasks::create::planned;
 use crate::tasks::create::{TriggerError, Triggered};
+use crate::tasks::signer::batch_relay;
 use crate::telemetry::answers::Answer;
 use crate::telemetry::times::millis;
 

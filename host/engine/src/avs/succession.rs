@@ -17,8 +17,8 @@ use crate::chain::event_log::Pager;
 use crate::chain::source_events::is_of_chain;
 use crate::logic::Callbacks;
 use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::common::assess::{Assessment, assess, find_event, first_open, is_answered};
-use crate::tasks::common::feeds::{feeds, plan_event};
+use crate::tasks::sources::assess::{Assessment, assess, find_event, first_open, is_answered};
+use crate::tasks::sources::feeds::{feeds, plan_event};
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;

@@ -19,10 +19,10 @@ use tokio::sync::Semaphore;
 use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
 use crate::context::AvsContext;
 use crate::logic::of_certified;
-use crate::tasks::common::certificate::certificate_fault;
-use crate::tasks::common::check::{NoResponse, check_operator_set};
-use crate::tasks::common::proofs::proof;
+use crate::tasks::certificates::certificate::certificate_fault;
+use crate::tasks::certificates::proofs::proof;
 use crate::tasks::submit::submission::is_complete;
+use crate::tasks::validate::check::{NoResponse, check_operator_set};
 
 /// Number of tasks whose proofs are cached. Equals the default retention.
 const MAX_CACHED_TASKS: usize = 1024;

@@ -1,6 +1,6 @@
 //! The lifecycle of a task, with one module per role.
 //!
-//! [`common::duties`] derives this node's duties for each task from the ledger (the Raft state machine), and [`runner`] keeps one worker
+//! [`duties`] derives this node's duties for each task from the ledger (the Raft state machine), and [`runner`] keeps one worker
 //! per duty. Work therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the ledger's state, not
 //! the change, determines what the runner does.
 //!
@@ -15,21 +15,28 @@
 //!
 //! Across the roles:
 //! - [`queue`]: retries each question (a contract event that needs a task) until it is answered, rejected or past its deadline.
-//! - [`common`]: rules and checks that several roles share.
+//! - [`sources`]: the events and timer slots that need tasks. [`validate`]: checks a task against them and the chain.
+//! - [`signer`]: the operator's key, and batch signatures. [`certificates`]: checks, holds and encodes certificates.
+//! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.
 //! - `outcomes`: logs and counts how tasks end.
 //!
-//! A module imports only from modules before it in this order: `common`, `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`,
-//! `triggers`.
+//! A folder imports only from folders before it in this order: `sources`, `validate`, `signer`, `certificates`,
+//! `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`, `triggers`.
 
 pub(crate) mod aggregate;
-pub(crate) mod common;
+pub(crate) mod certificates;
 pub(crate) mod create;
+pub(crate) mod duties;
+pub(crate) mod errors;
 pub(crate) mod queue;
 pub(crate) mod respond;
 pub(crate) mod runner;
+pub(crate) mod signer;
+pub(crate) mod sources;
 pub(crate) mod submit;
 pub(crate) mod triggers;
+pub(crate) mod validate;
 pub(crate) mod verify;
 
 mod outcomes;

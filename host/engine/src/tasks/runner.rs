@@ -1,4 +1,4 @@
-//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and verifies what other members have written to the
+//! Keeps one worker for each of this node's [duties](crate::tasks::duties), and verifies what other members have written to the
 //! ledger.
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use tracing::{Instrument, Span};
 
 use crate::context::AvsContext;
 use crate::tasks::aggregate::certify::Certifier;
-use crate::tasks::common::duties::{self, Duties, LocalState};
 use crate::tasks::create::planned;
+use crate::tasks::duties::{self, Duties, LocalState};
 use crate::tasks::outcomes::Outcomes;
 use crate::tasks::respond::Responder;
 use crate::tasks::submit::Submitter;

@@ -15,7 +15,7 @@ use tracing::Instrument;
 use crate::context::{AvsContext, Backoff};
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
-use crate::tasks::common::new_certificates::NewCertificates;
+use crate::tasks::certificates::new_certificates::NewCertificates;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,

@@ -16,7 +16,7 @@ use crate::context::{AvsContext, Backoff};
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules, SignedObservation};
 use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::common::observe::ObservationService;
+use crate::tasks::validate::observe::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(12);

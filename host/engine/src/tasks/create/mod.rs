@@ -36,12 +36,12 @@ use crate::leader::approvals;
 use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
-use crate::tasks::common::assess::block_time;
-use crate::tasks::common::observe::ObservationService;
-use crate::tasks::common::origin::RecentTriggers;
 use crate::tasks::create::gather::{GatherError, gather};
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
+use crate::tasks::sources::assess::block_time;
 use crate::tasks::submit::batch;
+use crate::tasks::validate::observe::ObservationService;
+use crate::tasks::validate::origin::RecentTriggers;
 
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,9 +19,9 @@ use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
-use crate::tasks::common::assess::{Assessment, assess, find_event};
-use crate::tasks::common::errors::{StepError, SubmitError};
-use crate::tasks::common::slots::needs_no_plan;
+use crate::tasks::errors::{StepError, SubmitError};
+use crate::tasks::sources::assess::{Assessment, assess, find_event};
+use crate::tasks::sources::slots::needs_no_plan;
 use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 

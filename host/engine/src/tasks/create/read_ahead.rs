@@ -20,8 +20,8 @@ use crate::chain::feed::Event;
 use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::logic::{Callbacks, TaskSource};
-use crate::tasks::common::assess::is_answered_before;
-use crate::tasks::common::feeds::plan_trigger;
+use crate::tasks::sources::assess::is_answered_before;
+use crate::tasks::sources::feeds::plan_trigger;
 
 /// Maximum number of events that are read ahead. It leaves some of a plugin's 16 call slots to the open tasks.
 const MAX_EVENTS: usize = 12;

@@ -18,12 +18,12 @@ use crate::context::blocks::{confirmed_number, is_far_ahead};
 use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests;
-use crate::tasks::common::assess::{Assessment, assess, block_time, find_event, is_answered};
-use crate::tasks::common::certificate::certificate_fault;
-use crate::tasks::common::check::{check_index, task_of_event};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::feeds;
-use crate::tasks::common::proofs::certificates;
+use crate::tasks::certificates::certificate::certificate_fault;
+use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
+use crate::tasks::sources::feeds::feeds;
+use crate::tasks::validate::check::{check_index, task_of_event};
 
 /// Timeout for asking a member whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);

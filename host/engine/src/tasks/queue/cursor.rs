@@ -17,9 +17,9 @@ use crate::chain::feed::Event;
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::{final_number, is_idle_check_due};
-use crate::tasks::common::assess::{Assessment, assess, block_time, first_open};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::feeds;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{Assessment, assess, block_time, first_open};
+use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::failures::Failures;
 
 /// Minimum number of blocks by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if

@@ -35,8 +35,8 @@ use crate::context::AvsContext;
 use crate::health::Health;
 use crate::leader::approvals;
 use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::common::assess::{block_time, find_event};
-use crate::tasks::common::errors::StepError;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{block_time, find_event};
 use cursor::CursorProgress;
 use schedule::Schedule;
 

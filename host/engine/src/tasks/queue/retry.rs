@@ -17,11 +17,11 @@ use crate::context::AvsContext;
 use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests::RequestCode;
-use crate::tasks::common::assess::{block_time, find_event};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::plan_event;
-use crate::tasks::common::proofs::certificates;
+use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::create::{RECENT_STATE_BLOCKS, TaskCreator, TriggerError, free_capacity, has_capacity};
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{block_time, find_event};
+use crate::tasks::sources::feeds::plan_event;
 use crate::telemetry::failures::Failures;
 use crate::util::since::Since;
 

@@ -13,7 +13,7 @@ use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests;
 use crate::signing::guard::SignedResponse;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
-use crate::tasks::common::duties::Destination;
+use crate::tasks::duties::Destination;
 use crate::telemetry::answers::Answers;
 
 /// Timeout for delivery over the peer connection. If it expires, the response is sent to the aggregator's public HTTP API instead.

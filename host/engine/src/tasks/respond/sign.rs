@@ -13,7 +13,7 @@ use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
-use crate::tasks::common::keys::SigningKeys;
+use crate::tasks::signer::keys::SigningKeys;
 
 /// Signs responses to one task.
 ///

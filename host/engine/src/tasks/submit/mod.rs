@@ -25,11 +25,11 @@ use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
 use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
-use crate::tasks::common::assess::is_past_deadline;
-use crate::tasks::common::duties::Progress;
-use crate::tasks::common::errors::{StepError, SubmitError};
-use crate::tasks::common::new_certificates::NewCertificates;
-use crate::tasks::common::proofs::certificates;
+use crate::tasks::certificates::new_certificates::NewCertificates;
+use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::duties::Progress;
+use crate::tasks::errors::{StepError, SubmitError};
+use crate::tasks::sources::assess::is_past_deadline;
 use crate::tasks::submit::batch::{Batcher, Fallback};
 use crate::tasks::submit::submission::{
     BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, may_join_batch,

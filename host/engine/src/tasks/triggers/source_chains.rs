@@ -9,9 +9,9 @@ use super::concurrent::ConcurrentCreator;
 use super::events::Events;
 use crate::context::Backoff;
 use crate::health::{ChainRead, Health};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::{for_each_source, source_chain};
 use crate::tasks::create::TaskCreator;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::feeds::{for_each_source, source_chain};
 
 /// Interval of scans, and of comparisons with the other voters, while this node cannot read a source chain up to the newest block.
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);

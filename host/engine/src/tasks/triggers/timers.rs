@@ -10,10 +10,10 @@ use eigenshift_types::logic::CallError;
 use crate::context::{AvsContext, Backoff, Timeouts};
 use crate::health::Health;
 use crate::logic::{Schedule, Timer};
-use crate::tasks::common::slots::{
+use crate::tasks::create::{TriggerError, has_capacity};
+use crate::tasks::sources::slots::{
     CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at,
 };
-use crate::tasks::create::{TriggerError, has_capacity};
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::retry_delay;
 

@@ -21,9 +21,9 @@ use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
-use crate::tasks::common::own_responses::OwnResponses;
-use crate::tasks::common::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
+use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::free_capacity;
+use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
 /// Number of checks per [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is sampled between two checks.

@@ -18,9 +18,9 @@ use crate::chain::pruned::Gap;
 use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
-use crate::tasks::common::assess::{Assessment, assess, block_time, find_event, first_open, window_floor};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::{feed_of, for_each_source, source_chain};
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, first_open, window_floor};
+use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
 use crate::telemetry::failures::Failures;
 

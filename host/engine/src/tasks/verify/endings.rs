@@ -17,13 +17,13 @@ use crate::leader::approvals;
 use crate::logic::{Callbacks, catch_panic};
 use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
-use crate::tasks::common::assess::{is_answered, is_past_deadline};
-use crate::tasks::common::certificate::certificate_fault;
-use crate::tasks::common::check::NoResponse;
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::origin::OriginChecker;
-use crate::tasks::common::proofs::certificates;
+use crate::tasks::certificates::certificate::certificate_fault;
+use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{is_answered, is_past_deadline};
 use crate::tasks::submit::submission::{expires_soon, is_complete};
+use crate::tasks::validate::check::NoResponse;
+use crate::tasks::validate::origin::OriginChecker;
 
 /// A voter may have first seen a task up to this much later than the leader did.
 const MAX_LAG: Duration = Duration::from_secs(1);

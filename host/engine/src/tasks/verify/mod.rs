@@ -33,11 +33,11 @@ use crate::leader::rotation;
 use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer};
 use crate::replication::ledger::LedgerClient;
-use crate::tasks::common::certificate::certificate_fault;
-use crate::tasks::common::check::{NoResponse, check_index, check_operator_set};
-use crate::tasks::common::complaints::complain;
-use crate::tasks::common::origin::OriginChecker;
+use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::submit::is_result_on_chain;
+use crate::tasks::validate::check::{NoResponse, check_index, check_operator_set};
+use crate::tasks::validate::complaints::complain;
+use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 
 /// Number of blocks after a receipt's block that this node waits before it complains that the receipt is missing.

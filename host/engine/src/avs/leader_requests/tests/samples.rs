@@ -33,9 +33,9 @@ use crate::logic::versions::{Asks, BundleStore, LoadFailure, ShadowLogic};
 use crate::rpc::requests::{self, RequestCode};
 use crate::settings::{Proposal, SettingsApproval};
 use crate::tasks::aggregate::collect::{Ack, Rejection};
-use crate::tasks::common::batch_relay::RelayedBatch;
-use crate::tasks::common::batch_signer::{BatchEntry, BatchReply};
 use crate::tasks::create::{TriggerError, Triggered};
+use crate::tasks::signer::batch_relay::RelayedBatch;
+use crate::tasks::signer::batch_signer::{BatchEntry, BatchReply};
 use crate::telemetry::answers::{Answer, SignedAnswer};
 
 /// Declares the request that the consensus crate serves itself. Its constants are private to that crate.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_types::{TaskIndex, TaskSpec};
 
-use crate::tasks::common::batch_signer::{MAX_DIGESTS, committee};
+use crate::tasks::signer::batch_signer::{MAX_DIGESTS, committee};
 
 /// Limit for the calldata of a batch's calls. Geth refuses transactions above 128 KiB, and the digests and the proof need space too.
 const MAX_CALLDATA_BYTES: usize = 96 * 1024;

@@ -13,9 +13,9 @@ use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::plan::tasks_to_drop;
 use crate::rpc::requests;
-use crate::tasks::common::batch_relay::{RelayedBatch, relays};
-use crate::tasks::common::batch_signer::{BatchEntry, BatchReply, BatchSigner};
-use crate::tasks::common::errors::StepError;
+use crate::tasks::errors::StepError;
+use crate::tasks::signer::batch_relay::{RelayedBatch, relays};
+use crate::tasks::signer::batch_signer::{BatchEntry, BatchReply, BatchSigner};
 
 /// How long to wait for further BLS signatures once the thresholds are met. Each non-signer costs gas.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);

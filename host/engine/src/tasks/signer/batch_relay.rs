@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::replication::ledger::Identity;
 use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::common::batch_signer::{BatchEntry, BatchSigner};
+use crate::tasks::signer::batch_signer::{BatchEntry, BatchSigner};
 
 /// Separates these signatures from all others of a node key.
 const DOMAIN: &str = "eigenshift relayed batch v1";

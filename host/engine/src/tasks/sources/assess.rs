@@ -12,8 +12,8 @@ use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::context::blocks::final_number;
 use crate::logic::{Callbacks, catch_panic};
-use crate::tasks::common::errors::StepError;
-use crate::tasks::common::feeds::{feeds, plan_event};
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::feeds::{feeds, plan_event};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assessment {

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::logic::{Callbacks, TaskSource, catch_panic};
-use crate::tasks::common::errors::StepError;
+use crate::tasks::errors::StepError;
 
 /// A feed for the AVS's own chain, and one for each source chain. Feeds may be empty.
 pub(crate) async fn feeds_of(ctx: &AvsContext, logic: &dyn Callbacks) -> Result<Vec<Feed>, CallError> {

@@ -10,7 +10,7 @@ use eigenshift_types::{B256, Bytes, Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::of_certified;
-use crate::tasks::common::errors::StepError;
+use crate::tasks::errors::StepError;
 
 /// The task's certificates in the form that the plugin's `submit` receives, each with its encoded proof.
 pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, StepError> {

@@ -22,9 +22,9 @@ use crate::logic::observed::{
 };
 use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
-use crate::tasks::common::complaints::complain;
-use crate::tasks::common::slots::{counts_blocks, schedule_of};
+use crate::tasks::sources::slots::{counts_blocks, schedule_of};
+use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
+use crate::tasks::validate::complaints::complain;
 
 /// Maximum number of concurrent `observe` calls.
 const MAX_CONCURRENT_CALLS: usize = 64;

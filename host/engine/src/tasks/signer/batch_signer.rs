@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::context::AvsContext;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::{GuardError, GuardedTask};
-use crate::tasks::common::check::check_against_chain;
-use crate::tasks::common::keys::SigningKeys;
+use crate::tasks::signer::keys::SigningKeys;
+use crate::tasks::validate::check::check_against_chain;
 
 /// Maximum number of digests in a batch. A task has one for each of its certificates.
 pub(crate) const MAX_DIGESTS: usize = 256;

@@ -25,8 +25,8 @@ use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::health::Health;
 use crate::logic::{Callbacks, Schedule, TaskSource, catch_panic};
 use crate::rpc::requests;
-use crate::tasks::common::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
-use crate::tasks::common::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
+use crate::tasks::sources::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
+use crate::tasks::validate::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
 
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";

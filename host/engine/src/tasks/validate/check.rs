@@ -13,8 +13,8 @@ use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
-use crate::tasks::common::complaints::complain;
-use crate::tasks::common::feeds::{feeds_of, plan_event};
+use crate::tasks::sources::feeds::{feeds_of, plan_event};
+use crate::tasks::validate::complaints::complain;
 
 /// Why this node has no response to a task.
 pub(crate) enum NoResponse {

@@ -7,7 +7,7 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::{NodeId, ResponseKey, TaskIndex};
 
-use crate::tasks::common::new_certificates::NewCertificates;
+use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::util::since::Since;
 
 /// Node-local inputs, in addition to the ledger.

@@ -1,0 +1,9 @@
+//! The operator's signing key, as tasks and batches use it.
+//!
+//! - [`batch_relay`]: carries batches to outbound-only members.
+//! - [`batch_signer`]: checks and signs batches.
+//! - [`keys`]: the key.
+
+pub(crate) mod batch_relay;
+pub(crate) mod batch_signer;
+pub(crate) mod keys;
