@@ -104,7 +104,6 @@ struct TaskQuery {
 #[derive(Serialize, ToSchema)]
 struct TaskReply {
     #[serde(flatten)]
-    #[schema(value_type = schemas::Triggered)]
     triggered: Triggered,
     /// Only with `wait`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -439,7 +438,7 @@ async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
     post,
     path = "/v1/avs/{avs}/settings",
     operation_id = "proposeSettings",
-    request_body = schemas::Proposal,
+    request_body = Proposal,
     responses(
         (status = 200, description = "The proposal's digest.", body = ApproveRequest),
         (status = 409, description = "The revision is outdated, or nothing would change.", body = ErrorBody),

@@ -98,7 +98,6 @@ pub struct Recovering {
     pub epoch: Epoch,
     /// The questions (contract events that become tasks) that were unanswered when the majority was lost. Only the node that bootstraps the
     /// successor reports them.
-    #[schema(value_type = Option<schemas::OpenAtLoss>)]
     pub open: Option<OpenAtLoss>,
 }
 

@@ -8,7 +8,7 @@
 //! - [`admin`]: creating tasks, rotating the leader or aggregator, and managing plugin bundles; only on loopback, with a token.
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
 //! - [`applications`]: requesting tasks and following results, with an API key.
-//! - `openapi`: what the OpenAPI documents share; [`schemas`]: the schemas of other crates' types.
+//! - `openapi`: what the OpenAPI documents share; [`schemas`]: the schemas that cannot be derived.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
 //! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.
 //!

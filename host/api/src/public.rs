@@ -29,7 +29,7 @@ use crate::admin::AvsPath;
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::health::{self, HealthChecker, HealthReport};
 use crate::openapi::complete;
-use crate::{ApiError, Avss, body, metrics, page, schemas};
+use crate::{ApiError, Avss, body, metrics, page};
 
 /// Maximum size of a join request.
 const MAX_JOIN_BYTES: usize = 16 * 1024;
@@ -289,7 +289,7 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
     operation_id = "getAnswers",
     params(("index" = u32, Path, description = "The task's index.")),
     responses(
-        (status = 200, description = "The reports, by node id.", body = BTreeMap<String, schemas::Answer>),
+        (status = 200, description = "The reports, by node id.", body = BTreeMap<String, Answer>),
         (
             status = 404,
             description = "`unknown-task`, `unknown-avs` or `unknown-path`: this node has no such task, AVS or path.",
@@ -313,7 +313,7 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
     path = "/v1/avs/{avs}/certificates",
     operation_id = "listCertificates",
     params(PageQuery),
-    responses((status = 200, description = "The certificates, newest first.", body = Vec<schemas::Certificate>))
+    responses((status = 200, description = "The certificates, newest first.", body = Vec<Certificate>))
 )]
 async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Certificate>> {
     let avs = public.avss.get(&avs?)?;
@@ -329,7 +329,7 @@ async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) ->
     path = "/v1/avs/{avs}/evidence",
     operation_id = "listEvidence",
     params(PageQuery),
-    responses((status = 200, description = "The evidence, newest first.", body = Vec<schemas::Evidence>))
+    responses((status = 200, description = "The evidence, newest first.", body = Vec<Evidence>))
 )]
 async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Evidence>> {
     let avs = public.avss.get(&avs?)?;
@@ -346,9 +346,9 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
     post,
     path = "/v1/avs/{avs}/join/challenge",
     operation_id = "createChallenge",
-    request_body = Option<schemas::ChallengeRequest>,
+    request_body = Option<ChallengeRequest>,
     responses(
-        (status = 200, description = "The challenge.", body = schemas::Challenge),
+        (status = 200, description = "The challenge.", body = Challenge),
         (
             status = 409,
             description = "The joining node does not support the cluster's ledger version.",
@@ -369,9 +369,9 @@ async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> Ap
     post,
     path = "/v1/avs/{avs}/join",
     operation_id = "join",
-    request_body = schemas::SignedJoin,
+    request_body = SignedJoin,
     responses(
-        (status = 200, description = "The node is a member.", body = schemas::Joined),
+        (status = 200, description = "The node is a member.", body = Joined),
         (
             status = 403,
             description = "The challenge or a signature is invalid, or the operator is not registered.",
@@ -399,9 +399,9 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
     post,
     path = "/v1/avs/{avs}/join/statement",
     operation_id = "joinWithStatement",
-    request_body = schemas::ProvenJoin,
+    request_body = ProvenJoin,
     responses(
-        (status = 200, description = "The node is a member.", body = schemas::Joined),
+        (status = 200, description = "The node is a member.", body = Joined),
         (
             status = 403,
             description = "The challenge or a signature is invalid, or the operator is not registered.",
@@ -429,9 +429,9 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
     post,
     path = "/v1/avs/{avs}/responses",
     operation_id = "postResponse",
-    request_body = schemas::ResponseEnvelope,
+    request_body = ResponseEnvelope,
     responses(
-        (status = 200, description = "The response is counted or buffered.", body = schemas::Ack),
+        (status = 200, description = "The response is counted or buffered.", body = Ack),
         (status = 403, description = "`not-a-member`, `bad-envelope` or `not-in-operator-set`.", body = ErrorBody),
         (status = 409, description = "`wrong-cluster` or `not-aggregator`.", body = ErrorBody),
         (status = 410, description = "`task-ended`.", body = ErrorBody),

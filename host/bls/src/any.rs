@@ -13,6 +13,7 @@ use crate::{DecodeError, Scheme, bls12381, bn254, ecdsa};
 
 /// The curve of a cluster's BLS keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub enum Curve {
     /// EigenLayer's curve.
     #[default]

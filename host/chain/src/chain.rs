@@ -73,6 +73,7 @@ pub struct RequestTotals {
 
 /// The health of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EndpointStatus {
     /// Its scheme, host and port.
     pub url: String,

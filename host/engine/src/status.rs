@@ -1,7 +1,6 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
 mod rollout;
-pub mod schemas;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, Epoch, NodeId, OperatorId, OperatorSet, Outcome, Quorums,
-    Service, TaskIndex, U256,
+    Service, TaskIndex, U256, schemas,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -43,7 +42,7 @@ pub struct MemberStatus {
     /// Whether it is healthy, and so eligible to lead and aggregate.
     pub fit: bool,
     /// Its health issues, by reporter: the member itself, or a voter.
-    #[schema(value_type = BTreeMap<String, schemas::HealthIssue>)]
+    #[schema(value_type = BTreeMap<String, HealthIssue>)]
     pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// Its share of the stake in the first quorum. None if the operator has no stake.
     #[serde(default)]
@@ -159,18 +158,14 @@ pub struct TaskStatus {
     /// Index of the log entry that created the task.
     pub created_at: u64,
     /// Chain reads for the task see the state after this block.
-    #[schema(value_type = schemas::BlockRef)]
     pub reference_block: BlockRef,
     /// The cluster's quorums and thresholds when the task was created. Nodes of release 0.1 do not report this.
     #[serde(default)]
-    #[schema(value_type = Option<schemas::Quorums>)]
     pub quorums: Option<Quorums>,
     /// How many response keys must be certified.
     pub keys_expected: u32,
-    #[schema(value_type = Vec<schemas::Certificate>)]
     pub certificates: Vec<Certificate>,
     /// None while the task is live.
-    #[schema(value_type = Option<schemas::Outcome>)]
     pub outcome: Option<Outcome>,
     /// Whether more than half of the members cannot find the receipt of the task's transaction.
     pub disputed: bool,
@@ -190,7 +185,6 @@ pub struct TaskStatus {
     pub event_tx: Option<B256>,
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
-    #[schema(value_type = Option<schemas::TaskTimes>)]
     pub times: Option<TaskTimes>,
 }
 
@@ -307,7 +301,7 @@ pub struct BundlesStatus {
     pub unapproved: Vec<B256>,
     /// The permissions and limits that each unapproved bundle requests.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, schemas::Asks>)]
+    #[schema(value_type = BTreeMap<String, Asks>)]
     pub asks: BTreeMap<B256, Asks>,
     /// What this node's configuration lacks for each bundle that waits. A bundle may also be unapproved.
     #[serde(default)]
@@ -403,7 +397,6 @@ pub struct ClosedQuestion {
     pub tx: B256,
     #[schema(value_type = Option<u32>)]
     pub task: Option<TaskIndex>,
-    #[schema(value_type = schemas::Closing)]
     pub why: Closing,
 }
 
@@ -448,7 +441,6 @@ pub fn archive_advice(block: u64) -> String {
 /// One AVS on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AvsStatus {
-    #[schema(value_type = schemas::Service)]
     pub service: Service,
     #[schema(value_type = u64)]
     pub node: NodeId,
@@ -467,7 +459,6 @@ pub struct AvsStatus {
     pub applied: u64,
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
-    #[schema(value_type = Option<schemas::Settings>)]
     pub settings: Option<Settings>,
     /// Number of times that the settings have changed.
     #[serde(default)]
@@ -489,22 +480,18 @@ pub struct AvsStatus {
     pub halted: Option<String>,
     /// What this node has spent on the AVS's transactions. Earlier releases do not report this.
     #[serde(default)]
-    #[schema(value_type = schemas::SpendingStatus)]
     pub spending: SpendingStatus,
     /// The newest block of the AVS's chain that this node knows.
     #[serde(default)]
-    #[schema(value_type = schemas::BlockRef)]
     pub head: BlockRef,
     /// Time since this node last saw a new block.
     #[serde(default)]
     pub head_age_ms: u64,
     /// The endpoints of the AVS's chain.
     #[serde(default)]
-    #[schema(value_type = Vec<schemas::EndpointStatus>)]
     pub endpoints: Vec<EndpointStatus>,
     /// The other chains that the active bundle reads.
     #[serde(default)]
-    #[schema(value_type = Vec<schemas::SourceStatus>)]
     pub source_chains: Vec<SourceStatus>,
     /// Offset of this node's clock from the majority's: positive if ahead, negative if behind. None if it is within tolerance.
     #[serde(default)]

@@ -303,9 +303,9 @@ impl Command {
 }
 
 /// Why a member cannot lead or aggregate even though it is up.
-///
-/// [`HealthIssue::Obstructive`] and the variants after it exist from ledger version 4: see [`HealthIssue::on_version`].
+// `Obstructive` and the variants after it exist from ledger version 4: see `on_version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthIssue {
     /// The operator is stopping the AVS on this node.

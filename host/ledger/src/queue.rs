@@ -116,6 +116,7 @@ pub struct Waiting {
 
 /// Why a question ends without a result from this cluster. `apply` stores the `Display` text in the state, so it must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Closing {
     /// Someone else has answered the question on chain.

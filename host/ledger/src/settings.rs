@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// When the rotation moves on to the next operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Policy {
     AfterTask,
@@ -23,6 +24,7 @@ pub enum Policy {
 
 /// What rotates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
     /// Raft leadership. The leader aggregates, and one task is open at a time.
@@ -33,6 +35,7 @@ pub enum Mode {
 
 /// How the rotation selects the next operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Order {
     /// The operator with the next higher id, wrapping around from the highest id to the lowest.
@@ -46,6 +49,7 @@ pub enum Order {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RotationSettings {
     pub policy: Policy,
     pub mode: Mode,
@@ -54,6 +58,7 @@ pub struct RotationSettings {
 
 /// How long a task may stay open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Expiry {
     /// This number of blocks after the task's reference block.
@@ -76,6 +81,7 @@ impl Expiry {
 /// The trial period of a newly activated plugin bundle. If members' responses differ too often during it, the cluster rolls back to the
 /// previous bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TrialSettings {
     /// Length of the trial, in tasks after the bundle's activation. If 0, differing responses never cause a rollback.
     pub tasks: u32,
@@ -85,12 +91,13 @@ pub struct TrialSettings {
 
 /// The settings of a cluster. They are replaced as a whole, by a command that a majority of voters has signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// Version of the rules in [`crate::apply`].
+    /// Version of the ledger's rules.
     pub ledger_version: u32,
     /// Curve of the operators' BLS keys. It never changes, because the registry contract supports only one. ECDSA clusters keep the
-    /// default; see [`Settings::scheme`].
+    /// default.
     pub curve: Curve,
     /// Quorums that must certify each task, and the lowest threshold that a task may set in each.
     pub quorums: Quorums,
@@ -121,11 +128,13 @@ pub struct Settings {
     /// Maximum number of response keys per task. A response key identifies one of a task's results.
     pub keys_per_task: u32,
     /// Accounts that may sign proposals of new bundles.
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<eigenshift_types::schemas::Address>))]
     pub publishers: Vec<Address>,
     pub trial: TrialSettings,
     /// Version of the limits of a plugin call: the fuel that each instruction costs, and the number of host calls.
     /// These limits must be equal on every node, so that a call fails on all nodes or on none.
     pub fuel_schedule: String,
+    #[cfg_attr(feature = "openapi", schema(value_type = eigenshift_types::schemas::Registry))]
     pub registry: Registry,
 }
 

@@ -9,8 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// Names and decimals of the units, the largest first.
 const UNITS: [(&str, usize); 3] = [("ether", 18), ("gwei", 9), ("wei", 0)];
 
-/// An amount in wei.
+/// An amount in wei. It is serialized exactly and with a unit, such as `0.5 ether` or `20 gwei`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(value_type = String))]
 pub struct Amount(pub U256);
 
 /// The text is not a valid amount.

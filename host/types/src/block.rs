@@ -9,10 +9,12 @@ use crate::AvsId;
 
 /// Number and hash of a block. After a reorg, another block can have the same number, but not the same hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BlockRef {
     /// Height of the block; the genesis block has 0.
     pub number: u64,
     /// keccak256 of the header.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub hash: B256,
 }
 
@@ -41,11 +43,14 @@ pub struct EventLog {
 
 /// Identifies an AVS. Every operator of the AVS has the same value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Service {
     /// Name of the AVS in the operators' configuration.
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub avs: AvsId,
     /// EIP-155 id of the chain that holds the AVS's contracts.
     pub chain_id: u64,
     /// Address of the AVS's service manager contract.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Address))]
     pub service_manager: Address,
 }

@@ -35,25 +35,31 @@ mod typed {
 ///
 /// The EIP-712 domain has the name `EigenShift`, the version `1`, and the AVS's chain id and service manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Join {
     /// The AVS that the cluster serves.
     pub service: Service,
     /// The cluster to join.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub cluster_id: ClusterId,
     /// The operator's account, which registered with the AVS. It signs this message.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Address))]
     pub operator: Address,
     /// URL of the node's Raft listener: `https://host:port`, or `http://` on loopback for development.
     pub raft_url: String,
     /// URL of the node's public API: `http://host:port`.
     pub http_url: String,
     /// Public key of the node.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub node_key: NodePublicKey,
     /// A recent block. Members refuse an authorization whose block is too old, which prevents replay.
     pub block: BlockRef,
     /// The node that issued the challenge; 0 at bootstrap.
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub issuer: NodeId,
     /// A challenge from the issuer, valid for one join. At bootstrap, the node generates a random one.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub challenge: B256,
 }
 
@@ -106,13 +112,15 @@ impl Join {
     }
 }
 
-/// A [`Join`] with the operator's signature.
+/// A join authorization with the operator's signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SignedJoin {
     /// The signed message.
     pub join: Join,
-    /// The account's signature over [`Join::signing_hash`], 65 bytes: r, s, v (27 or 28).
+    /// The account's EIP-712 signature of `join`, 65 bytes: r, s, v (27 or 28).
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex))]
     pub signature: Bytes,
 }
 

@@ -16,6 +16,7 @@
 //! - [`join`]: the typed data that an operator signs to join a cluster.
 //! - [`node_key`]: a node's Ed25519 key. It signs commands and serves as the TLS key.
 //! - [`frame`]: the encoding on disk and between nodes, with a version and a checksum.
+//! - `schemas` (feature `openapi`): OpenAPI schemas of hashes, addresses and registries.
 //!
 //! # Guarantees
 //! - Encodings are canonical: equal values have equal bytes. Structures are written with field names in declaration
@@ -39,6 +40,8 @@ pub mod logic;
 pub mod node_key;
 pub mod operators;
 pub mod response;
+#[cfg(feature = "openapi")]
+pub mod schemas;
 pub mod task;
 
 pub use alloy_primitives::{Address, B256, Bytes, U256, keccak256};

@@ -7,6 +7,7 @@ use crate::{BlockRef, ResponseKey, SigningDomain, TaskIndex};
 
 /// The quorums that must certify a task. In each quorum, the signers' stake must meet the threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Quorums {
     /// Quorum numbers, strictly ascending.
     pub numbers: Vec<u8>,
@@ -48,11 +49,13 @@ pub fn signed_digest(table_time: Option<u32>, digest: B256) -> B256 {
 /// How a task ended. The outcome changes only if a majority cannot find the transaction's receipt on chain. The result is then resubmitted,
 /// and the outcome records the new transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// A transaction with the result is confirmed on chain.
     Finalized {
         /// Hash of the transaction.
+        #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
         tx: B256,
         /// The block that holds the transaction.
         block: BlockRef,
@@ -61,7 +64,7 @@ pub enum Outcome {
     Done,
     /// The task was open for longer than the cluster's settings allow.
     Expired,
-    /// The task cannot be finished, or need not be: see [`Outcome::is_answered_elsewhere`].
+    /// The task cannot be finished, or need not be because it was answered elsewhere.
     Failed {
         /// Human-readable text.
         reason: String,
@@ -133,22 +136,29 @@ impl Bitmap {
 ///
 /// It holds no public key: a verifier takes the keys from the task's operator set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Certificate {
     /// The task that the certificate is for.
+    #[cfg_attr(feature = "openapi", schema(value_type = u32))]
     pub task: TaskIndex,
     /// The response key: the subject of the result, for example one price source.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex))]
     pub key: ResponseKey,
     /// The certified result, in the AVS's own encoding.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex))]
     pub payload: Bytes,
     /// The digest that the operators signed.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub digest: B256,
-    /// The operators that signed, as positions in the task's operator set.
+    /// The operators that signed: a bitmap over the task's operator set, lowest bit first.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex))]
     pub signers: Bitmap,
     /// BLS: the signers' aggregate signature, as an uncompressed point: in G1 for BN254, in G2 for BLS12-381. A signature is
     /// added once for each quorum of the task in which its signer has stake; if the registry uses operator tables, each signature is added
     /// only once.
     ///
     /// ECDSA: 65 bytes for each signer, in the order of the operator set.
+    #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex))]
     pub signature: Bytes,
 }
 

@@ -23,13 +23,14 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// What a node knows about a source chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SourceStatus {
     /// The chain id.
     pub id: u64,
     pub lag_seconds: u64,
     /// Number of the newest block of this node's endpoint.
     pub head: u64,
-    /// Timestamp of that block.
+    /// Timestamp of that block, in seconds since 1970.
     pub head_time: u64,
     /// Why new questions and reads of this chain wait. `None` if they do not.
     pub waiting: Option<String>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_types::logic::{CallError, Observation, Signable, Task};
-use eigenshift_types::{B256, Bytes};
+use eigenshift_types::{B256, Bytes, schemas};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
@@ -82,13 +82,14 @@ pub enum LoadFailure {
 }
 
 /// The permissions and limits that a bundle requests, as human-readable text. The operator reviews them before approving the bundle.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Asks {
     /// What the plugin may access, and the resources that it may use.
     pub all: Vec<String>,
     /// The entries of `all` that exceed what the last approved bundle (`before`) requests.
     pub new: Vec<String>,
     /// The last bundle that the operator approved.
+    #[schema(value_type = schemas::Hex32)]
     pub before: B256,
 }
 

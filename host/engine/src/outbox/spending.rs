@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use eigenshift_chain::{Chain, Error, Fees, SignedTransaction};
 use eigenshift_types::logic::TransactionError;
-use eigenshift_types::{Address, Amount, B256, U256};
+use eigenshift_types::{Address, Amount, B256, U256, schemas};
 use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -97,9 +97,10 @@ impl PaymentError {
 }
 
 /// What the AVS's transactions cost this node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SpendingStatus {
     /// The account that sends the transactions.
+    #[schema(value_type = schemas::Address)]
     pub account: Address,
     /// The cost of today's transactions (UTC). Transactions without a receipt count at their maximum cost.
     pub today: Amount,

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
-use eigenshift_types::{B256, NodeId};
+use eigenshift_types::{B256, NodeId, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-
-use super::schemas;
 
 /// Longer reasons are truncated for display.
 const MAX_REASON_CHARS: usize = 256;
@@ -54,7 +52,6 @@ pub struct ProposedStatus {
     pub refused: BTreeMap<NodeId, String>,
     /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none, and from release 0.2 or earlier.
     #[serde(default)]
-    #[schema(value_type = Vec<schemas::ReadyStake>)]
     pub stakes: Vec<ReadyStake>,
     /// All members. Empty from release 0.2 or earlier.
     #[serde(default)]

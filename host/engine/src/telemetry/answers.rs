@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex};
+use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex, schemas};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::signing::guard::SignedResponse;
 
 /// What one operator did with one task, as its own node reports it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
     Signed {
@@ -25,13 +25,17 @@ pub enum Answer {
 }
 
 /// A response that an operator signed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct SignedAnswer {
+    #[schema(value_type = schemas::Hex)]
     pub key: ResponseKey,
+    #[schema(value_type = schemas::Hex32)]
     pub digest: B256,
     /// The first 256 bytes of the payload.
+    #[schema(value_type = schemas::Hex)]
     pub payload: Bytes,
     /// Size of the whole payload, in bytes.
+    #[schema(value_type = u64)]
     pub size: usize,
 }
 

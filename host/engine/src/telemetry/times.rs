@@ -19,7 +19,7 @@ const MAX_TASKS: usize = 256;
 pub const BOUNDS: [f64; 12] = [0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
 
 /// When the steps of one task completed, in milliseconds since this node first saw the task.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct TaskTimes {
     /// How long this node has known the task.
     pub age_ms: u64,

@@ -323,6 +323,7 @@ pub fn is_ready_without(state: &State, digest: B256, set: &OperatorSet, down: &B
 
 /// How much of a quorum's stake has a bundle ready, and how much its activation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ReadyStake {
     pub quorum: u8,
     /// Rounded down.
