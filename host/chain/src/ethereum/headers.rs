@@ -1,31 +1,30 @@
 //! Caches recent headers by hash. A hash commits to the whole block, so an entry never goes stale.
 
-use std::collections::VecDeque;
+use std::num::NonZeroUsize;
 
 use alloy_primitives::B256;
+use lru::LruCache;
 use parking_lot::Mutex;
 
 use crate::Header;
 
 /// Cache capacity. New heads must not evict the blocks of a backlog that is being read ahead.
-const MAX_HEADERS: usize = 256;
+const MAX_HEADERS: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 
-#[derive(Default)]
-pub(super) struct HeaderCache(Mutex<VecDeque<Header>>);
+pub(super) struct HeaderCache(Mutex<LruCache<B256, Header>>);
+
+impl Default for HeaderCache {
+    fn default() -> Self {
+        Self(Mutex::new(LruCache::new(MAX_HEADERS)))
+    }
+}
 
 impl HeaderCache {
     pub fn find(&self, hash: B256) -> Option<Header> {
-        self.0.lock().iter().rev().find(|header| header.block.hash == hash).copied()
+        self.0.lock().peek(&hash).copied()
     }
 
     pub fn add(&self, header: Header) {
-        let mut headers = self.0.lock();
-        if headers.iter().rev().any(|known| known.block.hash == header.block.hash) {
-            return;
-        }
-        if headers.len() >= MAX_HEADERS {
-            headers.pop_front();
-        }
-        headers.push_back(header);
+        self.0.lock().get_or_insert(header.block.hash, || header);
     }
 }

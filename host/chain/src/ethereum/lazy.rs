@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use async_trait::async_trait;
-use eigenshift_env::{Clock, Env};
+use eigenshift_env::{Backoff, Clock, Env};
 use eigenshift_types::{BlockRef, EventLog};
 use tokio::sync::watch;
 
@@ -15,8 +15,7 @@ use crate::{
     TransactionRequest,
 };
 
-const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// The connection, or why the last attempt failed. `None` during the first attempt.
 type Attempt = Option<Result<Arc<dyn Chain>, Error>>;
@@ -84,7 +83,7 @@ async fn run<F>(
 ) where
     F: Future<Output = Result<Arc<dyn Chain>, Error>> + Send,
 {
-    let mut interval = MIN_RETRY_INTERVAL;
+    let mut backoff = CONNECT_BACKOFF;
     let mut last_error = None;
     let chain = loop {
         let connecting = connect();
@@ -97,8 +96,7 @@ async fn run<F>(
         }
         attempts.send_replace(Some(Err(error.clone())));
         last_error = Some(error);
-        clock.sleep(interval).await;
-        interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+        clock.sleep(backoff.next_delay()).await;
     };
     if last_error.is_some() {
         tracing::info!(chain = chain_id, "connected to the chain's endpoint");

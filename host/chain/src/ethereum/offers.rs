@@ -1,49 +1,45 @@
 //! Remember the fees of recent transactions, so that a replacement offers more.
 
-use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use alloy_primitives::Address;
+use lru::LruCache;
 
 use crate::fees::Fees;
 
 /// Maximum number of entries in [`Offers`].
-const MAX_OFFERS: usize = 1024;
+const MAX_OFFERS: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 
 /// The fees last offered for each account and nonce. A replacement must offer more, even if the base fee has fallen since.
 ///
 /// These fees are lost on restart. The n-th replacement then offers the current fees, bumped n times.
-#[derive(Default)]
 pub(super) struct Offers {
-    last: BTreeMap<(Address, u64), Offer>,
-    /// How many offers have been added so far.
-    added: u64,
+    last: LruCache<(Address, u64), Offer>,
+}
+
+impl Default for Offers {
+    fn default() -> Self {
+        Self { last: LruCache::new(MAX_OFFERS) }
+    }
 }
 
 /// The fees of a prepared transaction.
 struct Offer {
     bump: u32,
     fees: Fees,
-    /// Sequence number of this offer, taken from [`Offers::added`]. The oldest offer has the lowest.
-    number: u64,
 }
 
 impl Offers {
     /// Returns the last fees for this nonce, raised once for each replacement since then. `None` if there are none, or
     /// if the last offer was for a later replacement.
     pub(super) fn min_fees(&self, from: Address, nonce: u64, bump: u32) -> Option<Fees> {
-        let last = self.last.get(&(from, nonce))?;
+        let last = self.last.peek(&(from, nonce))?;
         Some(last.fees.bumped(bump.checked_sub(last.bump)?))
     }
 
     /// Adds the fees of a prepared transaction. Removes the oldest entry if there are too many.
     pub(super) fn add(&mut self, from: Address, nonce: u64, bump: u32, fees: Fees) {
-        self.added += 1;
-        self.last.insert((from, nonce), Offer { bump, fees, number: self.added });
-        if self.last.len() > MAX_OFFERS
-            && let Some(oldest) = self.last.iter().min_by_key(|(_, offer)| offer.number).map(|(key, _)| *key)
-        {
-            self.last.remove(&oldest);
-        }
+        self.last.put((from, nonce), Offer { bump, fees });
     }
 }
 
@@ -58,12 +54,12 @@ mod tests {
         let fees = Fees { max: 80, tip: 8 };
         let mut offers = Offers::default();
         offers.add(high, 0, 0, fees);
-        for nonce in 0..MAX_OFFERS as u64 {
+        for nonce in 0..MAX_OFFERS.get() as u64 {
             offers.add(low, nonce, 0, fees);
         }
         assert_eq!(offers.min_fees(high, 0, 0), None);
         assert_eq!(offers.min_fees(low, 0, 0), Some(fees));
         assert_eq!(offers.min_fees(low, 0, 1), Some(Fees { max: 90, tip: 9 }));
-        assert_eq!(offers.last.len(), MAX_OFFERS);
+        assert_eq!(offers.last.len(), MAX_OFFERS.get());
     }
 }

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_env::http::Client;
 use parking_lot::Mutex;
 
@@ -15,8 +16,7 @@ use crate::EndpointStatus;
 use crate::error::sanitize_message;
 
 /// Time from a failure to the next probe. It doubles with each further failure.
-const MIN_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 /// An endpoint that takes this long to fail is too costly to try speculatively.
 const SLOW_FAILURE_THRESHOLD: Duration = Duration::from_millis(500);
 /// How long other endpoints are preferred for a method that this one has rejected.
@@ -90,9 +90,8 @@ impl Target {
             record.why = sanitize_message(&why.to_string());
             tracing::warn!("the endpoint at {} is unavailable: {}", self.url, record.why);
         }
+        record.probe_at = now.saturating_add(PROBE_BACKOFF.delay(record.failures));
         record.failures = record.failures.saturating_add(1);
-        let backoff = MIN_BACKOFF.saturating_mul(1 << record.failures.saturating_sub(1).min(10));
-        record.probe_at = now.saturating_add(backoff.min(MAX_BACKOFF));
     }
 
     /// Records that the endpoint rejected a request for this method.
