@@ -4,9 +4,9 @@ use std::error::Error;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// The templates' plugins. Each exists once for every suffix.
-const PLUGINS: [&str; 4] = ["incredible-squaring", "median-weather", "onchain-squares", "onchain-weather"];
-const LANGUAGE_SUFFIXES: [&str; 4] = ["", "-go", "-js", "-py"];
+/// The folders in `plugins/templates`. Each has a subfolder for every language.
+const TEMPLATES: [&str; 4] = ["incredible-squaring", "median-weather", "onchain-squares", "onchain-weather"];
+const LANGUAGES: [&str; 4] = ["go", "python", "rust", "typescript"];
 
 /// The subfolders of a plugin that hold sources. Tools write their output to others, such as `node_modules`.
 const PLUGIN_SUBFOLDERS: [&str; 5] = ["contracts", "logic", "src", "test", "tests"];
@@ -27,12 +27,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         list(root, folder, &|_| true, &mut paths)?;
     }
     paths.retain(|path| !path.ends_with("_test.go") && !path.contains("/testdata/"));
-    for plugin in PLUGINS {
-        for suffix in LANGUAGE_SUFFIXES {
-            let folder = format!("plugins/{plugin}{suffix}");
+    for template in TEMPLATES {
+        let template = format!("plugins/templates/{template}");
+        list(root, &template, &|_| false, &mut paths)?;
+        for language in LANGUAGES {
+            let folder = format!("{template}/{language}");
             // Watching the folders in which npm and Python write would rebuild this crate after each of their runs. A
             // new file there is noticed when another file imports it.
-            if !["-js", "-py"].contains(&suffix) {
+            if !["python", "typescript"].contains(&language) {
                 println!("cargo::rerun-if-changed=../../{folder}");
             }
             list(root, &folder, &|name| PLUGIN_SUBFOLDERS.contains(&name), &mut paths)?;

@@ -9,16 +9,17 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 9] = [
+const CONTRACTS: [&str; 10] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
+    "host/eigenlayer/contracts",
     "host/sim/contracts",
     "plugins/hello-world/contracts",
     "plugins/message-attestor/contracts",
-    "plugins/onchain-squares/contracts",
-    "plugins/onchain-weather/contracts",
-    "testing/eigenlayer/contracts",
+    "plugins/templates/onchain-squares/rust/contracts",
+    "plugins/templates/onchain-weather/rust/contracts",
+    "testing/support/contracts",
 ];
 
 /// Compiles the contracts and writes the artifacts to where they are committed.

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_build::go::{TARGET_ENV, check_version};
-use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
+use eigenshift_testing::setup::{packages, sources};
 
 use crate::peers;
 use crate::suite::{Group, Options, Suite};
@@ -14,7 +14,7 @@ use crate::suite::{Group, Options, Suite};
 /// Staticcheck 2026.1, the newest release that builds with Go 1.25. Go's checksum database verifies the download.
 const STATICCHECK_VERSION: &str = "v0.7.0";
 
-/// The folders whose subfolders may be Go modules.
+/// The folders that contain Go modules.
 const PARENTS: [&str; 3] = ["sdk-guest", "plugins", "testing/go"];
 
 pub fn stage(workspace: &Workspace) -> Result<()> {
@@ -32,15 +32,8 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
 
 /// Returns the folders of the Go modules that plugins are built from.
 fn modules(root: &Path) -> Result<Vec<PathBuf>> {
-    let mut modules = Vec::new();
-    for parent in PARENTS {
-        for entry in root.join(parent).read_dir().with_context(|| format!("cannot read {parent}"))? {
-            modules.push(entry?.path());
-        }
-    }
-    modules.retain(|folder| folder.join("go.mod").is_file());
-    modules.sort();
-    Ok(modules)
+    let files = sources::list(root, &PARENTS)?;
+    Ok(files.iter().filter_map(|file| file.strip_suffix("/go.mod")).map(|folder| root.join(folder)).collect())
 }
 
 /// Returns a command that shares compiled packages with the builds of plugins: Go's cache keys include these settings.
@@ -90,7 +83,7 @@ mod tests {
     fn the_sdk_the_plugins_and_the_fixtures_are_checked() {
         let root = eigenshift_testing::root();
         let modules = super::modules(&root).unwrap();
-        for expected in ["sdk-guest/go", "plugins/incredible-squaring-go", "testing/go/faults"] {
+        for expected in ["sdk-guest/go", "plugins/templates/incredible-squaring/go", "testing/go/faults"] {
             assert!(modules.contains(&root.join(expected)), "{expected}: {modules:?}");
         }
         assert!(!modules.contains(&root.join("sdk-guest/rust")));

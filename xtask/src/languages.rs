@@ -1,4 +1,4 @@
-//! Build the plugins in Go, TypeScript and Python, with the commands that `examples/plugin-*` show.
+//! Build the plugins in Go, TypeScript and Python, with the commands that the templates' READMEs show.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ const COMPONENT: &str = "plugin.wasm";
 /// Builds all plugins, and writes their components and manifests into [`Workspace::components`].
 pub fn build(workspace: &Workspace) -> Result<()> {
     std::fs::create_dir_all(workspace.components())?;
-    publish(workspace, &GO_PLUGIN, || Ok(eigenshift_build::go::build(&workspace.plugins().join(GO_PLUGIN.name))?))?;
+    publish(workspace, &GO_PLUGIN, || Ok(eigenshift_build::go::build(&workspace.plugin(GO_PLUGIN.name))?))?;
     PLUGINS.iter().try_for_each(|plugin| publish(workspace, &plugin.guest, || plugin.component(workspace)))
 }
 
@@ -77,7 +77,7 @@ impl Plugin {
     /// Builds the plugin in its own folder. If no file has changed, returns the component of the last build, because a second build would
     /// not be byte-identical.
     fn component(&self, workspace: &Workspace) -> Result<Vec<u8>> {
-        let source = workspace.plugins().join(self.guest.name);
+        let source = workspace.plugin(self.guest.name);
         let folder = workspace.plugins().join("target/languages").join(self.guest.name);
         let mut files = BTreeMap::new();
         for name in self.files {

@@ -54,6 +54,8 @@ pub enum Error {
         "EigenLayer's contracts are not part of this program: run `cargo xtask demo -- --eigenlayer` in the repository"
     )]
     NoEigenLayer,
+    #[error("EigenLayer's contracts: {0}")]
+    EigenLayer(#[from] eigenshift_eigenlayer::DeployError),
     #[error("the task has no answer on chain: {0:?}")]
     NotConfirmed(Outcome),
     #[error("the contract has no answer to task {0}")]

@@ -51,7 +51,7 @@ var (
 	answer = abi.MustEncode(uint32(7), uint64(144))
 )
 
-// answerDigest is the golden digest of plugins/incredible-squaring.
+// answerDigest is the golden digest of plugins/templates/incredible-squaring/rust.
 const answerDigest = "0x33293d6e725bb74c04f03766697d470bc6cf4e6f108a953a8e2d615df8d8ee18"
 
 func hostTask(request []byte) wire.Task {

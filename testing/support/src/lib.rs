@@ -12,7 +12,7 @@
 //! | `wait` | `setup` | polling with a timeout |
 //! | `nodes` | `nodes` | real node processes on a real chain |
 //! | `ledger` | `ledger` | a ledger of four operators, without Raft |
-//! | `chain` | `chain` | a scripted JSON-RPC endpoint, a mock web3signer, and anvil |
+//! | `chain` | `chain` | a scripted JSON-RPC endpoint, a mock web3signer, anvil, and service managers |
 //! | `sandbox` | `sandbox` | hand-written components, plugin hosts, and the table of attacks |
 //! | `cluster` | `cluster` | clusters of nodes in this process |
 //!

@@ -31,7 +31,7 @@ impl Chain {
         let node = ChainNode::start(Anvil::MAINNET_FINALITY, CHAIN_PORT, folder);
         example::deploy(program, "devnet", node.url());
 
-        let artifact = std::fs::read(workspace.plugins().join("onchain-squares/contracts/out/Squares.json"))?;
+        let artifact = std::fs::read(workspace.plugin("onchain-squares").join("contracts/out/Squares.json"))?;
         let artifact: Value = serde_json::from_slice(&artifact)?;
         let code = format!("{}{:0>64}", text(&artifact, "/bytecode")?, REGISTRY.trim_start_matches("0x"));
         node.set_mining(Mining::EverySecond);

@@ -23,10 +23,10 @@ const PLUGINS: [&str; 4] = ["incredible-squaring", "median-weather", "message-at
 const SOURCES: [(&str, &str); 7] = [
     ("examples/native-callbacks/src", "native-callbacks"),
     ("plugins/http-bridge/src", "http-bridge"),
-    ("plugins/median-weather/src", "median-weather"),
+    ("plugins/templates/median-weather/rust/src", "median-weather"),
     ("plugins/message-attestor/src", "message-attestor"),
-    ("plugins/onchain-squares/src", "onchain-squares"),
-    ("plugins/onchain-weather/src", "onchain-weather"),
+    ("plugins/templates/onchain-squares/rust/src", "onchain-squares"),
+    ("plugins/templates/onchain-weather/rust/src", "onchain-weather"),
     ("plugins/price-oracle/src", "price-oracle"),
 ];
 
@@ -108,7 +108,7 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
         }
         std::fs::create_dir_all(&folder)?;
         for file in ["avs.toml", "tasks.toml"] {
-            std::fs::copy(unpacked.plugins().join(name).join(file), folder.join(file))?;
+            std::fs::copy(unpacked.plugin(name).join(file), folder.join(file))?;
         }
         let component = std::fs::read(components.join(format!("{name}.wasm")))?;
         workspace::write_if_changed(&folder.join("plugin.wasm"), &component)?;

@@ -46,8 +46,8 @@ done
 pub fn stage(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
     let settings = workspace.root.join("xtask/lint");
-    let js = workspace.plugins().join("incredible-squaring-js");
-    let python = workspace.plugins().join("incredible-squaring-py");
+    let js = workspace.plugin("incredible-squaring-js");
+    let python = workspace.plugin("incredible-squaring-py");
     // The first two are the cache folders that the stage `languages` fills.
     let folders = [
         ("build_js", packages::npm(workspace, &js, "javascript", "jco and TypeScript")?),

@@ -7,9 +7,10 @@ use eigenshift_bls::{Scheme, SecretKey};
 use eigenshift_chain::batch::{Statement, excessive_gas, max_span};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Error, TransactionRequest, Wallet};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::questions::{self, BATCHED, PLAIN, SLOT_GAS, abi};
-use eigenshift_testing_eigenlayer::{Core, StakeAvs};
+use eigenshift_eigenlayer::Core;
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_testing::chain::questions::{self, BATCHED, PLAIN, SLOT_GAS, abi};
+use eigenshift_testing::chain::stake::StakeAvs;
 use eigenshift_types::SigningDomain;
 
 use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
@@ -81,8 +82,8 @@ impl Avs {
         let world = World::embedded_with(Blocks::OnTimer, wallets.iter().map(Wallet::address)).await;
         let owner = world.setup();
         let contracts = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let core = Core::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
         // The registry's own threshold is low, so that the oracle's decides.
         let avs = StakeAvs::deploy(&deployer, &core, 1).await;
         let mut operators = Vec::new();

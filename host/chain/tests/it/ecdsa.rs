@@ -13,10 +13,11 @@ use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::verify::{Proof, ProofError};
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::stake::abi as hello;
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, StakeAvs};
+use eigenshift_eigenlayer::Core;
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
+use eigenshift_testing::chain::stake::StakeAvs;
+use eigenshift_testing::chain::stake::abi as hello;
 use eigenshift_types::{
     Bitmap, BlockRef, Certificate, OperatorRecord, OperatorSet, Quorums, Registry, ResponseKey, SigningDomain, Stake,
     StakeRegistry, TableRegistry,
@@ -161,14 +162,14 @@ impl SetAvs {
         let members = Members::start(scheme).await;
         let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = members.world.setup();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let source = Source::deploy(&deployer).await;
-        let verifier = Verifier::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let source = Source::deploy(&deployer).await.unwrap();
+        let verifier = Verifier::deploy(&deployer).await.unwrap();
         let verifier = if scheme == Scheme::Ecdsa { verifier.for_ecdsa() } else { verifier };
-        let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await;
+        let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await.unwrap();
         for (member, weight) in WEIGHTS.into_iter().enumerate() {
             // An operator allocates a tenth of its tokens.
-            source.enrol(set, &members.setup(member), &members.keys[member], 10 * weight).await;
+            source.enrol(set, &members.setup(member), &members.keys[member], 10 * weight).await.unwrap();
         }
         let avs = Self { members, verifier, set };
         avs.transport().await;
@@ -177,7 +178,7 @@ impl SetAvs {
 
     async fn transport(&self) {
         let world = &self.members.world;
-        transport(world.chain(), &[self.set], &[(&world.setup(), self.verifier)]).await;
+        transport(world.chain(), &[self.set], &[(&world.setup(), self.verifier)]).await.unwrap();
     }
 
     async fn contracts(&self) -> OperatorSetContracts<'_> {
@@ -297,8 +298,8 @@ impl RegistryAvs {
         let members = Members::start(Scheme::Ecdsa).await;
         let code = eigenshift_testing::chain::eigenlayer();
         let owner = members.world.setup();
-        let deployer = Deployer::new(&owner, &code).await;
-        let core = Core::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &code).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
         let contracts = StakeAvs::deploy(&deployer, &core, THRESHOLD_WEIGHT).await;
         let avs = Self { members, core, contracts };
         for member in registered.iter().copied() {
@@ -410,7 +411,7 @@ async fn an_operator_is_in_the_set_only_once_the_registry_has_recorded_its_weigh
     let chain = avs.members.world.chain();
     let account = avs.members.accounts[1].address();
     avs.enrol(1, 1, 0).await;
-    avs.core.deposit(&avs.members.setup(1), WEIGHTS[1]).await;
+    avs.core.deposit(&avs.members.setup(1), WEIGHTS[1]).await.unwrap();
     let contracts = avs.contracts.contracts(chain).await;
     let status = contracts.registration_status(account).await.unwrap();
     assert!(status.is_registered);
@@ -505,8 +506,8 @@ async fn the_stake_checker_refuses_a_certificate_while_nobody_has_weight() {
     let world = World::embedded_with(Blocks::OnTimer, [operator.address()]).await;
     let owner = world.setup();
     let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let core = Core::deploy(&deployer).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let core = Core::deploy(&deployer).await.unwrap();
     let avs = StakeAvs::deploy(&deployer, &core, 0).await;
     let key = SecretKey::from_bytes(Scheme::Ecdsa, &[1; 32]).unwrap();
     let setup = Setup { chain: world.chain(), env: &world.env, wallet: &operator, timeout: TEST_TIMEOUT };
@@ -570,7 +571,7 @@ async fn the_history_of_a_stake_registry_equals_its_old_state() {
     avs.members.setup(1).run(&contracts.deregister()).await.unwrap();
     avs.enrol(3, 3, WEIGHTS[3]).await;
     avs.members.setup(2).run(&contracts.replace_key(address(&avs.members.keys[0]))).await.unwrap();
-    avs.core.deposit(&avs.members.setup(2), 500).await;
+    avs.core.deposit(&avs.members.setup(2), 500).await.unwrap();
     world.setup().run(&contracts.update_weight(avs.members.accounts[2].address())).await.unwrap();
     assert_history_equals_state(world, avs.registry(), Curve::Bn254, &[0], first).await;
 }

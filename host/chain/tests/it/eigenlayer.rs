@@ -9,8 +9,8 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::registry::enrol::Coordinator;
 use eigenshift_chain::registry::verify::{self, ProofError};
 use eigenshift_chain::{TransactionRequest, Wallet, registry};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Bitmap, BlockRef, Certificate, OperatorSet, Quorums, Registry, ResponseKey};
 
 use crate::history::assert_history_equals_state;
@@ -64,13 +64,13 @@ impl Avs {
         let world = World::embedded_with(Blocks::OnTimer, members.iter().map(|member| member.wallet.address())).await;
         let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = world.setup();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let core = Core::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
         let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
-        let middleware = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await;
+        let middleware = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await.unwrap();
         let avs = Self { world, core, middleware, members };
         for (member, quorums) in avs.members.iter().zip(quorums_of) {
-            avs.core.deposit(&avs.setup(member), 1_000).await;
+            avs.core.deposit(&avs.setup(member), 1_000).await.unwrap();
             avs.register(member, quorums).await;
         }
         avs
@@ -217,7 +217,7 @@ async fn a_stake_that_changes_during_a_task_counts_as_it_was_before() {
     let before = avs.world.head().await;
     let set = avs.set(before, &[0]).await;
     let richer = &avs.members[0];
-    avs.core.deposit(&avs.setup(richer), 500).await;
+    avs.core.deposit(&avs.setup(richer), 500).await.unwrap();
     let update = updateOperatorsCall { operators: vec![richer.wallet.address()] }.abi_encode();
     avs.setup(richer).send(avs.middleware.coordinator, update).await.unwrap();
     let after = avs.world.head().await;
@@ -308,7 +308,7 @@ async fn the_history_of_the_middleware_equals_its_old_state() {
     let avs = Avs::start(&[&[0], &[0, 1], &[1]]).await;
     let first = avs.world.head().await.number;
     let [richer, leaving] = [0, 1].map(|number| &avs.members[number]);
-    avs.core.deposit(&avs.setup(richer), 500).await;
+    avs.core.deposit(&avs.setup(richer), 500).await.unwrap();
     let update = updateOperatorsCall { operators: vec![richer.wallet.address()] }.abi_encode();
     avs.setup(richer).send(avs.middleware.coordinator, update).await.unwrap();
     let coordinator = avs.coordinator().await;
@@ -317,7 +317,7 @@ async fn the_history_of_the_middleware_equals_its_old_state() {
         avs.setup(leaving).run(&coordinator.deregister(leaving.wallet.address(), &[quorum])).await.unwrap();
     }
     let newcomer = Member { wallet: wallet(2), key: SecretKey::from_bytes(Curve::Bn254, &[9; 32]).unwrap() };
-    avs.core.deposit(&avs.setup(&newcomer), 700).await;
+    avs.core.deposit(&avs.setup(&newcomer), 700).await.unwrap();
     avs.register(&newcomer, &[0, 1]).await;
     assert_history_equals_state(&avs.world, avs.registry(), Curve::Bn254, &[0, 1], first).await;
 }

@@ -10,8 +10,8 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{TransactionRequest, Wallet};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
 use eigenshift_types::{Bitmap, Certificate, Quorums, Registry, ResponseKey, SigningDomain};
 
 use crate::service_managers::{SQUARES, assert_refused, squares};
@@ -72,15 +72,15 @@ impl Avs {
         let world = World::embedded_with(Blocks::OnTimer, accounts.iter().map(Wallet::address)).await;
         let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = world.setup();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let source = Source::deploy(&deployer).await;
-        let verifier = Verifier::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let source = Source::deploy(&deployer).await.unwrap();
+        let verifier = Verifier::deploy(&deployer).await.unwrap();
         let verifier = if scheme == Scheme::Ecdsa { verifier.for_ecdsa() } else { verifier };
-        let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await;
+        let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await.unwrap();
         for (member, tokens) in [(EJECTED, 70_000), (HONEST, 30_000)] {
             let setup =
                 Setup { chain: world.chain(), env: &world.env, wallet: &accounts[member], timeout: TEST_TIMEOUT };
-            source.enrol(set, &setup, &keys[member], tokens).await;
+            source.enrol(set, &setup, &keys[member], tokens).await.unwrap();
         }
         let (registry, code) = if scheme == Scheme::Ecdsa {
             (Registry::EcdsaOperatorSet(set), ECDSA_CHECKER)
@@ -94,7 +94,7 @@ impl Avs {
 
     async fn transport(&self) -> Table {
         let set = self.registry.tables().unwrap();
-        transport(self.world.chain(), &[set], &[(&self.world.setup(), self.verifier)]).await;
+        transport(self.world.chain(), &[set], &[(&self.world.setup(), self.verifier)]).await.unwrap();
         table::newest(self.world.chain(), &set, self.world.head().await.hash).await.unwrap().unwrap()
     }
 
@@ -192,7 +192,7 @@ async fn an_ejected_operator_answers_no_later_question(scheme: Scheme) {
     owner.run(&avs.alone(&overtaken, HONEST, &new).await).await.unwrap();
 
     // A disabled table does not bring the previous one back, but earlier questions keep theirs.
-    avs.verifier.disable(&owner, new.time).await;
+    eigenshift_testing::chain::disable_root(avs.verifier, &owner, new.time).await;
     let last = avs.ask(3).await;
     assert_refused(owner.run(&avs.alone(&last, EJECTED, &old).await).await, "TableSuperseded");
     let receipt = owner.run(&avs.alone(&earlier, EJECTED, &old).await).await.unwrap();

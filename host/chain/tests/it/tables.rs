@@ -10,8 +10,8 @@ use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::verify::Proof;
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, abi, transport};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, abi, transport};
 use eigenshift_types::{
     Bitmap, Certificate, OperatorSet, Quorums, Registry, ResponseKey, Stake, TableRegistry, certificate_digest,
 };
@@ -63,12 +63,12 @@ impl Avs {
     async fn on(world: World, members: Vec<Wallet>) -> Self {
         let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = world.setup();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let source = Source::deploy(&deployer).await;
-        let verifier = Verifier::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let source = Source::deploy(&deployer).await.unwrap();
+        let verifier = Verifier::deploy(&deployer).await.unwrap();
         let avs = Self { world, source, verifier, members };
         for member in 0..avs.members.len() {
-            avs.source.core.deposit(&avs.setup(member), DEPOSIT).await;
+            avs.source.core.deposit(&avs.setup(member), DEPOSIT).await.unwrap();
         }
         avs
     }
@@ -82,9 +82,9 @@ impl Avs {
     async fn set(&self, id: u32, members: usize, max_staleness: u32) -> TableRegistry {
         let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = self.world.setup();
-        let deployer = Deployer::new(&owner, &contracts).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
         let strategies = vec![self.source.core.strategy];
-        let set = self.source.create_set(&deployer, self.verifier, id, strategies, max_staleness).await;
+        let set = self.source.create_set(&deployer, self.verifier, id, strategies, max_staleness).await.unwrap();
         for member in 0..members {
             self.register(&set, member).await;
         }
@@ -108,7 +108,7 @@ impl Avs {
     }
 
     async fn transport(&self, sets: &[TableRegistry]) -> u32 {
-        transport(self.world.chain(), sets, &[(&self.world.setup(), self.verifier)]).await
+        transport(self.world.chain(), sets, &[(&self.world.setup(), self.verifier)]).await.unwrap()
     }
 
     async fn table(&self, set: &TableRegistry) -> Table {
@@ -232,11 +232,13 @@ async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
     let near_owner = avs.world.setup();
     let far_owner = far.setup();
     let far_verifier =
-        Verifier::deploy(&Deployer::new(&far_owner, &eigenshift_testing::chain::eigenlayer()).await).await;
+        Verifier::deploy(&Deployer::new(&far_owner, &eigenshift_testing::chain::eigenlayer()).await.unwrap())
+            .await
+            .unwrap();
     let set = avs.set(0, 3, NEVER_STALE).await;
     let far_set = TableRegistry { verifier: far_verifier.verifier, ..set };
     let to = [(&near_owner, avs.verifier), (&far_owner, far_verifier)];
-    let time = transport(avs.world.chain(), &[set], &to).await;
+    let time = transport(avs.world.chain(), &[set], &to).await.unwrap();
 
     let table = avs.table(&set).await;
     assert_eq!(table.time, time);
@@ -292,7 +294,7 @@ async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
         assert!(refused.contains(error), "{error}: {refused}");
     }
 
-    avs.verifier.disable(&avs.world.setup(), time).await;
+    eigenshift_testing::chain::disable_root(avs.verifier, &avs.world.setup(), time).await;
     assert!(avs.table(&set).await.is_disabled);
     let refused = avs.check(&set, &valid, 5_000).await.unwrap_err();
     assert!(refused.contains("RootDisabled: EigenLayer has disabled"), "{refused}");
@@ -386,12 +388,12 @@ async fn a_key_counts_once_also_with_several_types_of_weight() {
     let avs = Avs::start(3).await;
     let contracts = eigenshift_testing::chain::eigenlayer();
     let owner = avs.world.setup();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let second = avs.source.core.with_strategy(&deployer).await;
-    second.deposit(&avs.setup(0), DEPOSIT).await;
-    second.deposit(&avs.setup(1), DEPOSIT).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let second = avs.source.core.with_strategy(&deployer).await.unwrap();
+    second.deposit(&avs.setup(0), DEPOSIT).await.unwrap();
+    second.deposit(&avs.setup(1), DEPOSIT).await.unwrap();
     let strategies = vec![avs.source.core.strategy, second.strategy];
-    let set = avs.source.create_set(&deployer, avs.verifier, 0, strategies, NEVER_STALE).await;
+    let set = avs.source.create_set(&deployer, avs.verifier, 0, strategies, NEVER_STALE).await.unwrap();
     for member in 0..3 {
         avs.register(&set, member).await;
     }

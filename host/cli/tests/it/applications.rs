@@ -38,7 +38,7 @@ fn plugin_file(extension: &str) -> PathBuf {
 
 /// Starts a node whose operator has 80 % of the stake, and that serves applications on `port`. Its plugin submits nothing.
 async fn start_node(workspace: &Workspace, port: u16) -> Machine {
-    workspace.core.deposit(&workspace.fund(&wallet(1)).await, 3 * TOKENS).await;
+    workspace.core.deposit(&workspace.fund(&wallet(1)).await, 3 * TOKENS).await.unwrap();
     let mut machine = workspace.register(1, &[]).await;
     workspace.register(3, &[]).await;
     workspace.transport_table().await;

@@ -7,14 +7,14 @@ use alloy_primitives::{Address, B256, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_chain::Wallet;
 use eigenshift_chain::ethereum::anvil;
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_engine::status::TaskStatus;
 use eigenshift_node::local::setup;
+use eigenshift_testing::chain::create_squaring_task;
 use eigenshift_testing::components;
 use eigenshift_testing::nodes::files;
 use eigenshift_testing::process::{Running, alone, free_port};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::Outcome;
 use serde_json::Value;
 
@@ -99,10 +99,11 @@ impl Workspace {
         let chain = &testbed.chain;
         let by_owner = setup(chain, env, &testbed.owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(&by_owner, &contracts).await;
-        let core = Core::deploy(&deployer).await;
-        let avs =
-            Middleware::deploy(&deployer, &core, &[Quorum { multiplier: 10_u128.pow(18), minimum_stake: 10 }]).await;
+        let deployer = Deployer::new(&by_owner, &contracts).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
+        let avs = Middleware::deploy(&deployer, &core, &[Quorum { multiplier: 10_u128.pow(18), minimum_stake: 10 }])
+            .await
+            .unwrap();
         let forwarder =
             by_owner.deploy(FORWARDER, &(avs.coordinator, avs.task_manager).abi_encode_params()).await.unwrap();
         by_owner.send(avs.task_manager, setAggregatorCall { aggregator: forwarder }.abi_encode()).await.unwrap();
@@ -110,7 +111,7 @@ impl Workspace {
             let account = wallet(operator);
             let sender = Wallet::from_bytes(&[0x50 + operator; 32]).unwrap();
             anvil::fund(chain, &[account.address(), sender.address()], U256::from(10_u128.pow(20))).await.unwrap();
-            core.deposit(&setup(chain, env, &account), 100).await;
+            core.deposit(&setup(chain, env, &account), 100).await.unwrap();
         }
         Self { testbed, avs, forwarder }
     }

@@ -11,16 +11,16 @@ use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions, Mining};
 use eigenshift_chain::registry::enrol::Coordinator;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet, registry};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
+use eigenshift_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_env::Env;
 use eigenshift_node::local::{deploy_registry, setup};
+use eigenshift_testing::chain::questions::{BATCHED, PLAIN};
 use eigenshift_testing::chain::web3signer::serve;
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::{Finished, finish, free_port, share_compiled};
 use eigenshift_testing::{anvil_program, components, root};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::questions::{BATCHED, PLAIN};
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::Stake;
 use serde_json::{Value, json};
 
@@ -136,10 +136,10 @@ impl Workspace {
         let (node, chain, owner, operator) = start_chain(&env).await;
         let owner = setup(&chain, &env, &owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let core = Core::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
         let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 10 };
-        let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await;
+        let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await.unwrap();
         let workspace = Self { env, node, chain, core, avs, operator, folder: tempfile::tempdir().unwrap() };
         workspace.write("eigenshift.toml", &workspace.config(8101));
         write_keys(workspace.folder.path());
@@ -159,7 +159,7 @@ impl Workspace {
     }
 
     async fn deposit(&self, amount: u128) {
-        self.core.deposit(&setup(&self.chain, &self.env, &self.operator), amount).await;
+        self.core.deposit(&setup(&self.chain, &self.env, &self.operator), amount).await.unwrap();
     }
 }
 
@@ -384,12 +384,12 @@ async fn an_operator_that_must_wait_for_eigenlayer_learns_until_when() {
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let source = Source::deploy_with(&deployer, [40, 30]).await;
-    let verifier = Verifier::deploy(&deployer).await;
-    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let source = Source::deploy_with(&deployer, [40, 30]).await.unwrap();
+    let verifier = Verifier::deploy(&deployer).await.unwrap();
+    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await.unwrap();
     let by_operator = setup(&chain, &env, &operator);
-    source.core.deposit(&by_operator, 1_000).await;
+    source.core.deposit(&by_operator, 1_000).await.unwrap();
     let head = chain.head().await.unwrap().block.hash;
     let registry = OperatorSetContracts::find(&chain, set, head).await.unwrap();
     by_operator.run(&registry.become_operator("")).await.unwrap();
@@ -426,11 +426,11 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let source = Source::deploy(&deployer).await;
-    let verifier = Verifier::deploy(&deployer).await;
-    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
-    source.core.deposit(&setup(&chain, &env, &operator), 1_000).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let source = Source::deploy(&deployer).await.unwrap();
+    let verifier = Verifier::deploy(&deployer).await.unwrap();
+    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await.unwrap();
+    source.core.deposit(&setup(&chain, &env, &operator), 1_000).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let run = |words: &[&str]| operator_command(folder.path(), words);
@@ -451,8 +451,8 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     assert!(!said.contains("nothing is missing"), "{said}");
 
     // EigenLayer signs the tables of both sets, and brings only the other one.
-    let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await;
-    transport(&chain, &[other], &[(&owner, verifier)]).await;
+    let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await.unwrap();
+    transport(&chain, &[other], &[(&owner, verifier)]).await.unwrap();
     assert!(run(&["status"]).success().contains("has no operator table yet"));
     for command in page_commands("## With an operator set", "\n## ") {
         let said = run(&command.split(' ').collect::<Vec<_>>()).success();
@@ -529,12 +529,12 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let source = Source::deploy(&deployer).await;
-    let verifier = Verifier::deploy(&deployer).await;
-    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let source = Source::deploy(&deployer).await.unwrap();
+    let verifier = Verifier::deploy(&deployer).await.unwrap();
+    let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await.unwrap();
     let wallet = setup(&chain, &env, &operator);
-    source.core.deposit(&wallet, 1_000).await;
+    source.core.deposit(&wallet, 1_000).await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
     let run = |words: &[&str]| operator_command(folder.path(), words);
@@ -556,8 +556,8 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     while let Some(request) = printed(&run(&["register", "--dry-run"]).success()).pop() {
         wallet.run(&request).await.unwrap();
     }
-    let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await;
-    transport(&chain, &[other], &[(&owner, verifier)]).await;
+    let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await.unwrap();
+    transport(&chain, &[other], &[(&owner, verifier)]).await.unwrap();
 
     assert_eq!(printed(&run(&["update-table"]).success()).len(), 1);
     let said = run(&["update-table", "--from-sender"]).refused();

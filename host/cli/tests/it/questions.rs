@@ -43,7 +43,9 @@ impl Squares {
     }
 
     async fn start_at(workspace: Workspace, settings: &str) -> Self {
-        let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
+        let code =
+            std::fs::read_to_string(root().join("plugins/templates/onchain-squares/rust/contracts/out/Squares.json"))
+                .unwrap();
         let owner = development_wallet().unwrap();
         let contract = setup(&workspace.chain, &workspace.env, &owner)
             .deploy(&code, workspace.registry.into_word().as_slice())

@@ -130,14 +130,14 @@ impl Avs {
 
     /// Deploys the contracts, and starts a new cluster.
     pub fn bootstrap(&mut self) {
-        let mock = "testing/eigenlayer/contracts/out/MockStakeRegistry.json";
+        let mock = "testing/support/contracts/out/MockStakeRegistry.json";
         assert_eq!(self.chain.deploy(mock, &DEVELOPMENT_ACCOUNTS[1..3]), REGISTRY);
         let checker = self.chain.deploy("contracts/out/EcdsaStakeChecker.json", &[REGISTRY]);
         let contract = if let Some(source) = &self.source {
             assert_eq!(source.deploy("plugins/message-attestor/contracts/out/Outbox.json", &[]), OUTBOX);
             "plugins/message-attestor/contracts/out/Inbox.json"
         } else {
-            "plugins/onchain-squares/contracts/out/Squares.json"
+            "plugins/templates/onchain-squares/rust/contracts/out/Squares.json"
         };
         assert_eq!(self.chain.deploy(contract, &[checker]), SERVICE_MANAGER);
         self.start(&["--bootstrap", ID]);

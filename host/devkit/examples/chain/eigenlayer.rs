@@ -4,10 +4,11 @@ use alloy_sol_types::SolValue;
 use eigenshift_chain::Chain;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::registry::{self, table};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
+use eigenshift_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_node::{Curve, OperatorKeys, Scheme};
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum, StakeAvs};
+use eigenshift_testing::chain::stake::StakeAvs;
 use eigenshift_types::{Address, BlockRef, OperatorSet, Registry, TableRegistry};
 
 const MIDDLEWARE_CHECKER: &str = include_str!("../../../../contracts/out/MiddlewareChecker.json");
@@ -54,24 +55,24 @@ pub enum Avs {
 impl Avs {
     pub async fn deploy(owner: &Setup<'_>, kind: Kind) -> Self {
         let codes = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(owner, &codes).await;
+        let deployer = Deployer::new(owner, &codes).await.unwrap();
         match kind {
             Kind::Middleware => {
-                let core = Core::deploy(&deployer).await;
+                let core = Core::deploy(&deployer).await.unwrap();
                 let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
-                let contracts = Middleware::deploy(&deployer, &core, &[quorum]).await;
+                let contracts = Middleware::deploy(&deployer, &core, &[quorum]).await.unwrap();
                 Self::Middleware { core, contracts }
             }
             Kind::Table | Kind::EcdsaTable => {
-                let source = Source::deploy(&deployer).await;
-                let verifier = Verifier::deploy(&deployer).await;
+                let source = Source::deploy(&deployer).await.unwrap();
+                let verifier = Verifier::deploy(&deployer).await.unwrap();
                 let verifier = if kind == Kind::EcdsaTable { verifier.for_ecdsa() } else { verifier };
                 // A maximum staleness of 0 means that the table never gets stale.
-                let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await;
+                let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await.unwrap();
                 Self::Table { source, verifier, set, scheme: kind.scheme() }
             }
             Kind::EcdsaStake => {
-                let core = Core::deploy(&deployer).await;
+                let core = Core::deploy(&deployer).await.unwrap();
                 // The price oracle enforces the threshold. The registry's own check costs the same for any weight.
                 let contracts = StakeAvs::deploy(&deployer, &core, 1).await;
                 Self::Stake { core, contracts }
@@ -115,8 +116,10 @@ impl Avs {
     /// Registers an operator with this many tokens.
     pub async fn enrol(&self, operator: &Setup<'_>, keys: &OperatorKeys, tokens: u128) {
         match self {
-            Self::Middleware { core, contracts } => contracts.enrol(core, operator, &keys.bls, tokens, &[0]).await,
-            Self::Table { source, set, .. } => source.enrol(*set, operator, &keys.bls, tokens).await,
+            Self::Middleware { core, contracts } => {
+                contracts.enrol(core, operator, &keys.bls, tokens, &[0]).await.unwrap()
+            }
+            Self::Table { source, set, .. } => source.enrol(*set, operator, &keys.bls, tokens).await.unwrap(),
             Self::Stake { core, contracts } => {
                 let key = keys.bls.contract_key().address().expect("an ECDSA key");
                 contracts.enrol(core, operator, key, tokens).await;
@@ -127,7 +130,7 @@ impl Avs {
     /// Activates the registered operators. Without an operator table, they are active immediately.
     pub async fn publish(&self, owner: &Setup<'_>) {
         if let Self::Table { verifier, set, .. } = self {
-            transport(owner.chain, &[*set], &[(owner, *verifier)]).await;
+            transport(owner.chain, &[*set], &[(owner, *verifier)]).await.unwrap();
         }
     }
 

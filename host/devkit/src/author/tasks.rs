@@ -1,6 +1,7 @@
 //! `tasks.toml`: recorded tasks. Each has a request, the replies of the chain and of HTTP hosts, and the plugin's result.
 //!
-//! The header comment of `plugins/incredible-squaring/tasks.toml` explains every key. Each new project gets this file.
+//! The header comment of `plugins/templates/incredible-squaring/rust/tasks.toml` explains every key. Each new project
+//! gets this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

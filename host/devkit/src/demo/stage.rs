@@ -131,9 +131,7 @@ impl Stage {
             (Some(folder), true) => read(&folder, "price-oracle-live")?,
         };
         let bundle = if args.batch { batch::enable(bundle) } else { bundle };
-        if args.eigenlayer && std::env::var_os("EIGENSHIFT_EIGENLAYER").is_none() {
-            return Err(Error::NoEigenLayer);
-        }
+        let codes = args.eigenlayer.then(eigenlayer::read_contracts).transpose()?;
         let env = Env::real();
         let owner = Wallet::random(&env)?;
         let operators = (0..args.operators).map(|_| OperatorKeys::generate(&env, args.scheme.into()));
@@ -142,8 +140,8 @@ impl Stage {
         accounts.push(owner.address());
         let local = LocalChain::start(args.chain, &env, accounts).await?;
         let chain = local.chain();
-        let mut deployment = if args.eigenlayer {
-            eigenlayer::deploy(&setup(chain.as_ref(), &env, &owner), args.scheme, &operators, prices).await?
+        let mut deployment = if let Some(codes) = &codes {
+            eigenlayer::deploy(&setup(chain.as_ref(), &env, &owner), codes, args.scheme, &operators, prices).await?
         } else {
             contracts::deploy(chain.as_ref(), &env, &owner, &operators, prices).await?
         };

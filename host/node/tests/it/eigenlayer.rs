@@ -8,18 +8,19 @@ use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_bls::{Scheme, SecretKey};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, EthereumChain, LogFilter};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
+use eigenshift_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
 use eigenshift_testing::chain::anvil::{anvil, reorganise_from};
+use eigenshift_testing::chain::create_squaring_task;
+use eigenshift_testing::chain::stake::StakeAvs;
 use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait, within, within_long};
 use eigenshift_testing::sandbox::shipped;
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum, StakeAvs};
 use eigenshift_types::{Address, B256, Bytes, Outcome, Quorums, Registry, RegistryKind};
 
 sol! {
@@ -73,24 +74,24 @@ async fn deploy_registry(cluster: &Cluster, kind: RegistryKind) -> (Registry, Ad
     let chain = cluster.chain.as_ref();
     let owner = setup(chain, &cluster.env, &cluster.owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
-    let deployer = Deployer::new(&owner, &contracts).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
     let mut operators = Vec::new();
     for operator in &cluster.operators {
         operators.push((setup(chain, &cluster.env, &operator.keys.wallet), &operator.keys.bls));
     }
     let (registry, checker, arguments) = match kind {
         RegistryKind::Middleware => {
-            let core = Core::deploy(&deployer).await;
+            let core = Core::deploy(&deployer).await.unwrap();
             let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
-            let avs = Middleware::deploy(&deployer, &core, &[quorum]).await;
+            let avs = Middleware::deploy(&deployer, &core, &[quorum]).await.unwrap();
             for (own, key) in &operators {
-                avs.enrol(&core, own, key, 1_000, &[0]).await;
+                avs.enrol(&core, own, key, 1_000, &[0]).await.unwrap();
             }
             let arguments = (avs.coordinator, avs.task_manager).abi_encode_params();
             (Registry::Middleware { address: avs.coordinator }, CHECKER, arguments)
         }
         RegistryKind::EcdsaStakeRegistry => {
-            let core = Core::deploy(&deployer).await;
+            let core = Core::deploy(&deployer).await.unwrap();
             // The registry's own threshold is low, so that the service manager's decides.
             let avs = StakeAvs::deploy(&deployer, &core, 1).await;
             for (own, key) in &operators {
@@ -99,15 +100,17 @@ async fn deploy_registry(cluster: &Cluster, kind: RegistryKind) -> (Registry, Ad
             (Registry::EcdsaStakeRegistry(avs.registry), ECDSA_STAKE_CHECKER, avs.registry.address.abi_encode())
         }
         _ => {
-            let source = Source::deploy(&deployer).await;
-            let verifier = Verifier::deploy(&deployer).await;
+            let source = Source::deploy(&deployer).await.unwrap();
+            let verifier = Verifier::deploy(&deployer).await.unwrap();
             let verifier = if kind.is_ecdsa() { verifier.for_ecdsa() } else { verifier };
-            let set =
-                source.create_set(&deployer, verifier, 0, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS).await;
+            let set = source
+                .create_set(&deployer, verifier, 0, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS)
+                .await
+                .unwrap();
             for (own, key) in &operators {
-                source.enrol(set, own, key, 1_000_000).await;
+                source.enrol(set, own, key, 1_000_000).await.unwrap();
             }
-            transport(chain, &[set], &[(&owner, verifier)]).await;
+            transport(chain, &[set], &[(&owner, verifier)]).await.unwrap();
             let arguments = (set.verifier, set.avs, set.id).abi_encode_params();
             if kind.is_ecdsa() {
                 (Registry::EcdsaOperatorSet(set), ECDSA_TABLE_CHECKER, arguments)
@@ -124,10 +127,10 @@ async fn deploy_registry(cluster: &Cluster, kind: RegistryKind) -> (Registry, Ad
 async fn deploy(cluster: &Cluster) -> Middleware {
     let contracts = eigenshift_testing::chain::eigenlayer();
     let owner = setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner);
-    let deployer = Deployer::new(&owner, &contracts).await;
-    let core = Core::deploy(&deployer).await;
+    let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+    let core = Core::deploy(&deployer).await.unwrap();
     let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
-    let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await;
+    let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await.unwrap();
 
     // The task manager accepts results from one account. The forwarder is that account, and lets every operator submit.
     let arguments = (avs.coordinator, avs.task_manager).abi_encode_params();
@@ -137,7 +140,7 @@ async fn deploy(cluster: &Cluster) -> Middleware {
     for (number, operator) in cluster.operators.iter().enumerate() {
         let own = setup(cluster.chain.as_ref(), &cluster.env, &operator.keys.wallet);
         let quorums: &[u8] = if number + 1 == cluster.operators.len() { &[0] } else { &[0, 1] };
-        avs.enrol(&core, &own, &operator.keys.bls, 1_000, quorums).await;
+        avs.enrol(&core, &own, &operator.keys.bls, 1_000, quorums).await.unwrap();
     }
     avs
 }

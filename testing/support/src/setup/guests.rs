@@ -36,7 +36,7 @@ const PREVIEW1_IMPORTS: [&str; 12] = [
 
 /// A plugin that ships with the project, with the interfaces that its component must have.
 pub struct Guest {
-    /// Name of its folder in `plugins/` and of its component.
+    /// Name of its component. [`Workspace::plugin`] finds its sources.
     pub name: &'static str,
     /// Interfaces that it uses. Its manifest lists them.
     pub imports: &'static [&'static str],
@@ -182,7 +182,7 @@ impl Guest {
     pub fn publish(&self, workspace: &Workspace, component: &[u8]) -> Result<String> {
         self.check(&Interfaces::of(component)?)?;
 
-        let manifest_path = workspace.plugins().join(self.name).join("avs.toml");
+        let manifest_path = workspace.plugin(self.name).join("avs.toml");
         let manifest = std::fs::read_to_string(&manifest_path)
             .with_context(|| format!("cannot read {}", manifest_path.display()))?;
         let grant = format!("imports = {:?}", self.imports);

@@ -27,6 +27,18 @@ impl Workspace {
         self.root.join("plugins")
     }
 
+    /// The folder with the sources of a component, such as `price-oracle` or `incredible-squaring-go`.
+    pub fn plugin(&self, component: &str) -> PathBuf {
+        let (name, language) = match component.rsplit_once('-') {
+            Some((name, "go")) => (name, "go"),
+            Some((name, "js")) => (name, "typescript"),
+            Some((name, "py")) => (name, "python"),
+            _ => (component, "rust"),
+        };
+        let template = self.plugins().join("templates").join(name).join(language);
+        if template.is_dir() { template } else { self.plugins().join(component) }
+    }
+
     /// The folder of the finished components and their manifests.
     pub fn components(&self) -> PathBuf {
         self.plugins().join("target/components")

@@ -9,23 +9,24 @@ use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, Wallet};
+use eigenshift_eigenlayer::Core;
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::tables::{Source, Verifier, transport};
 use eigenshift_engine::status::TaskStatus;
 use eigenshift_node::local::setup;
+use eigenshift_testing::chain::stake::StakeAvs;
+use eigenshift_testing::chain::stake::abi::{createNewTaskCall, taskWasRespondedCall};
 use eigenshift_testing::chain::web3signer;
 use eigenshift_testing::components;
 use eigenshift_testing::process::free_port;
 use eigenshift_testing::releases::V0_1;
-use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::stake::abi::{createNewTaskCall, taskWasRespondedCall};
-use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Core, StakeAvs};
 use eigenshift_types::{Outcome, TableRegistry};
 
 use crate::machines::{AvsTestbed, Machine, wallet};
 use crate::operators::write;
 
 const CHECKER: &str = include_str!("../../../../../contracts/out/EcdsaTableChecker.json");
-const SQUARES: &str = include_str!("../../../../../plugins/onchain-squares/contracts/out/Squares.json");
+const SQUARES: &str = include_str!("../../../../../plugins/templates/onchain-squares/rust/contracts/out/Squares.json");
 
 /// Each operator's deposit.
 pub const TOKENS: u128 = 1_000;
@@ -73,10 +74,11 @@ impl Workspace {
         let testbed = AvsTestbed::new("squares").await;
         let owner = setup(&testbed.chain, &testbed.env, &testbed.owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let source = Source::deploy(&deployer).await;
-        let verifier = Verifier::deploy(&deployer).await.for_ecdsa();
-        let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let source = Source::deploy(&deployer).await.unwrap();
+        let verifier = Verifier::deploy(&deployer).await.unwrap().for_ecdsa();
+        let set =
+            source.create_set(&deployer, verifier, 5, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS).await.unwrap();
         let checker = owner.deploy(CHECKER, &(set.verifier, set.avs, set.id).abi_encode_params()).await.unwrap();
         let squares = owner.deploy(SQUARES, &checker.abi_encode()).await.unwrap();
         Self::new(testbed, source.core, Avs::OperatorSet { set, verifier, squares })
@@ -86,8 +88,8 @@ impl Workspace {
         let testbed = AvsTestbed::new("hello-world").await;
         let owner = setup(&testbed.chain, &testbed.env, &testbed.owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
-        let deployer = Deployer::new(&owner, &contracts).await;
-        let core = Core::deploy(&deployer).await;
+        let deployer = Deployer::new(&owner, &contracts).await.unwrap();
+        let core = Core::deploy(&deployer).await.unwrap();
         let avs = StakeAvs::deploy(&deployer, &core, THRESHOLD_WEIGHT).await;
         Self::new(testbed, core, Avs::StakeRegistry(avs))
     }
@@ -192,7 +194,7 @@ impl Workspace {
             join = members.iter().map(|member| member.url()).collect::<Vec<_>>(),
         );
         machine.configure(&config);
-        self.core.deposit(&self.fund(&account).await, TOKENS).await;
+        self.core.deposit(&self.fund(&account).await, TOKENS).await.unwrap();
         let said = machine.command(&["operator", "register"]).success();
         assert!(said.ends_with("The operator is registered.\n"), "{said}");
         machine
@@ -201,7 +203,7 @@ impl Workspace {
     /// Makes all registrations so far count for new tasks. A stake registry needs no such step.
     pub async fn transport_table(&self) {
         if let Avs::OperatorSet { set, verifier, .. } = &self.avs {
-            transport(&self.testbed.chain, &[*set], &[(&self.by(&self.testbed.owner), *verifier)]).await;
+            transport(&self.testbed.chain, &[*set], &[(&self.by(&self.testbed.owner), *verifier)]).await.unwrap();
         }
     }
 

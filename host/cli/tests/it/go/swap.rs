@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::nodes::{OPERATORS, Workspace};
 
 const SQUARES: Contract = Contract {
-    artifact: "plugins/onchain-squares/contracts/out/Squares.json",
+    artifact: "plugins/templates/onchain-squares/rust/contracts/out/Squares.json",
     ask: "ask(uint256)",
     answered: "Answered(uint32,uint256)",
 };
@@ -68,12 +68,12 @@ async fn replace(workspace: &Workspace, questions: &mut Questions, component: &s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Go: run `cargo xtask test go`"]
 async fn rust_and_go_sign_equal_digests_and_replace_each_other_while_each_question_is_answered_once() {
-    let go = eigenshift_build::go::build(&root().join("plugins/onchain-squares-go")).unwrap();
+    let go = eigenshift_build::go::build(&root().join("plugins/templates/onchain-squares/go")).unwrap();
     let _alone = alone();
     let workspace = Workspace::new().await;
     write_files(&workspace, &go);
     // The command fails if their responses or digests differ. Later, the contract computes each digest itself.
-    test_components(&workspace, &[RUST, GO], &root().join("plugins/onchain-squares/tasks.toml"));
+    test_components(&workspace, &[RUST, GO], &root().join("plugins/templates/onchain-squares/rust/tasks.toml"));
 
     let mut questions = Questions::deploy(&workspace, SQUARES, RUST).await;
     let publishers = vec![Wallet::from_bytes(&PUBLISHER_KEY).unwrap().address().to_string()];

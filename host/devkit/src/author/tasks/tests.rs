@@ -98,7 +98,7 @@ fn an_error_names_the_line() {
 
 #[test]
 fn the_tasks_template_documents_exactly_the_supported_keys() {
-    let head = include_str!("../../../../../plugins/incredible-squaring/tasks.toml");
+    let head = include_str!("../../../../../plugins/templates/incredible-squaring/rust/tasks.toml");
     let head: String =
         head.lines().filter_map(|line| line.strip_prefix("#   ")).map(|line| format!("{line}\n")).collect();
     // The example shows both a request and the event that can replace it.

@@ -1,7 +1,7 @@
 //! The files of a new project: a copy of one of this repository's plugins, with another name.
 //!
-//! A [`Recipe`] names the plugin. Its Rust folder has the files that all languages share: `avs.toml`, `tasks.toml` and the
-//! contract. The sources in other languages are in folders with a suffix, such as `-go`.
+//! A [`Recipe`] names the plugin, whose sources are in `plugins/templates/<name>/<language>`. The Rust folder also has
+//! the files that all languages share: `avs.toml`, `tasks.toml` and the contract.
 
 mod cargo;
 mod embedded;
@@ -39,14 +39,12 @@ pub enum Template {
 #[derive(Debug)]
 pub struct Recipe {
     templates: &'static [Template],
-    /// The folder in `plugins/`.
+    /// The folder in `plugins/templates`.
     plugin: &'static str,
     /// The name of the plugin's type in Rust. Projects call it `Plugin`, so that every project name works.
     rust_type: Option<&'static str>,
     /// Completes the sentence "The project is …".
     pub summary: &'static str,
-    /// `None` for the language's own tutorial.
-    readme: Option<&'static str>,
 }
 
 /// Embeds a file of this repository.
@@ -63,28 +61,24 @@ static RECIPES: [Recipe; 4] = [
         plugin: "incredible-squaring",
         rust_type: Some("IncredibleSquaring"),
         summary: "a plugin that squares numbers",
-        readme: None,
     },
     Recipe {
         templates: &[Template::Onchain],
         plugin: "onchain-squares",
         rust_type: Some("OnchainSquares"),
         summary: "a contract that asks for squares, and the plugin that answers",
-        readme: Some(repository_file!("examples/plugin-rust-onchain/README.md")),
     },
     Recipe {
         templates: &[Template::Observe],
         plugin: "median-weather",
         rust_type: None,
         summary: "a plugin whose operators agree on the median of their temperatures",
-        readme: Some(repository_file!("examples/plugin-observe/README.md")),
     },
     Recipe {
         templates: &[Template::Onchain, Template::Observe],
         plugin: "onchain-weather",
         rust_type: Some("OnchainWeather"),
         summary: "a contract that asks for temperatures, and the plugin that answers with the operators' median",
-        readme: Some(repository_file!("examples/plugin-onchain-observe/README.md")),
     },
 ];
 
@@ -103,7 +97,7 @@ impl Recipe {
     }
 
     fn sources(&self, language: Language) -> Vec<(&'static str, &'static str)> {
-        embedded::folder(&format!("plugins/{}{}", self.plugin, language.suffix()))
+        embedded::folder(&format!("plugins/templates/{}/{}", self.plugin, language.folder()))
     }
 }
 
@@ -117,6 +111,16 @@ impl Language {
         }
     }
 
+    const fn folder(self) -> &'static str {
+        match self {
+            Self::Rust => "rust",
+            Self::Js => "typescript",
+            Self::Python => "python",
+            Self::Go => "go",
+        }
+    }
+
+    /// The end of the names of the templates' components and modules.
     const fn suffix(self) -> &'static str {
         match self {
             Self::Rust => "",
@@ -132,15 +136,6 @@ impl Language {
             Self::Js => "/build\n/node_modules\n/types\n/plugin.wasm\n",
             Self::Python => "/.venv\n/types\n__pycache__\n/plugin.wasm\n",
             Self::Go => "/plugin.wasm\n",
-        }
-    }
-
-    const fn tutorial(self) -> &'static str {
-        match self {
-            Self::Rust => repository_file!("examples/plugin-rust/README.md"),
-            Self::Js => repository_file!("examples/plugin-js/README.md"),
-            Self::Python => repository_file!("examples/plugin-python/README.md"),
-            Self::Go => repository_file!("examples/plugin-go/README.md"),
         }
     }
 }
@@ -208,7 +203,7 @@ fn shared(recipe: &Recipe) -> Files {
         if path.starts_with("contracts/out/") {
             files.add("contract.json", text);
         } else if path.starts_with("contracts/") {
-            files.add(path, &text.replace("../../../contracts/", "./"));
+            files.add(path, &text.replace("../../../../../contracts/", "./"));
             files.add("contracts/Batches.sol", repository_file!("contracts/Batches.sol"));
             files.add("contracts/ICertificateChecker.sol", repository_file!("contracts/ICertificateChecker.sol"));
             files.add("contracts/NotesTables.sol", repository_file!("contracts/NotesTables.sol"));
@@ -268,7 +263,7 @@ fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
 fn add_go_sdk(files: &mut Files) {
     files.vendor("sdk-guest/go", SDK_FOLDER);
     add_licences(files);
-    files.edit("go.mod", |text| text.replace("../../sdk-guest/go", &format!("./{SDK_FOLDER}")));
+    files.edit("go.mod", |text| text.replace("../../../../sdk-guest/go", &format!("./{SDK_FOLDER}")));
 }
 
 fn add_licences(files: &mut Files) {
@@ -277,8 +272,10 @@ fn add_licences(files: &mut Files) {
 }
 
 fn readme(language: Language, recipe: &Recipe) -> String {
-    let Some(text) = recipe.readme else { return language.tutorial().to_owned() };
-    // A template's README shows its commands for Rust.
+    let mut files = recipe.sources(language);
+    files.extend(embedded::folder(&format!("plugins/templates/{}", recipe.plugin)));
+    let (_, text) = files.into_iter().find(|(path, _)| *path == "README.md").unwrap_or_default();
+    // A README that all languages share shows its commands for Rust.
     let option = language.to_possible_value().map(|value| format!("--lang {}", value.get_name())).unwrap_or_default();
     let test = language.test_command().map(|command| format!("\n{command}")).unwrap_or_default();
     text.replace("--lang rust", &option).replace("\ncargo test", &test)

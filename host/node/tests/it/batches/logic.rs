@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use eigenshift_chain::Chain;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Callbacks, TaskSource, TaskSubmission};
+use eigenshift_testing::chain::questions::{self, abi};
 use eigenshift_testing::cluster::logic::key;
-use eigenshift_testing_eigenlayer::questions::{self, abi};
 use eigenshift_types::logic::{
     AggregateKey, BatchSettings, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable,
     SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,

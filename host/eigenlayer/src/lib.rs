@@ -1,0 +1,25 @@
+//! Deploys EigenLayer's own contracts on a local chain, for `eigenshift demo --eigenlayer` and for tests.
+//!
+//! # Layout
+//! - [`code`]: the contracts' creation code, and proxies.
+//! - [`core`]: staking: delegation, strategies, allocations.
+//! - [`middleware`]: an AVS on the middleware: registry coordinator, service manager, task manager.
+//! - [`tables`]: an AVS with operator sets, and the transport of their tables.
+//!
+//! # Guarantees
+//! The crate contains none of EigenLayer's bytecode. It reads a file that `cargo xtask eigenlayer` writes.
+//!
+//! # Not here
+//! - The transactions that register operators: `eigenshift-chain` makes them.
+//! - Deployments for real stake: anybody can mint the token, and the key that signs operator tables is public.
+
+pub mod code;
+pub mod core;
+mod error;
+pub mod middleware;
+pub mod tables;
+
+pub use code::Contracts;
+pub use core::Core;
+pub use error::DeployError;
+pub use middleware::{Middleware, Quorum};
