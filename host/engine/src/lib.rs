@@ -13,14 +13,14 @@
 //! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
 //!   Includes the operator's [`spending`] limit.
-//! - `leader`: the commands that a leader proposes, Raft membership changes, leader and aggregator rotation, and the collection of voter
-//!   approvals.
+//! - `leader`: the commands that a leader proposes, Raft membership changes, and leader and aggregator rotation.
 //! - `health`: detects members that cannot lead or aggregate, and decides when to abandon a leader.
 //! - `bundles`: proposes, fetches, activates and rolls back bundles while tasks run.
 //! - [`settings`]: proposals and approvals of settings changes, and the release that each member runs.
 //! - `signing`: the operator's [`BlsKey`], the signing [`guard`] (slashing protection), and [`evidence`] of equivocation.
 //! - `replication`: this node's [`replica`] of the ledger, and the [`ledger`] client that proposes commands.
-//! - `rpc`: requests to other nodes, over [`http`] and over the Raft transport.
+//! - `peers`: typed requests to other members, and the collection of voter approvals.
+//! - `rpc`: the [`http`] client, and the errors of requests.
 //! - `chain`: cached reads of contract events and operator sets.
 //! - [`status`]: the JSON types that operators see.
 //! - `telemetry`: event [`counters`], task latencies ([`times`]) and per-task response records ([`answers`]).
@@ -51,6 +51,7 @@ mod health;
 mod leader;
 pub mod logic;
 mod outbox;
+mod peers;
 mod replication;
 pub mod results;
 mod rpc;
@@ -72,6 +73,7 @@ pub use health::describe_clock_skew;
 pub use logic::observed;
 pub use logic::{Callbacks, Timer};
 pub use outbox::spending;
+pub use peers::messages::RequestKind;
 pub use replication::ledger;
 pub use replication::ledger::{Identity, LedgerClient};
 pub use replication::replica;

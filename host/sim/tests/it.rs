@@ -374,6 +374,11 @@ fn long_an_adversary_is_deterministic_and_violates_no_invariant() {
 }
 
 #[test]
+fn forged_and_malformed_requests_of_every_kind_violate_no_invariant() {
+    passes("requests-forged");
+}
+
+#[test]
 fn no_invented_request_is_answered() {
     passes("invented-requests");
 }

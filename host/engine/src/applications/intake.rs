@@ -8,12 +8,12 @@ use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::Trigger;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
+use crate::peers::bodies::Admission;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
 use crate::tasks::sources::feeds::feeds_of;
 
@@ -28,16 +28,6 @@ const MAX_RECEIVED_REQUESTS: usize = 64;
 
 /// Half of the plans that the ledger holds.
 const MAX_PLANS: usize = 32;
-
-/// The leader's reply to a request.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Admission {
-    Admitted(Triggered),
-    NotAllowed,
-    NoSpareCapacity,
-    OverRate { per_minute: u32, seconds: u64 },
-}
 
 /// Who uses the cluster's capacity.
 #[derive(Clone, Copy, Debug, Default)]

@@ -8,11 +8,11 @@ use eigenshift_types::{B256, Bytes, TaskIndex};
 use tracing::Instrument;
 
 use super::AvsHandle;
-use super::leader_requests::TaskRequest;
-use crate::applications::intake::Admission;
 use crate::applications::{ApplicationError, ledger_key};
+use crate::peers::bodies::{Admission, TaskRequest};
+use crate::peers::messages;
 use crate::results::{Cursor, Feed, ResultError, TaskResult};
-use crate::rpc::requests::{self, RequestError};
+use crate::rpc::requests::RequestError;
 use crate::tasks::create::{TriggerError, Triggered};
 
 /// How long this node may take to apply the task that the leader has just committed.
@@ -78,7 +78,7 @@ impl AvsHandle {
         self.check_applications()?;
         let _permit = self.intake.turn_to_send().await.map_err(RequestError::from)?;
         let local = || self.intake.admit(&request.key, request.payload.clone());
-        let admission: Admission = self.at_leader(requests::APPLICATION_TASK, request, local).await?;
+        let admission = self.at_leader::<messages::ApplicationTask, _, _>(request, local).await?;
         match admission {
             Admission::Admitted(Triggered::Ignored { reason }) => Err(ApplicationError::Ignored(reason)),
             Admission::Admitted(triggered) => Ok(triggered),

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
-use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::{Accepted, Command, State};
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin};
@@ -19,11 +18,12 @@ use serde::{Deserialize, Serialize};
 use super::join_limits::{Challenges, Lookups};
 use super::statement::Admitted;
 use crate::context::AvsContext;
-use crate::leader::approvals;
 use crate::logic::catch_panic;
+pub use crate::peers::bodies::{Joined, MemberRecord};
+use crate::peers::{approvals, messages};
 use crate::replication::ledger::CommandError;
 use crate::rpc::http::{HttpClient, PostError};
-use crate::rpc::requests::{self, RequestCode};
+use crate::rpc::requests::RequestCode;
 
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -43,24 +43,6 @@ pub struct Challenge {
     pub issuer: NodeId,
     /// Valid for a minute and for one join.
     pub challenge: B256,
-}
-
-/// A member, and the message that its operator signed to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MemberRecord {
-    pub node: NodeId,
-    pub join: SignedJoin,
-}
-
-/// The cluster's reply to a successful join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Joined {
-    /// The new member's node id.
-    pub node: NodeId,
-    /// All members, including the new one. The new member checks each operator's signature before it trusts a node key.
-    pub members: Vec<MemberRecord>,
 }
 
 /// Why an operator did not become a member.
@@ -340,7 +322,7 @@ impl Joins {
             return Err(JoinError::UnknownChallenge);
         }
         self.check_message(signed, signed.join.block).await?;
-        Ok(approvals::sign(&self.ctx, Claim::Join(signed)))
+        Ok(approvals::grant::<messages::ApproveJoin>(&self.ctx, signed))
     }
 
     /// Runs at a voter: approves the removal of a member whose operator is no longer registered.
@@ -353,19 +335,13 @@ impl Joins {
             Err(error @ JoinError::NotNow(_)) => return Err(error),
             _ => return Err(JoinError::StillRegistered(node)),
         }
-        Ok(approvals::sign(&self.ctx, Claim::Removal(node)))
+        Ok(approvals::grant::<messages::ApproveRemoval>(&self.ctx, &node))
     }
 
     /// Runs at the leader: removes a member if a majority of voters confirms that its operator is no longer registered.
     pub async fn remove(&self, node: NodeId) -> Result<(), JoinError> {
-        let approvals = approvals::collect(
-            &self.ctx,
-            Claim::Removal(node),
-            requests::APPROVE_REMOVAL,
-            &node,
-            self.approve_removal(node),
-        )
-        .await?;
+        let approvals =
+            approvals::collect::<messages::ApproveRemoval, _>(&self.ctx, &node, self.approve_removal(node)).await?;
         let reason = "its operator is not registered any more".to_owned();
         match self.ctx.ledger.propose(&Command::RemoveOperator { node, reason, approvals }).await {
             Ok(_) => Ok(()),
@@ -377,8 +353,7 @@ impl Joins {
     /// Runs at the leader: commits the new member once a majority of voters has verified the message.
     pub async fn admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
         let approvals =
-            approvals::collect(&self.ctx, Claim::Join(&signed), requests::APPROVE_JOIN, &signed, self.approve(&signed))
-                .await?;
+            approvals::collect::<messages::ApproveJoin, _>(&self.ctx, &signed, self.approve(&signed)).await?;
         self.commit_member(signed, approvals).await
     }
 

@@ -3,7 +3,7 @@
 //! # Layout
 //! - this file: [`AvsHandle`].
 //! - `start`: constructs and wires up the AVS's components. `host`: resources that all AVSs on a host share.
-//! - `leader_requests`: requests that only the leader can serve, and other members' requests to this node.
+//! - `leader_requests`: requests that only the leader can serve. `serve`: other members' requests to this node.
 //! - `applications`: what the application listener asks of the AVS.
 //! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
@@ -22,6 +22,7 @@ mod leader_requests;
 pub mod questions;
 mod request_errors;
 mod retire;
+mod serve;
 mod source_chains;
 mod start;
 pub mod statement;

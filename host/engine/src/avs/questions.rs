@@ -2,12 +2,13 @@
 //! After a failed attempt it is *waiting*: the leader retries it after a backoff.
 
 use eigenshift_ledger::queue::{Closed, QuestionId};
-use eigenshift_ledger::{Command, Phase, State, Task};
+use eigenshift_ledger::{Command, Phase, State, Task, majority};
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
+use crate::peers::messages;
 use crate::replication::ledger::CommandError;
-use crate::rpc::requests::{self, RequestCode, RequestError};
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
 use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
 
@@ -132,7 +133,7 @@ impl AvsHandle {
     #[eigenshift_env::boxed]
     pub async fn retry_questions(&self, name: Option<QuestionName>) -> Result<usize, RequestError> {
         let id = name.map(|name| self.read(|state| find_waiting(state, name))).transpose()?;
-        self.at_leader(requests::RETRY, &id, || async { self.retry_locally(id) }).await
+        self.at_leader::<messages::Retry, _, _>(&id, || async { self.retry_locally(id) }).await
     }
 
     pub(super) fn retry_locally(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
@@ -148,7 +149,7 @@ impl AvsHandle {
             error => RequestError::not_now(error),
         })?;
         Ok(self.read(|state| {
-            let needed = state.voters.len() / 2 + 1;
+            let needed = majority(state.voters.len());
             state.queue.waiting.get(&id).map_or(0, |waiting| needed.saturating_sub(waiting.abandoned_by.len()))
         }))
     }

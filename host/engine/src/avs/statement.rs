@@ -9,34 +9,17 @@ use std::sync::Arc;
 
 use eigenshift_chain::Chain;
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::Claim;
 use eigenshift_types::{B256, BlockRef, Join, NodeId, NodeKey, NodeSignature, SignedJoin, frame};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::join::{JoinError, Joined, Joins};
-use crate::leader::approvals;
-use crate::rpc::requests;
+pub use crate::peers::bodies::ProvenJoin;
+use crate::peers::{approvals, messages};
 
 /// How long a join authorization is valid, in chain time.
 const LIFETIME_SECS: u64 = 7 * 24 * 3600;
 /// Number of recent joins that a member remembers, so that it can resend a lost reply.
 const MAX_REPEATABLE: usize = 64;
-
-/// An operator's join authorization, and its node's proof that it wants to join now.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProvenJoin {
-    pub statement: SignedJoin,
-    /// Issued by the member that receives the request.
-    pub challenge: B256,
-    /// The newest block that the node knows.
-    pub block: BlockRef,
-    /// A random id of this join attempt. The joining node keeps it only in memory, and only until it receives a reply, so a node that still
-    /// knows this id cannot have voted yet.
-    pub attempt: B256,
-    /// The node key's signature over all other fields.
-    pub proof: NodeSignature,
-}
 
 impl ProvenJoin {
     #[must_use]
@@ -124,7 +107,7 @@ impl Joins {
     /// Runs at a voter: approves a new member.
     pub(super) async fn approve_statement(&self, proven: &ProvenJoin) -> Result<NodeSignature, JoinError> {
         self.check_statement(proven).await?;
-        Ok(approvals::sign(&self.ctx, Claim::Join(&proven.statement)))
+        Ok(approvals::grant::<messages::ApproveStatement>(&self.ctx, proven))
     }
 
     /// Runs at the leader: commits the new member once a majority of voters has verified the authorization and the proof. Continues if the
@@ -136,14 +119,7 @@ impl Joins {
         let joins = Arc::clone(self);
         let admitting = self.ctx.spawn(async move {
             let local = joins.approve_statement(&proven);
-            let approvals = approvals::collect(
-                &joins.ctx,
-                Claim::Join(&proven.statement),
-                requests::APPROVE_STATEMENT,
-                &proven,
-                local,
-            )
-            .await?;
+            let approvals = approvals::collect::<messages::ApproveStatement, _>(&joins.ctx, &proven, local).await?;
             joins
                 .commit_member(proven.statement, approvals)
                 .await

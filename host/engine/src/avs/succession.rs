@@ -5,7 +5,7 @@
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::first_index;
-use eigenshift_ledger::{Phase, Settings, State};
+use eigenshift_ledger::{Phase, Settings, State, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
@@ -16,7 +16,8 @@ use crate::Publication;
 use crate::chain::event_log::Pager;
 use crate::chain::source_events::is_of_chain;
 use crate::logic::Callbacks;
-use crate::rpc::requests::{self, RequestCode, RequestError};
+use crate::peers::{self, messages};
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event, first_open, is_answered};
 use crate::tasks::sources::feeds::{feeds, plan_event};
 
@@ -89,13 +90,13 @@ impl AvsHandle {
         let (members, voters) =
             self.read(|state| (state.members.keys().copied().collect::<Vec<_>>(), state.voters.clone()));
         let applied_requests = members.into_iter().filter(|node| *node != own).map(async |node| {
-            let reply = ctx.group.ask(node, requests::APPLIED, bytes::Bytes::new(), ctx.timeouts.down_after).await;
-            Some((node, serde_json::from_slice(&reply.ok()?).ok()?))
+            let reply = peers::ask_within::<messages::Applied>(&ctx.group, node, &(), ctx.timeouts.down_after).await;
+            Some((node, reply.ok()?))
         });
         let others: Vec<(NodeId, u64)> = join_all(applied_requests).await.into_iter().flatten().collect();
         let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
         let leader = ctx.group.leadership().borrow().leader;
-        if up * 2 > voters.len() || leader.is_some_and(|leader| ctx.group.follows(leader)) {
+        if up >= majority(voters.len()) || leader.is_some_and(|leader| ctx.group.follows(leader)) {
             return Err(recovery_error(format_args!(
                 "the cluster has not lost its majority: {up} of {} voters reply; `eigenshift status` says what is wrong with it",
                 voters.len()

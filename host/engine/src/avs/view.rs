@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use eigenshift_chain::RequestTotals;
-use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::logic::{self, Observation, Usage};
 use eigenshift_types::{Bytes, TaskIndex};
 use futures::FutureExt;
@@ -128,7 +128,7 @@ impl AvsHandle {
             epoch: ctx.identity.epoch,
             term: leadership.term,
             leader: leadership.leader.filter(|leader| {
-                let has_majority = contacts.reached(own, &state.voters) * 2 > state.voters.len();
+                let has_majority = contacts.reached(own, &state.voters) >= majority(state.voters.len());
                 has_majority && (*leader == own || contacts.is_responsive(*leader))
             }),
             leads: ctx.leads(),

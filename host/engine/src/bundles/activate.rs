@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::apply::bundles as rules;
-use eigenshift_ledger::command::{Claim, Shadow};
+use eigenshift_ledger::command::Shadow;
 use eigenshift_ledger::{Command, Refusal, State};
 use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
 
@@ -21,9 +21,9 @@ use super::sources::obstacle;
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
-use crate::leader::approvals;
 use crate::logic::versions::{BundleStore, LoadFailure};
-use crate::rpc::requests;
+use crate::peers::approvals::{self, Approval};
+use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::util::json_file::JsonFile;
 
@@ -481,8 +481,7 @@ async fn propose_and_count(ctx: &AvsContext, command: Command, event: &'static s
 async fn activate(bundles: &Bundles, digest: B256) -> bool {
     let ctx = &bundles.ctx;
     let own_approval = approve(bundles, digest);
-    let claim = Claim::Activation { digest, sequence: ctx.ledger.read(|state| state.activations) };
-    match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, own_approval).await {
+    match approvals::collect::<messages::ApproveActivation, _>(ctx, &digest, own_approval).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
             propose_and_count(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
@@ -512,7 +511,7 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
             return Err(Refusal::InvalidBundle { why });
         }
         bundles.record_failure(state);
-        Ok(Claim::Activation { digest, sequence: state.activations })
+        Ok(messages::ApproveActivation::claim(&digest, state))
     });
     let claim = checked.map_err(|refusal: Refusal| RequestError::new(refusal.code(), &refusal))?;
     Ok(approvals::sign(ctx, claim))

@@ -33,7 +33,6 @@ use crate::logic::observed::Observed;
 use crate::logic::refusals::Refusals;
 use crate::logic::versions::LoadedVersions;
 use crate::replication::ledger::{Identity, LedgerClient};
-use crate::rpc::requests;
 use crate::signing::guard::Guard;
 use crate::telemetry::counters::Counters;
 use crate::util::since::Since;
@@ -256,41 +255,6 @@ impl AvsContext {
     pub async fn wait_to_lead(&self) -> Option<u64> {
         let mut leadership = self.group.leadership();
         Some(leadership.wait_for(|leadership| leads(self.identity.node, leadership)).await.ok()?.term)
-    }
-
-    /// Asks the leader for its last applied index, and waits until this node has applied that entry too. Returns false if this takes longer
-    /// than [`Timeouts::down_after`].
-    ///
-    /// Without this, a node that was offline would respond to tasks that ended long ago.
-    pub async fn catch_up(&self) -> bool {
-        let catching_up = async {
-            let Some(leader_index) = self.index_at_leader().await else { return true };
-            // An error means that this node has stopped applying entries.
-            self.ledger.changes().wait_for(|applied| *applied >= leader_index).await.is_ok()
-        };
-        self.env.timeout(self.timeouts.down_after, catching_up).await.unwrap_or(false)
-    }
-
-    /// Index of the last entry that the leader has applied. None when this node leads, or when the Raft group stops.
-    async fn index_at_leader(&self) -> Option<u64> {
-        let mut backoff = Backoff::new(&self.timeouts);
-        let mut leadership = self.group.leadership();
-        loop {
-            let current_leader = leadership.borrow_and_update().leader;
-            let Some(leader) = current_leader else {
-                leadership.changed().await.ok()?;
-                continue;
-            };
-            if leader == self.identity.node {
-                return None;
-            }
-            let reply =
-                self.group.ask(leader, requests::APPLIED, bytes::Bytes::new(), self.timeouts.request).await.ok();
-            if let Some(applied) = reply.and_then(|body| serde_json::from_slice(&body).ok()) {
-                return Some(applied);
-            }
-            self.env.clock.sleep(backoff.next()).await;
-        }
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use eigenshift_ledger::majority;
 use eigenshift_types::NodeId;
 
 /// Length of the leader history, which gets one sample per check.
@@ -54,7 +55,7 @@ impl Accusations {
     pub(super) fn record_leader(&mut self, leader: Option<NodeId>, voters: usize, now: Duration) {
         let (last_check, previous_leader) = self.leaders.back().copied().unwrap_or((now, None));
         let elapsed = now.saturating_sub(last_check);
-        self.capacity = (voters.saturating_sub(1) / 2).max(1);
+        self.capacity = voters.saturating_sub(majority(voters)).max(1);
         if self.leaders.len() >= MAX_SAMPLES {
             self.leaders.pop_front();
         }

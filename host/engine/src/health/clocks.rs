@@ -11,7 +11,7 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::rpc::requests;
+use crate::peers::{self, PeerError, messages};
 
 /// Clocks that differ by less than this count as equal. A new block's timestamp is already a few seconds old when a node first sees it.
 const TOLERANCE_MS: u64 = 5_000;
@@ -23,7 +23,6 @@ const FEW_REPLIES_INTERVAL: Duration = Duration::from_secs(5);
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(1);
 /// If this node's clock has jumped by at least this much since the last poll, it polls again immediately.
 const CLOCK_JUMP_MS: u64 = 1_000;
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outcome of a clock comparison. Times are Unix milliseconds minus this node's monotonic time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,8 +168,11 @@ impl Clocks {
         }
         let ask = async |voter: NodeId| {
             let start = clock.monotonic();
-            let reply = group.ask(voter, requests::TIME, bytes::Bytes::new(), REPLY_TIMEOUT).await?;
-            let time: Option<i64> = serde_json::from_slice(&reply).ok();
+            let time = match peers::ask::<messages::Time>(group, voter, &()).await {
+                Ok(time) => i64::try_from(time).ok(),
+                Err(PeerError::InvalidReply(_)) => None,
+                Err(PeerError::Ask(error)) => return Err(error),
+            };
             Ok(time.map(|time| time.saturating_sub(millis((start + clock.monotonic()) / 2))))
         };
         let mut replies = join_all(others.into_iter().map(ask)).await;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_ledger::majority;
 use eigenshift_types::NodePublicKey;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use super::{Health, REPLY_TIMEOUT};
+use super::Health;
 use crate::chain::pace::blocks_in;
-use crate::rpc::requests;
+use crate::peers::{self, messages};
 
 /// An endpoint that lags by this many blocks is behind.
 const LAG_THRESHOLD_BLOCKS: u64 = 3;
@@ -52,7 +53,7 @@ pub(super) const fn lags_behind(own: u64, majority: u64) -> bool {
 /// The highest block number that a majority of voters has reached. `heads` has one entry per voter, `None` if it did not reply.
 fn majority_head(mut heads: Vec<Option<u64>>) -> Option<u64> {
     heads.sort_unstable_by(|a, b| b.cmp(a));
-    *heads.get(heads.len() / 2)?
+    *heads.get(majority(heads.len()) - 1)?
 }
 
 impl Health {
@@ -69,8 +70,7 @@ impl Health {
             if let Some(head) = self.peer_heads.get(chain, host, ctx.now()) {
                 return Some(head);
             }
-            let reply = ctx.group.ask(*voter, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.ok()?;
-            let head = serde_json::from_slice(&reply).ok()?;
+            let head = peers::ask::<messages::Head>(&ctx.group, *voter, &()).await.ok()?;
             self.peer_heads.note(chain, host, head, ctx.now());
             Some(head)
         });
@@ -81,12 +81,10 @@ impl Health {
     pub async fn majority_reads_source(&self, chain_id: u64, time: u64) -> bool {
         let ctx = &self.ctx;
         let voters = ctx.ledger.read(|state| state.voters.clone());
-        let body = requests::json(&(chain_id, time)).unwrap_or_default();
         let replies = voters.iter().filter(|voter| **voter != ctx.identity.node).map(async |voter| {
-            let reply = ctx.group.ask(*voter, requests::READS_SOURCE, body.clone(), REPLY_TIMEOUT).await;
-            reply.is_ok_and(|reply| reply.as_ref() == b"true")
+            peers::ask::<messages::ReadsSource>(&ctx.group, *voter, &(chain_id, time)).await.unwrap_or(false)
         });
-        join_all(replies).await.into_iter().filter(|reads| *reads).count() * 2 > voters.len()
+        join_all(replies).await.into_iter().filter(|reads| *reads).count() >= majority(voters.len())
     }
 
     /// Whether this node's endpoint is too far behind the block `majority` to lead or aggregate. None if it does not

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::state::Complaints;
-use eigenshift_ledger::{Command, State};
+use eigenshift_ledger::{Command, State, majority};
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 
+use super::Health;
 use super::standstill::Standstill;
-use super::{Health, REPLY_TIMEOUT};
-use crate::rpc::requests;
+use crate::peers::{self, PeerError, messages};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
@@ -77,13 +77,14 @@ fn complain(health: &Health, leader: NodeId, evidence: String) {
 async fn majority_agrees(health: &Health, voters: &BTreeSet<NodeId>, leader: NodeId) -> bool {
     let ctx = &health.ctx;
     let others = voters.iter().filter(|voter| ![ctx.identity.node, leader].contains(*voter));
-    let request = requests::json(&leader).unwrap_or_default();
     let polls = others.map(async |voter| {
-        match ctx.group.ask(*voter, requests::OPPOSES, request.clone(), REPLY_TIMEOUT).await {
-            Ok(reply) => serde_json::from_slice(&reply).unwrap_or_default(),
+        match peers::ask::<messages::Opposes>(&ctx.group, *voter, &leader).await {
+            Ok(opposes) => opposes,
+            Err(PeerError::InvalidReply(_)) => false,
             // A voter with a new URL is unreachable until the leader replicates the change, but its own requests still arrive.
-            Err(_) => health.accusations.lock().has_opposed(*voter, leader),
+            Err(PeerError::Ask(_)) => health.accusations.lock().has_opposed(*voter, leader),
         }
     });
-    (join_all(polls).await.into_iter().filter(|opposes| *opposes).count() + 1) * 2 > voters.len()
+    let opposing_voters = join_all(polls).await.into_iter().filter(|opposes| *opposes).count() + 1;
+    opposing_voters >= majority(voters.len())
 }

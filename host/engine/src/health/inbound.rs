@@ -9,7 +9,7 @@ use futures::future::join_all;
 
 use super::Health;
 use crate::context::AvsContext;
-use crate::rpc::requests;
+use crate::peers::{self, messages};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// This many consecutive checks without a message from a leader count as a health issue. An election takes less time.
@@ -63,9 +63,8 @@ async fn find_member_that_cannot_reach_us(ctx: &AvsContext) -> Option<NodeId> {
     });
     let polled_members: Vec<NodeId> = peers.iter().take(MAX_POLLED_MEMBERS).map(|peer| peer.node).collect();
     let polls = polled_members.into_iter().map(async |node: NodeId| {
-        let request = requests::json(&own).ok()?;
-        let reply = ctx.group.ask(node, requests::REACHES, request, REPLY_TIMEOUT).await.ok()?;
-        (reply.as_ref() == b"false").then_some(node)
+        let reaches = peers::ask_within::<messages::Reaches>(&ctx.group, node, &own, REPLY_TIMEOUT).await.ok()?;
+        (!reaches).then_some(node)
     });
     join_all(polls).await.into_iter().flatten().next()
 }

@@ -9,13 +9,13 @@ use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
-use super::{Health, REPLY_TIMEOUT};
+use super::Health;
 use crate::context::AvsContext;
 use crate::context::fees::nobody_can_pay;
 use crate::outbox::spending::PaymentError;
 use crate::outbox::{Funds, Unpaid};
+use crate::peers::{self, messages};
 use crate::replication::ledger::CommandError;
-use crate::rpc::requests;
 use crate::signing::bls_key::BlsSigner;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -159,7 +159,7 @@ async fn report_other_members(health: &Health) {
         report(ctx, *node, Some(HealthIssue::Obstructive)).await;
     }
     for node in suspects.difference(&suspended).copied() {
-        let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.is_ok();
+        let reached = peers::has_replied(&peers::ask::<messages::Head>(&ctx.group, node, &()).await);
         if reached {
             health.own.lock().record_delivery(node, true, now);
         }

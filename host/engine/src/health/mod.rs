@@ -25,15 +25,15 @@ mod standstill;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::State;
 use eigenshift_ledger::command::HealthIssue;
+use eigenshift_ledger::{State, majority};
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::context::AvsContext;
-use crate::rpc::requests;
+use crate::peers::{self, messages};
 use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::describe_clock_skew;
@@ -45,8 +45,6 @@ pub(crate) use own::ChainRead;
 use own::OwnHealth;
 pub(crate) use reach::reaches;
 
-/// How long a member may take to reply to a simple request.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A chain endpoint counts as stalled if it has delivered no new block for this long, and other voters have newer blocks.
 const STALE_HEAD_AGE: Duration = Duration::from_secs(120);
 
@@ -201,7 +199,7 @@ impl Health {
         let silence = *self.silence.borrow();
         if let Some(why @ Silence::Unreachable(_)) = silence {
             problems.push(why.to_string());
-        } else if reached * 2 <= voters.len() {
+        } else if reached < majority(voters.len()) {
             let remedy = "start the others, or give their addresses in `raft-urls` if they have new ones. If their disks are lost, \
                         the cluster has permanently lost its majority: see `eigenshift cluster recover --help`";
             problems.push(format!(
@@ -241,11 +239,13 @@ impl Health {
         });
         let pings = members.into_iter().map(async |node| {
             let start = ctx.now();
-            let ask = |kind| ctx.group.ask(node, kind, bytes::Bytes::new(), REPLY_TIMEOUT);
-            let round_trip = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
-            // Earlier releases do not support the `DISK` request.
+            let round_trip = async {
+                let reply = peers::ask_within::<messages::Applied>(&ctx.group, node, &(), messages::PING_TIMEOUT).await;
+                peers::has_replied(&reply).then(|| ctx.now().saturating_sub(start))
+            };
+            // Earlier releases do not support this request.
             let disk =
-                async { serde_json::from_slice(&ask(requests::DISK).await.ok()?).ok().map(Duration::from_millis) };
+                async { peers::ask::<messages::Disk>(&ctx.group, node, &()).await.ok().map(Duration::from_millis) };
             let (round_trip, disk) = futures::join!(round_trip, disk);
             (node, round_trip.map(|round_trip| Latency { round_trip, disk: disk.unwrap_or_default() }))
         });

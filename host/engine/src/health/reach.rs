@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{AskError, Group};
+use eigenshift_ledger::majority;
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 
 use super::Health;
 use crate::context::AvsContext;
-use crate::rpc::requests;
+use crate::peers::{self, PeerError, messages};
 
 /// Time between two probes of a responsive leader.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,8 +36,8 @@ struct LeaderProbe {
 
 /// Whether a member replies to this node.
 pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
-    let reply = group.ask(node, requests::APPLIED, bytes::Bytes::new(), REPLY_TIMEOUT).await;
-    !matches!(reply, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
+    let reply = peers::ask_within::<messages::Applied>(group, node, &(), REPLY_TIMEOUT).await;
+    !matches!(reply, Err(PeerError::Ask(AskError::Unreachable { .. } | AskError::NoAnswer { .. })))
 }
 
 /// Runs as a separate task, because any task that proposes a command would block on the unreachable leader.
@@ -96,13 +97,11 @@ impl LeaderProbe {
 async fn majority_agrees(ctx: &AvsContext, leader: NodeId) -> bool {
     let own = ctx.identity.node;
     let voters: BTreeSet<NodeId> = ctx.ledger.read(|state| state.voters.clone());
-    let Ok(request) = serde_json::to_vec(&leader) else { return false };
-    let request = bytes::Bytes::from(request);
     let polls = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
-        let reply = ctx.group.ask(*voter, requests::REACHES, request.clone(), REPLY_TIMEOUT * 2).await;
-        reply.is_ok_and(|reply| reply.as_ref() == b"false")
+        let reply = peers::ask_within::<messages::Reaches>(&ctx.group, *voter, &leader, REPLY_TIMEOUT * 2).await;
+        matches!(reply, Ok(false))
     });
     let agreeing_voters =
         join_all(polls).await.into_iter().filter(|agrees| *agrees).count() + usize::from(voters.contains(&own));
-    agreeing_voters * 2 > voters.len()
+    agreeing_voters >= majority(voters.len())
 }

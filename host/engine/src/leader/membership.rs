@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{MembershipError, Peer, PeerHealth};
-use eigenshift_ledger::State;
+use eigenshift_ledger::{State, majority};
 use eigenshift_types::NodeId;
 
 use crate::context::AvsContext;
@@ -139,7 +139,7 @@ fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
         .find(|node| *node != state.leader && state.is_outbound_only(*node))?;
     let is_up = |node: NodeId| state.members.get(&node).is_some_and(|member| !member.down);
     let up = voters.iter().filter(|voter| **voter != leaving && is_up(**voter)).count();
-    (up * 2 > voters.len().saturating_sub(1)).then_some(leaving)
+    (up >= majority(voters.len().saturating_sub(1))).then_some(leaving)
 }
 
 /// The changes that the Raft group still needs: add nodes that joined, update changed URLs, promote a learner if there is a free voter

@@ -1,6 +1,5 @@
 //! The work of the cluster's leader.
 
-pub(crate) mod approvals;
 pub(crate) mod membership;
 mod next;
 pub(crate) mod rotation;

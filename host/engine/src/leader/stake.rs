@@ -8,7 +8,7 @@ use futures::future::join_all;
 
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::rpc::requests;
+use crate::peers::{self, messages};
 
 /// Timeout for a voter's reply. The voter itself spends up to two seconds probing the member that it is asked about.
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,8 +48,8 @@ async fn find_voter_reaching_enough_stake(ctx: &AvsContext) -> Option<NodeId> {
     missing.truncate(MAX_PROBED_MEMBERS);
     for voter in voters {
         let polls = missing.iter().map(async |(node, operator)| {
-            let reply = ctx.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
-            (reply.as_ref() == b"true").then_some(*operator)
+            let reaches = peers::ask_within::<messages::Reaches>(&ctx.group, voter, node, POLL_TIMEOUT).await.ok()?;
+            reaches.then_some(*operator)
         });
         let also_reached = join_all(polls).await.into_iter().flatten();
         if missing_stake(&set, &quorums, reached.iter().copied().chain(also_reached)).is_none() {

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use super::rotation::choose_next;
 use crate::context::AvsContext;
-use crate::leader::approvals;
+use crate::peers::approvals;
 
 /// Maximum number of tasks for which the leader concurrently collects voter approvals to end them.
 const MAX_ENDINGS: usize = 32;

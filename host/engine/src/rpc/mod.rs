@@ -1,4 +1,4 @@
-//! Requests to other nodes: over HTTP, and over the Raft transport.
+//! The HTTP client for other nodes, and the errors of requests.
 
 pub mod http;
 pub mod requests;

@@ -1,77 +1,8 @@
-//! Requests from one member of a cluster to another, over their mutual TLS connections.
-//!
-//! Bodies are JSON, except for task responses, observations and parts of plugin bundles. Requests without arguments ignore the body.
+//! Why a node rejects a request of its operator or of another member.
 
 use std::fmt::Display;
 
-use bytes::Bytes;
 use eigenshift_consensus::{AskError, Refusal};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-/// Asks the leader to create a task.
-pub(crate) const CREATE_TASK: &str = "trigger";
-/// Asks the leader to create a task for an application. Not supported before release 0.3.
-pub(crate) const APPLICATION_TASK: &str = "application-task";
-/// Asks the leader to rotate to the next leader or aggregator.
-pub(crate) const ROTATE: &str = "rotate";
-/// Asks the leader to add an operator to the cluster.
-pub(crate) const JOIN: &str = "join";
-/// Asks for the index of the last log entry that a member has applied.
-pub(crate) const APPLIED: &str = "applied";
-/// Asks how long a member's disk takes to write a log entry, in milliseconds.
-pub(crate) const DISK: &str = "disk";
-/// Asks whether a member can reach the node given in the request. Not supported by release 0.1.
-pub(crate) const REACHES: &str = "reaches";
-/// Asks for the number of the newest block that a member knows.
-pub(crate) const HEAD: &str = "head";
-/// Asks whether a member can read a source chain, given its id and a timestamp of the AVS's chain. Not supported before release 0.3.
-pub(crate) const READS_SOURCE: &str = "reads-source";
-/// Asks for a member's Unix time in milliseconds. Not supported by release 0.1.
-pub(crate) const TIME: &str = "time";
-/// Delivers a response to the task's aggregator.
-pub(crate) const RESPONSE: &str = "response";
-/// Asks a voter to approve a new member.
-pub(crate) const APPROVE_JOIN: &str = "approve-join";
-/// Asks the leader to remove a member.
-pub(crate) const REMOVE: &str = "remove";
-/// Asks a voter to approve a member's removal.
-pub(crate) const APPROVE_REMOVAL: &str = "approve-removal";
-/// Asks a voter to approve a bundle's activation.
-pub(crate) const APPROVE_ACTIVATION: &str = "approve-activation";
-/// Asks a voter to confirm that a task creation transaction is mined.
-pub(crate) const APPROVE_MINED: &str = "approve-mined";
-/// Asks whether and how a member's operator responded to a task.
-pub(crate) const ANSWER: &str = "answer";
-/// Asks for a part of a bundle.
-pub(crate) const BUNDLE_PART: &str = "bundle";
-/// Exchanges the release version and the approved settings proposal with a member. Not supported by release 0.1.
-pub(crate) const SETTINGS_APPROVAL: &str = "stance";
-/// Asks for a member's observation. Not supported by release 0.1.
-pub(crate) const OBSERVE: &str = "observe";
-/// Like [`JOIN`] and [`APPROVE_JOIN`], for a join authorization with its proof. Not supported by release 0.1.
-pub(crate) const JOIN_STATEMENT: &str = "join-statement";
-pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
-/// Asks a voter to approve that a task ends without a result. Requires ledger version 4.
-pub(crate) const APPROVE_END: &str = "approve-end";
-/// Asks a voter to confirm that the contract has a task's answer. Requires ledger version 4.
-pub(crate) const APPROVE_ANSWERED: &str = "approve-answered";
-/// Asks a voter to approve that another task takes a task's index. Requires ledger version 4.
-pub(crate) const APPROVE_REPLACEMENT: &str = "approve-replacement";
-/// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
-pub(crate) const OPPOSES: &str = "opposes";
-/// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
-pub(crate) const CAUSE: &str = "cause";
-/// Asks a voter to approve changes to the question queue. This request, [`REJECTS`] and [`RETRY`] require ledger version 4.
-pub(crate) const APPROVE_QUEUE: &str = "approve-queue";
-/// Asks whether a member's plugin rejects a trigger as invalid.
-pub(crate) const REJECTS: &str = "rejects";
-/// Asks the leader to skip the backoff of waiting questions.
-pub(crate) const RETRY: &str = "retry";
-/// Asks a member to sign a batch of responses that its operator has already signed. Requires ledger version 4.
-pub(crate) const SIGN_BATCH: &str = "sign-batch";
-/// Like [`SIGN_BATCH`], from a learner through a voter to an outbound-only member. Not supported up to release 0.3.
-pub(crate) const RELAY_BATCH: &str = "relay-batch";
 
 /// The error code with which a member rejects a request kind from a later release.
 pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();
@@ -101,7 +32,7 @@ pub(crate) enum RequestCode {
     Malformed,
     /// An operator sent the aggregator a response of more than 80 KiB.
     TooLarge,
-    /// A node cannot encode its request or reply as JSON, or cannot decode the leader's reply. One of the nodes is faulty.
+    /// A node cannot decode the leader's reply. One of the nodes is faulty.
     Internal,
     /// A member runs an older release that does not support this kind of request. Upgrade that member.
     UnknownRequest,
@@ -264,12 +195,4 @@ impl From<RequestError> for Refusal {
 
 pub(crate) fn refusal(code: &str, message: impl Display) -> Refusal {
     RequestError::new(code, message).into()
-}
-
-pub(crate) fn json(value: &impl Serialize) -> Result<Bytes, Refusal> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| RequestCode::Internal.refusal(error))
-}
-
-pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| RequestCode::Malformed.refusal(error))
 }

@@ -13,15 +13,14 @@ mod keys;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
-use eigenshift_ledger::{Command, Member, Settings, State};
-use eigenshift_types::{B256, ClusterId, NodeId, NodeSignature, QuorumRecord};
+use eigenshift_ledger::{Command, Member, Settings, State, majority};
+use eigenshift_types::{B256, ClusterId, NodeId, QuorumRecord};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -29,7 +28,8 @@ use tokio::sync::Notify;
 
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
-use crate::leader::approvals;
+pub use crate::peers::bodies::SettingsApproval;
+use crate::peers::{self, PeerError, approvals, messages};
 use crate::rpc::requests;
 use crate::status::ProposedSettings;
 use crate::util::json_file::JsonFile;
@@ -49,21 +49,8 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for a member's reply. Also the minimum time between two rounds of exchanging approvals, so that one member cannot keep the
 /// others busy.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum size of an approval. Enough for one that lists 64 publishers.
-const MAX_APPROVAL_BYTES: usize = 8 * 1024;
 /// Maximum number of log and audit trail lines that one member can cause between two settings changes.
 const MAX_LOG_LINES: u32 = 32;
-
-/// A member's release, and the settings proposal that it approves, if any.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SettingsApproval {
-    pub release: String,
-    /// The ledger versions that the release supports.
-    pub ledger: RangeInclusive<u32>,
-    pub approves: Option<Proposal>,
-    /// Signature over [`Claim::Settings`]. None during the cooldown after a change.
-    pub signature: Option<NodeSignature>,
-}
 
 /// The state that this node persists.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -154,10 +141,9 @@ impl Ballot {
         SettingsApproval { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
     }
 
-    /// Records the approval that another member sent. Returns `None` if the body is invalid or the sender is not a member.
-    pub fn receive(&self, from: NodeId, body: &[u8]) -> Option<()> {
-        let mut approval: SettingsApproval =
-            serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_APPROVAL_BYTES)?).ok()?;
+    /// Records the approval that another member sent. Returns `None` if it was invalid or the sender is not a member.
+    pub fn receive(&self, from: NodeId, approval: Option<SettingsApproval>) -> Option<()> {
+        let mut approval = approval?;
         approval.release = approval.release.chars().filter(char::is_ascii_graphic).take(32).collect();
         let key = self.ctx.ledger.read(|state| state.members.get(&from).map(|member| *member.key()))?;
         let identity = self.ctx.identity;
@@ -202,13 +188,13 @@ impl Ballot {
     pub async fn survey(&self) -> BTreeSet<NodeId> {
         let own = self.ctx.identity.node;
         let approval = self.approval();
-        let body = requests::json(&approval).unwrap_or_default();
+        let body = Some(approval.clone());
         self.record(own, approval);
         let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
         let ask = async |node: NodeId| {
-            match self.ctx.group.ask(node, requests::SETTINGS_APPROVAL, body.clone(), REPLY_TIMEOUT).await {
-                Ok(reply) => self.receive(node, &reply)?,
-                Err(AskError::Refused { code, .. }) if code == requests::UNKNOWN => {
+            match peers::ask_within::<messages::Stance>(&self.ctx.group, node, &body, REPLY_TIMEOUT).await {
+                Ok(reply) => self.receive(node, reply)?,
+                Err(PeerError::Ask(AskError::Refused { code, .. })) if code == requests::UNKNOWN => {
                     let release = FIRST_RELEASE.to_owned();
                     self.record(node, SettingsApproval { release, ledger: 2..=2, approves: None, signature: None });
                 }
@@ -239,7 +225,7 @@ impl Ballot {
                 digest: *digest,
                 changes: differences(&current_settings(state, now), proposal),
                 approved_by: Vec::new(),
-                voters_missing: state.voters.len() / 2 + 1,
+                voters_missing: majority(state.voters.len()),
                 waits: known
                     .upgrade_blocker
                     .clone()
@@ -410,7 +396,7 @@ impl Ballot {
             Some((*voter, approval.signature?))
         };
         let approvals: Vec<_> = voters.iter().filter_map(signature).collect();
-        if approvals.len() * 2 <= voters.len() {
+        if approvals.len() < majority(voters.len()) {
             return;
         }
         let settings = Box::new(proposal.settings);

@@ -9,9 +9,9 @@ use eigenshift_ledger::queue::MAX_DEADLINE_MS;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_types::{B256, NodeId, OperatorSet, frame, keccak256};
-use serde::{Deserialize, Serialize};
 
 use crate::chain::operator_sets::missing_stake;
+pub use crate::peers::bodies::Proposal;
 
 /// How far a threshold may fall in one change, in percentage points.
 const MAX_THRESHOLD_DROP: u8 = 10;
@@ -93,17 +93,6 @@ pub(super) enum UpgradeBlocker {
     /// The approval could not be persisted.
     #[error(transparent)]
     Store(#[from] SettingsError),
-}
-
-/// The settings that a cluster should have next.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposal {
-    /// One more than the number of changes so far.
-    pub revision: u64,
-    pub settings: Settings,
-    /// How long a question (a contract event that becomes a task) is retried; 0 means a single attempt. None keeps the current deadline.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deadline_ms: Option<u64>,
 }
 
 /// Returns the reason why this deadline is invalid with these settings, if it is.

@@ -7,7 +7,7 @@ use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_bls::{Scheme, Signature};
 use eigenshift_chain::batch::Statement;
 use eigenshift_consensus::{AskHandler, Refusal};
-use eigenshift_engine::AvsHandle;
+use eigenshift_engine::{AvsHandle, RequestKind};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::Task;
 use eigenshift_ledger::command::Intents;
@@ -23,7 +23,6 @@ use crate::questions::{self, Request, Response, answerCall};
 use crate::report::fail;
 use crate::truth::INVALID_INTENTS;
 
-pub(super) const SIGN_BATCH: &str = "sign-batch";
 pub const ONLY_SIGNED_DIGESTS: &str = "honest operators sign a batch only of their own responses";
 /// The number of cases in [`reply`].
 pub const REPLY_KINDS: u64 = 8;
@@ -147,7 +146,7 @@ impl Batch {
         let mut signatures = Vec::new();
         for operator in honest.iter().copied() {
             let Some(signer) = operator.handle() else { continue };
-            let reply = ask(avs, signer.identity().node, SIGN_BATCH, body.clone().into_bytes()).await;
+            let reply = ask(avs, signer.identity().node, RequestKind::SignBatch, body.clone().into_bytes()).await;
             let reply = reply.and_then(|reply| serde_json::from_slice::<Value>(&reply).ok());
             let signature = reply.and_then(|reply| serde_json::from_value::<Bytes>(reply.get("signed")?.clone()).ok());
             let Some(signature) = signature else { continue };
@@ -234,7 +233,7 @@ pub fn handler(cluster: &Arc<Cluster>, avs: &AvsHandle, reply_kind: u64) -> AskH
     let cluster = Arc::clone(cluster);
     let avs = avs.clone();
     Arc::new(move |_, kind, body| {
-        let reply = if kind == SIGN_BATCH { reply(&cluster, &avs, &body, reply_kind) } else { None };
+        let reply = if kind == RequestKind::SignBatch.name() { reply(&cluster, &avs, &body, reply_kind) } else { None };
         async move {
             match reply {
                 Some(reply) => Ok(reply.to_string().into()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use alloy_sol_types::SolValue;
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{AskHandler, Refusal};
-use eigenshift_engine::{Ack, AvsHandle};
+use eigenshift_engine::{Ack, AvsHandle, RequestKind};
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::{Command, Task};
 use eigenshift_types::logic::Trigger;
@@ -22,8 +22,8 @@ use crate::questions::{self, Request, Response};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option<Vec<u8>> {
-    avs.group().ask(node, kind, body.into(), REPLY_TIMEOUT).await.ok().map(Vec::from)
+pub(super) async fn ask(avs: &AvsHandle, node: NodeId, kind: RequestKind, body: Vec<u8>) -> Option<Vec<u8>> {
+    avs.group().ask(node, kind.name(), body.into(), REPLY_TIMEOUT).await.ok().map(Vec::from)
 }
 
 impl Adversary {
@@ -48,8 +48,9 @@ impl Adversary {
 
     fn reply(&self, avs: &AvsHandle, kind: &str, body: &[u8], manner: u64) -> Value {
         let shifted = |truth: u64, step: u64| (truth + manner % 5 * step).saturating_sub(2 * step);
+        let Some(kind) = RequestKind::from_name(kind) else { return Value::Null };
         match kind {
-            "response" => {
+            RequestKind::Response => {
                 if let Ok(response) = frame::from_canonical(body) {
                     let record = self.checker.record();
                     let allies = self.allies();
@@ -57,14 +58,35 @@ impl Adversary {
                 }
                 json!(Ack { boot_id: B256::ZERO, counted: true })
             }
-            "head" => json!(shifted(self.cluster.chain.heads().borrow().block.number, 1000)),
-            "time" => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
-            "applied" => json!(shifted(avs.read(|state| state.applied), 1000)),
-            "reaches" | "opposes" | "rejects" => json!(manner.is_multiple_of(2)),
-            "cause" => json!(Trigger::Request(manner.to_be_bytes().into())),
-            batches::SIGN_BATCH => batches::reply(&self.cluster, avs, body, manner / 8).unwrap_or_default(),
-            _ if kind.starts_with("approve") => json!(NodeSignature::default()),
-            _ => Value::Null,
+            RequestKind::Head => json!(shifted(self.cluster.chain.heads().borrow().block.number, 1000)),
+            RequestKind::Time => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
+            RequestKind::Applied => json!(shifted(avs.read(|state| state.applied), 1000)),
+            RequestKind::Reaches | RequestKind::Opposes | RequestKind::Rejects => json!(manner.is_multiple_of(2)),
+            RequestKind::Cause => json!(Trigger::Request(manner.to_be_bytes().into())),
+            RequestKind::SignBatch => batches::reply(&self.cluster, avs, body, manner / 8).unwrap_or_default(),
+            RequestKind::ApproveJoin
+            | RequestKind::ApproveRemoval
+            | RequestKind::ApproveActivation
+            | RequestKind::ApproveMined
+            | RequestKind::ApproveStatement
+            | RequestKind::ApproveEnd
+            | RequestKind::ApproveAnswered
+            | RequestKind::ApproveReplacement
+            | RequestKind::ApproveQueue => json!(NodeSignature::default()),
+            RequestKind::CreateTask
+            | RequestKind::ApplicationTask
+            | RequestKind::Rotate
+            | RequestKind::Join
+            | RequestKind::Disk
+            | RequestKind::ReadsSource
+            | RequestKind::Remove
+            | RequestKind::ResponseRecord
+            | RequestKind::BundlePart
+            | RequestKind::Stance
+            | RequestKind::Observe
+            | RequestKind::JoinStatement
+            | RequestKind::Retry
+            | RequestKind::RelayBatch => Value::Null,
         }
     }
 
@@ -72,32 +94,37 @@ impl Adversary {
     pub(super) async fn endorse(&self, avs: &AvsHandle, command: &mut Command) {
         let identity = avs.identity();
         let (kind, question, claim, approvals) = match command {
-            Command::AddOperator { join, approvals } => ("approve-join", json!(join), Claim::Join(join), approvals),
+            Command::AddOperator { join, approvals } => {
+                (RequestKind::ApproveJoin, json!(join), Claim::Join(join), approvals)
+            }
             Command::RemoveOperator { node, approvals, .. } => {
-                ("approve-removal", json!(node), Claim::Removal(*node), approvals)
+                (RequestKind::ApproveRemoval, json!(node), Claim::Removal(*node), approvals)
             }
             Command::ClosePlan { trigger, approvals } if self.dice.once_in(2) => {
-                ("approve-mined", json!(trigger), Claim::Mined(trigger), approvals)
+                (RequestKind::ApproveMined, json!(trigger), Claim::Mined(trigger), approvals)
             }
             Command::Activate { digest, approvals } => {
                 let claim = Claim::Activation { digest: *digest, sequence: avs.read(|state| state.activations) };
-                ("approve-activation", json!(digest), claim, approvals)
+                (RequestKind::ApproveActivation, json!(digest), claim, approvals)
             }
-            Command::ClusterSettings { settings, revision, approvals } => {
-                ("stance", Value::Null, Claim::Settings { revision: *revision, digest: settings.digest() }, approvals)
-            }
+            Command::ClusterSettings { settings, revision, approvals } => (
+                RequestKind::Stance,
+                Value::Null,
+                Claim::Settings { revision: *revision, digest: settings.digest() },
+                approvals,
+            ),
             Command::UpdateQueue { update, approvals } => {
-                ("approve-queue", json!(update), Claim::Queue(update), approvals)
+                (RequestKind::ApproveQueue, json!(update), Claim::Queue(update), approvals)
             }
             Command::EndTask(end) => {
                 let id = (end.task, end.created_at);
-                ("approve-end", json!(id), Claim::Unanswered(id), &mut end.approvals)
+                (RequestKind::ApproveEnd, json!(id), Claim::Unanswered(id), &mut end.approvals)
             }
             Command::ReplaceTask { create, approvals, .. } => {
                 let Some(id) = avs.read(|state| state.contested_task(create.spec.index, &create.trigger)) else {
                     return;
                 };
-                ("approve-replacement", json!(id), Claim::Replaceable(id), approvals)
+                (RequestKind::ApproveReplacement, json!(id), Claim::Replaceable(id), approvals)
             }
             _ => return,
         };
@@ -117,9 +144,9 @@ impl Adversary {
     /// Asks an honest leader to propose a leader-only command. Returns `None` if no request exists for that command.
     pub(super) async fn request_of_leader(&self, avs: &AvsHandle, command: &Command) -> Option<()> {
         let (kind, request) = match command {
-            Command::AddOperator { join, .. } => ("join", json!(join)),
-            Command::RemoveOperator { node, .. } if *node != avs.identity().node => ("remove", json!(node)),
-            Command::Rotate => ("rotate", Value::Null),
+            Command::AddOperator { join, .. } => (RequestKind::Join, json!(join)),
+            Command::RemoveOperator { node, .. } if *node != avs.identity().node => (RequestKind::Remove, json!(node)),
+            Command::Rotate => (RequestKind::Rotate, Value::Null),
             _ => return None,
         };
         ask(avs, avs.read(|state| state.leader), kind, request.to_string().into()).await;
@@ -135,7 +162,7 @@ impl Adversary {
             _ => Request { index, createdBlock: 0, number }.abi_encode().into(),
         };
         let request = json!({ "key": number.to_string(), "payload": payload });
-        ask(avs, avs.read(|state| state.leader), "trigger", request.to_string().into()).await;
+        ask(avs, avs.read(|state| state.leader), RequestKind::CreateTask, request.to_string().into()).await;
     }
 
     /// Sends an aggregator a randomly chosen wrong response, or replays an honest operator's response to some task.
@@ -148,7 +175,7 @@ impl Adversary {
         let replayed = replayed.filter(|_| self.dice.once_in(2));
         let replayed =
             replayed.map(|known| ResponseEnvelope { task: index, assignment_epoch: task.assignment_epoch, ..known });
-        ask(avs, task.aggregator, "response", frame::canonical(&replayed.unwrap_or(own))).await.map(drop)
+        ask(avs, task.aggregator, RequestKind::Response, frame::canonical(&replayed.unwrap_or(own))).await.map(drop)
     }
 
     /// Sends an aggregator the correct response with an unusual ECDSA signature. If the aggregator counted a malleated one, the contract
@@ -159,11 +186,11 @@ impl Adversary {
         let response = Response { question: request.index, task: task.spec.index, value: questions::value(&request) };
         let mut envelope = self.envelope(avs, operator, &task, &response)?;
         envelope.signature = ecdsa::sign_unusually(&operator.keys.bls, envelope.digest, &self.dice)?;
-        ask(avs, task.aggregator, "response", frame::canonical(&envelope)).await.map(drop)
+        ask(avs, task.aggregator, RequestKind::Response, frame::canonical(&envelope)).await.map(drop)
     }
 
     /// Signs a response as an honest operator would.
-    fn envelope(
+    pub(super) fn envelope(
         &self,
         avs: &AvsHandle,
         operator: &Operator,

@@ -7,12 +7,14 @@
 //! - this file: the run. `scripts`: named tactics, for the planted bugs.
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 //! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
+//! - `requests`: a forged body for each kind of request.
 
 pub mod batches;
 mod commands;
 mod ecdsa;
 mod loot;
 mod messages;
+mod requests;
 pub mod scripts;
 
 use std::collections::BTreeMap;
@@ -64,6 +66,8 @@ pub enum Trick {
     FrontRun,
     /// It asks for signatures over genuine and forged batches, and submits what it gets. Only with batches.
     RequestBatch,
+    /// It sends every kind of request to every honest member, forged and as garbage. Only in scripts.
+    ForgeRequests,
     /// As leader, it transfers leadership to its ally. Otherwise it triggers an election.
     KeepPower,
     /// It sends nothing to one honest member.
@@ -334,6 +338,7 @@ impl Adversary {
             Trick::WrongResponse => drop(self.send_response(avs, operator).await),
             Trick::Malleate => drop(self.send_malleated_response(avs, operator).await),
             Trick::RequestBatch => drop(self.request_batch(avs, operator).await),
+            Trick::ForgeRequests => drop(self.forge_requests(avs, operator).await),
             Trick::KeepPower if dice.once_in(4) => {
                 let ally =
                     self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);

@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::{Attack, Forgery};
 use crate::questions::Style;
 
-pub const NAMES: [&str; 18] = [
+pub const NAMES: [&str; 19] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -28,6 +28,7 @@ pub const NAMES: [&str; 18] = [
     "batch-size-inflated",
     "batch-of-a-byzantine-aggregator",
     "source-events-moved",
+    "requests-forged",
 ];
 
 /// Returns the cluster and the attacks of a script.
@@ -72,6 +73,9 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
             (cluster, Tactic { tricks: vec![Trick::RequestBatch], ..follower(&["Certificate", "Intents"]) })
         }
         "source-events-moved" => (Attack { forgery: Forgery::Position, ..sticky }, leader(&["CreateTask"])),
+        "requests-forged" => {
+            (cluster, Tactic { tricks: vec![Trick::ForgeRequests], pace: Duration::from_secs(10), ..follower(&[]) })
+        }
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

@@ -15,22 +15,11 @@ use eigenshift_types::{
     B256, Certificate, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256,
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
+pub use crate::peers::bodies::Ack;
 use crate::rpc::requests::RequestCode;
-
-/// An aggregator's reply to a response that it did not reject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Ack {
-    /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
-    /// it, because they resend a response until its response key is certified.
-    pub boot_id: B256,
-    /// False if the aggregator has not opened the task yet. The aggregator then buffers the response for a minute.
-    pub counted: bool,
-}
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

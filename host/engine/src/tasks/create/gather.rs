@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eigenshift_consensus::Group;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError, ObserveSettings};
-use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec, frame};
+use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::chain::operator_sets::missing_stake;
 use crate::context::{AvsContext, Backoff};
-use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules, SignedObservation};
+use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
 use crate::logic::{Observer, catch_panic};
-use crate::rpc::requests::{self, RequestCode, RequestError};
+use crate::peers::{self, messages};
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::validate::observe::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
@@ -120,7 +120,6 @@ async fn collect(
         .collect()
     });
     let clock = &ctx.env.clock;
-    let body = bytes::Bytes::from(frame::canonical(query));
     let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =
         members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
@@ -132,7 +131,9 @@ async fn collect(
         let given = if is_own {
             observation_service.give(member.0, query).await
         } else {
-            request_observation(&ctx.group, member.0, body.clone()).await
+            // This timeout is only a backstop: `deadline` expires first.
+            let reply = peers::ask_within::<messages::Observe>(&ctx.group, member.0, query, GATHER_TIMEOUT * 2).await;
+            reply.map_err(RequestError::from)
         };
         (member, backoff, given)
     };
@@ -191,16 +192,6 @@ fn format_reasons(reasons: &BTreeMap<NodeId, String>) -> String {
         format!("; {} {}: {why}", if nodes.len() == 1 { "node" } else { "nodes" }, nodes.join(", "))
     };
     groups.iter().take(MAX_REASONS).map(quote).collect()
-}
-
-async fn request_observation(
-    group: &Group,
-    node: NodeId,
-    body: bytes::Bytes,
-) -> Result<SignedObservation, RequestError> {
-    // This timeout is only a backstop: the caller's `GATHER_TIMEOUT` expires first.
-    let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
-    frame::from_canonical(&reply).map_err(|_| RequestCode::Malformed.error("its reply is not a valid observation"))
 }
 
 #[cfg(test)]

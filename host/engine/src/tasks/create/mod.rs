@@ -21,9 +21,8 @@ use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
+use eigenshift_types::{Address, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 
 use crate::chain::operator_sets::{self, TaskOperators};
@@ -32,9 +31,10 @@ use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::context::fees::nobody_can_pay;
 use crate::health::{ChainRead, Health};
-use crate::leader::approvals;
 use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
+use crate::peers::approvals;
+pub use crate::peers::bodies::Triggered;
 use crate::replication::ledger::CommandError;
 use crate::tasks::create::gather::{GatherError, gather};
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
@@ -42,20 +42,6 @@ use crate::tasks::sources::assess::block_time;
 use crate::tasks::submit::batch;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::RecentTriggers;
-
-/// What the leader did about a trigger.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", tag = "outcome")]
-pub enum Triggered {
-    /// The leader created this task.
-    Task { index: TaskIndex },
-    /// The leader sent this transaction, which creates the task on chain. The cluster starts the task once the transaction is confirmed.
-    Planned { tx: B256 },
-    /// The plugin wants no task, for this reason.
-    Ignored { reason: String },
-    /// An earlier trigger with the same id already created a task or transaction.
-    Used,
-}
 
 /// Why a trigger created no task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,18 +7,19 @@ use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
 use eigenshift_ledger::TriggerId;
-use eigenshift_ledger::command::{Cause, Claim, Command, PlanTask};
+use eigenshift_ledger::command::{Cause, Command, PlanTask};
 use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
 
 use crate::context::AvsContext;
 use crate::context::blocks::is_confirmed;
-use crate::leader::approvals::{self, Approvals};
 use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
+use crate::peers::approvals::{self, Approvals};
+use crate::peers::messages;
 use crate::replication::ledger::LedgerClient;
-use crate::rpc::requests::{self, RequestError};
+use crate::rpc::requests::RequestError;
 use crate::tasks::errors::{StepError, SubmitError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event};
 use crate::tasks::sources::slots::needs_no_plan;
@@ -88,8 +89,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
             return Ok(());
         }
         let own_approval = approve_mined(ctx, trigger);
-        let approvals =
-            approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
+        let approvals = approvals::collect::<messages::ApproveMined, _>(ctx, trigger, own_approval).await;
         let job_ctx = Arc::clone(ctx);
         let close_job = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(StepError::Cluster)?);
         // Closing the plan cancels this worker, so update the counter in a separate job.
@@ -248,7 +248,7 @@ pub(crate) async fn approve_mined(ctx: &AvsContext, trigger: &TriggerId) -> Resu
     if !is_confirmed(ctx, block).await.map_err(RequestError::not_now)? {
         return Err(RequestError::not_now("the transaction's block is not confirmed"));
     }
-    Ok(approvals::sign(ctx, Claim::Mined(trigger)))
+    Ok(approvals::grant::<messages::ApproveMined>(ctx, trigger))
 }
 
 #[cfg(test)]

@@ -17,16 +17,13 @@ use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
 use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
-use crate::rpc::requests;
+use crate::peers::{self, messages};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
 use crate::tasks::validate::check::{check_index, task_of_event};
-
-/// Timeout for asking a member whether its plugin rejects a question.
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a question should be closed. None if it should get another attempt. Fails if no reason applies and at least one reason could not be
 /// checked.
@@ -167,15 +164,11 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
         (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
     });
     let settings = settings.ok_or(StepError::NoSettings)?;
-    let body = requests::json(&trigger).unwrap_or_default();
     let rejects = async |node: NodeId| {
         if node == ctx.identity.node {
             return own == Some(Refusal::Invalid);
         }
-        ctx.group
-            .ask(node, requests::REJECTS, body.clone(), POLL_TIMEOUT)
-            .await
-            .is_ok_and(|reply| reply.as_ref() == b"true")
+        peers::ask::<messages::Rejects>(&ctx.group, node, &trigger).await.unwrap_or(false)
     };
     let asking = members.into_iter().map(async |(node, operator)| rejects(node).await.then_some(operator));
     let operators: Vec<_> = join_all(asking).await.into_iter().flatten().collect();

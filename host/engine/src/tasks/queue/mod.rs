@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::Command;
-use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::queue::{
     Intake, MAX_CHANGES, Position, QuestionId, QueueChange, QueueUpdate, Waiting, short_reason,
 };
@@ -33,8 +32,8 @@ use tokio::sync::{Notify, Semaphore};
 use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::leader::approvals;
-use crate::rpc::requests::{self, RequestCode, RequestError};
+use crate::peers::{approvals, messages};
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
 use cursor::CursorProgress;
@@ -149,7 +148,7 @@ impl Queue {
             }
         });
         checks.buffer_unordered(MAX_CONCURRENT_CHECKS).try_collect::<()>().await?;
-        Ok(approvals::sign(ctx, Claim::Queue(update)))
+        Ok(approvals::grant::<messages::ApproveQueue>(ctx, update))
     }
 
     async fn confirms(&self, leader: NodeId, releases: u64, change: &QueueChange) -> Result<bool, StepError> {
@@ -171,9 +170,7 @@ impl Queue {
     async fn propose_changes(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
         let ctx = &self.ctx;
         let update = QueueUpdate { releases, changes };
-        let claim = Claim::Queue(&update);
-        let own_approval = async { Ok::<_, RequestError>(approvals::sign(ctx, claim)) };
-        let approvals = approvals::collect(ctx, claim, requests::APPROVE_QUEUE, &update, own_approval).await?;
+        let approvals = approvals::collect_checked::<messages::ApproveQueue>(ctx, &update).await?;
         ctx.ledger.propose(&Command::UpdateQueue { update, approvals }).await.map(drop).map_err(RequestError::not_now)
     }
 }

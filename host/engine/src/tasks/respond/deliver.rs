@@ -1,23 +1,20 @@
 //! Sends a signed response to the task's aggregator, and resends it until its response key is certified.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use eigenshift_consensus::AskError;
-use eigenshift_types::{NodeSignature, ResponseEnvelope, TaskIndex, frame};
+use eigenshift_types::{NodeSignature, ResponseEnvelope, TaskIndex};
 use tokio::sync::watch;
 
 use crate::context::{AvsContext, Backoff};
 use crate::health::Health;
+use crate::peers::request::DecodeError;
+use crate::peers::{self, PeerError, messages};
 use crate::rpc::http::{HttpClient, PostError};
-use crate::rpc::requests;
 use crate::signing::guard::SignedResponse;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
 use crate::telemetry::answers::Answers;
-
-/// Timeout for delivery over the peer connection. If it expires, the response is sent to the aggregator's public HTTP API instead.
-const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a response was not delivered.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +29,7 @@ enum DeliveryError {
     #[error(transparent)]
     RefusedByListener(PostError),
     #[error(transparent)]
-    InvalidAck(serde_json::Error),
+    InvalidAck(DecodeError),
     #[error("{direct}; its public listener also failed: {public}")]
     Unreachable { direct: AskError, public: PostError },
 }
@@ -109,15 +106,13 @@ impl ResponseSender {
             return self.collector.receive(envelope, own).await.map_err(DeliveryError::Rejected);
         }
         let url = target.url.as_ref().ok_or(DeliveryError::Gone)?;
-        let body = frame::canonical(&envelope).into();
-        let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT_TIMEOUT).await {
-            Ok(ack) => {
-                return serde_json::from_slice(&ack).map_err(DeliveryError::InvalidAck);
-            }
-            Err(AskError::Refused { code, message, .. }) => {
+        let direct = match peers::ask::<messages::Response>(&ctx.group, target.aggregator, &envelope).await {
+            Ok(ack) => return Ok(ack),
+            Err(PeerError::InvalidReply(error)) => return Err(DeliveryError::InvalidAck(error)),
+            Err(PeerError::Ask(AskError::Refused { code, message, .. })) => {
                 return Err(DeliveryError::Refused { code, message });
             }
-            Err(error) => error,
+            Err(PeerError::Ask(error)) => error,
         };
         // Record the failure even if the fallback below succeeds. The fallback is slower, so a member that stays unreachable over its peer
         // connection must not remain an aggregator.

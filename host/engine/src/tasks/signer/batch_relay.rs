@@ -3,28 +3,17 @@
 //! The voter in between is not trusted: the aggregator signs its request, and verifies the signature in the reply. A
 //! node of release 0.3 refuses the request, which only costs the batch that member's signature.
 
-use bytes::Bytes;
-use eigenshift_consensus::Refusal;
 use eigenshift_ledger::State;
-use eigenshift_types::{NodeId, NodeKey, NodePublicKey, NodeSignature, frame};
-use serde::{Deserialize, Serialize};
+use eigenshift_types::{NodeId, NodeKey, NodePublicKey, frame};
 
+use crate::peers::bodies::{BatchEntry, BatchReply, RelayedBatch};
+use crate::peers::{self, messages};
 use crate::replication::ledger::Identity;
-use crate::rpc::requests::{self, RequestCode, RequestError};
-use crate::tasks::signer::batch_signer::{BatchEntry, BatchSigner};
+use crate::rpc::requests::{RequestCode, RequestError};
+use crate::tasks::signer::batch_signer::BatchSigner;
 
 /// Separates these signatures from all others of a node key.
 const DOMAIN: &str = "eigenshift relayed batch v1";
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RelayedBatch {
-    pub aggregator: NodeId,
-    /// The member that is asked to sign.
-    pub to: NodeId,
-    pub entries: Vec<BatchEntry>,
-    /// By the aggregator's node key.
-    pub signature: NodeSignature,
-}
 
 fn message(identity: Identity, to: NodeId, entries: &[BatchEntry]) -> Vec<u8> {
     frame::canonical(&(DOMAIN, identity.cluster, identity.epoch, to, entries))
@@ -50,22 +39,20 @@ pub(crate) fn relays(state: &State, own: NodeId, to: NodeId) -> Vec<NodeId> {
 }
 
 /// Signs a batch that is addressed to this node, and forwards any other.
-pub(crate) async fn serve(signer: &BatchSigner, from: NodeId, batch: RelayedBatch) -> Result<Bytes, Refusal> {
+pub(crate) async fn serve(signer: &BatchSigner, from: NodeId, batch: RelayedBatch) -> Result<BatchReply, RequestError> {
     let ctx = &signer.ctx;
     let own = ctx.identity.node;
     if batch.to == own {
         let key = ctx.ledger.read(|state| state.members.get(&batch.aggregator).map(|member| *member.key()));
         if !key.is_some_and(|key| batch.is_signed_by(ctx.identity, key)) {
-            return Err(RequestCode::Malformed.refusal("the batch's aggregator has not signed the request"));
+            return Err(RequestCode::Malformed.error("the batch's aggregator has not signed the request"));
         }
-        return requests::json(&signer.sign_via(from, batch.aggregator, &batch.entries).await?);
+        return signer.sign_via(from, batch.aggregator, &batch.entries).await;
     }
     if from != batch.aggregator || !ctx.ledger.read(|state| relays(state, from, batch.to).contains(&own)) {
-        return Err(RequestCode::NotNow.refusal("only voters relay, from a learner to an outbound-only member"));
+        return Err(RequestCode::NotNow.error("only voters relay, from a learner to an outbound-only member"));
     }
-    let body = requests::json(&batch)?;
-    let reply = ctx.group.ask(batch.to, requests::RELAY_BATCH, body, signer.timeout()).await;
-    reply.map_err(|error| RequestError::from(error).into())
+    Ok(peers::ask_within::<messages::RelayBatch>(&ctx.group, batch.to, &batch, signer.timeout()).await?)
 }
 
 #[cfg(test)]

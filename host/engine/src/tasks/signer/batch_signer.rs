@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::batch::Statement;
-use eigenshift_ledger::state::{MAX_BATCH_SIZE, TaskId};
+use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::{Address, B256, Bytes, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{Address, B256, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use crate::context::AvsContext;
+use crate::peers::bodies::{BatchEntry, BatchReply};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::{GuardError, GuardedTask};
 use crate::tasks::signer::keys::SigningKeys;
@@ -27,22 +27,6 @@ pub(crate) const MAX_DIGESTS: usize = 256;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// A request that would have to wait longer is refused.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(1);
-
-/// One task of a batch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BatchEntry {
-    pub task: TaskId,
-    /// The digests of its certified responses, as the AVS's logic derives them.
-    pub digests: Vec<B256>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum BatchReply {
-    Signed(Bytes),
-    /// The operator has not signed these tasks' responses, or not yet.
-    Lacks(Vec<TaskIndex>),
-}
 
 /// What the tasks of a batch must have in common, so that the stakes behind the batch's signature are those of each task.
 pub(crate) fn committee(spec: &TaskSpec) -> (B256, Option<u32>, &Quorums) {

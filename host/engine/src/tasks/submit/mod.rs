@@ -22,9 +22,9 @@ use tokio::sync::watch;
 
 use crate::context::blocks::{head_from, is_confirmed};
 use crate::context::{AvsContext, Backoff};
-use crate::leader::approvals;
 use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
+use crate::peers::approvals;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::duties::Progress;

@@ -24,7 +24,7 @@ use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::health::Health;
 use crate::logic::{Callbacks, Schedule, TaskSource, catch_panic};
-use crate::rpc::requests;
+use crate::peers::{self, PeerError, messages};
 use crate::tasks::sources::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::tasks::validate::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
@@ -373,10 +373,9 @@ impl OriginChecker {
         let supplied = if creator == ctx.identity.node {
             self.recent_triggers.trigger(id)
         } else {
-            let body = requests::json(id).unwrap_or_default();
-            match ctx.group.ask(creator, requests::CAUSE, body, ctx.timeouts.request).await {
-                Ok(reply) => serde_json::from_slice(&reply).ok().flatten(),
-                Err(AskError::Refused { .. }) => None,
+            match peers::ask_within::<messages::Cause>(&ctx.group, creator, id, ctx.timeouts.request).await {
+                Ok(trigger) => trigger,
+                Err(PeerError::InvalidReply(_) | PeerError::Ask(AskError::Refused { .. })) => None,
                 Err(error) => return Err(NoResponse::Unconfirmed(format!("the task's trigger is not known: {error}"))),
             }
         };

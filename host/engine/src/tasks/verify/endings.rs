@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
@@ -13,9 +12,9 @@ use eigenshift_types::{NodeId, NodeSignature};
 use tokio::sync::Semaphore;
 
 use crate::context::blocks::is_far_ahead;
-use crate::leader::approvals;
 use crate::logic::{Callbacks, catch_panic};
 use crate::outbox::Outbox;
+use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
@@ -68,7 +67,7 @@ impl EndingApprover {
                 return Err(RequestError::not_now("the task can still get a result"));
             }
         }
-        Ok(approvals::sign(ctx, Claim::Unanswered(id)))
+        Ok(approvals::grant::<messages::ApproveEnd>(ctx, &id))
     }
 
     /// Approves ending a task as answered if this node's own plugin and endpoint find the answer. No timeout replaces that.
@@ -84,7 +83,7 @@ impl EndingApprover {
         if !has_answer || !self.is_certified(&task, logic.as_ref()).await? {
             return Err(RequestError::not_now("this node finds no answer to the task in the contract"));
         }
-        Ok(approvals::sign(ctx, Claim::Answered(id)))
+        Ok(approvals::grant::<messages::ApproveAnswered>(ctx, &id))
     }
 
     /// Approves that another task takes a task's index if a reorg has dropped the task's block, or if the task is forged.
@@ -102,7 +101,7 @@ impl EndingApprover {
                 "task {index} belongs to another event that is still on the chain"
             )));
         }
-        Ok(approvals::sign(ctx, Claim::Replaceable(id)))
+        Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &id))
     }
 
     /// Whether this node derives a task from a canonical event. Fails if it cannot tell yet.

@@ -12,10 +12,11 @@ use eigenshift_types::{B256, Bitmap, Bytes, NodeId, TaskIndex, TaskSpec};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::plan::tasks_to_drop;
-use crate::rpc::requests;
+use crate::peers::bodies::{BatchEntry, BatchReply, RelayedBatch};
+use crate::peers::{self, messages};
 use crate::tasks::errors::StepError;
-use crate::tasks::signer::batch_relay::{RelayedBatch, relays};
-use crate::tasks::signer::batch_signer::{BatchEntry, BatchReply, BatchSigner};
+use crate::tasks::signer::batch_relay::relays;
+use crate::tasks::signer::batch_signer::BatchSigner;
 
 /// How long to wait for further BLS signatures once the thresholds are met. Each non-signer costs gas.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
@@ -116,22 +117,23 @@ impl<'a> Round<'a> {
             return self.vote(reply, position, entries, digest).await;
         }
         let mut routes = ctx.ledger.read(|state| relays(state, ctx.identity.node, node));
-        let (kind, body, timeout) = if routes.is_empty() {
+        let relayed = if routes.is_empty() {
             routes.push(node);
-            (requests::SIGN_BATCH, requests::json(&entries), self.signer.timeout())
+            None
         } else {
             // Spread the load over the voters, and leave time for another one if the first is silent.
             let first = position % routes.len();
             routes.rotate_left(first);
-            let batch = RelayedBatch::new(ctx.identity, ctx.ledger.key(), node, entries);
-            (requests::RELAY_BATCH, requests::json(&batch), self.signer.timeout() / 2)
+            Some(RelayedBatch::new(ctx.identity, ctx.ledger.key(), node, entries))
         };
-        let body = body.unwrap_or_default();
+        let timeout = self.signer.timeout();
         let mut vote = Vote::Missing;
         for route in routes {
-            let reply = ctx.group.ask(route, kind, body.clone(), timeout).await;
-            let reply = reply.ok().and_then(|reply| serde_json::from_slice(&reply).ok());
-            match self.vote(reply, position, entries, digest).await {
+            let reply = match &relayed {
+                None => peers::ask_within::<messages::SignBatch>(&ctx.group, route, &entries.to_vec(), timeout).await,
+                Some(batch) => peers::ask_within::<messages::RelayBatch>(&ctx.group, route, batch, timeout / 2).await,
+            };
+            match self.vote(reply.ok(), position, entries, digest).await {
                 Vote::Missing => {}
                 // A relay can forge this reply, so ask a second one.
                 lacks @ Vote::Lacks(_) if matches!(vote, Vote::Missing) => vote = lacks,

@@ -4,11 +4,9 @@
 //! that swapping them changes the bytes. Every body is also decoded, and must encode to the same bytes again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
-use async_trait::async_trait;
 use eigenshift_bls::Curve;
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, RotationSettings, TrialSettings};
@@ -17,25 +15,19 @@ use eigenshift_ledger::{Settings, TriggerId};
 use eigenshift_types::logic::{CallError, Trigger};
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, ClusterId, Epoch, EventLog, Join, NodeId, NodePublicKey, NodeSignature, Quorums,
-    Registry, ResponseEnvelope, ResponseKey, Service, SignedJoin, StakeRegistry, TableRegistry, TaskIndex, frame,
+    Registry, ResponseEnvelope, ResponseKey, Service, SignedJoin, StakeRegistry, TableRegistry, TaskIndex,
 };
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use crate::applications::intake::Admission;
 use crate::avs::join::{JoinError, Joined, MemberRecord};
-use crate::avs::leader_requests::TaskRequest;
 use crate::avs::statement::ProvenJoin;
-use crate::bundles::fetch::{self, PartRequest};
-use crate::logic::Callbacks;
 use crate::logic::observed::{ObservationRequest, SignedObservation};
-use crate::logic::versions::{Asks, BundleStore, LoadFailure, ShadowLogic};
-use crate::rpc::requests::{self, RequestCode};
+use crate::peers::bodies::{Admission, BatchEntry, BatchReply, Part, PartRequest, RelayedBatch, TaskRequest};
+use crate::peers::messages;
+use crate::peers::request::{Canonical, Encoding, Request};
+use crate::rpc::requests::RequestCode;
 use crate::settings::{Proposal, SettingsApproval};
 use crate::tasks::aggregate::collect::{Ack, Rejection};
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::tasks::signer::batch_relay::RelayedBatch;
-use crate::tasks::signer::batch_signer::{BatchEntry, BatchReply};
 use crate::telemetry::answers::{Answer, SignedAnswer};
 
 /// Declares the request that the consensus crate serves itself. Its constants are private to that crate.
@@ -88,32 +80,21 @@ impl Lines {
         }
     }
 
-    fn exchange(&mut self, kind: &str, bodies: &[String], replies: &[String]) {
+    fn exchange<R: Request>(&mut self, bodies: &[R::Body], replies: &[R::Reply]) {
         for body in bodies {
-            self.push(kind, "request", body);
+            self.push(R::KIND.name(), "request", &encoded::<R::Body, R::BodyEncoding>(body));
         }
         for reply in replies {
-            self.push(kind, "reply", reply);
+            self.push(R::KIND.name(), "reply", &encoded::<R::Reply, R::ReplyEncoding>(reply));
         }
     }
 }
 
-fn json<T: Serialize + DeserializeOwned>(values: &[T]) -> Vec<String> {
-    let bodies = values.iter().map(|value| {
-        let body = requests::json(value).unwrap();
-        assert_eq!(requests::json(&requests::read::<T>(&body).unwrap()).unwrap(), body);
-        String::from_utf8(body.to_vec()).unwrap()
-    });
-    bodies.collect()
-}
-
-fn canonical<T: Serialize + DeserializeOwned>(values: &[T]) -> Vec<String> {
-    let bodies = values.iter().map(|value| {
-        let body = frame::canonical(value);
-        assert_eq!(frame::canonical(&frame::from_canonical::<T>(&body).unwrap()), body);
-        binary(&body)
-    });
-    bodies.collect()
+fn encoded<T, E: Encoding<T>>(value: &T) -> String {
+    let body = E::encode(value);
+    assert_eq!(E::encode(&E::decode(&body).unwrap()), body);
+    let is_json = serde_json::from_slice::<serde_json::Value>(&body).is_ok();
+    if is_json { String::from_utf8(body.to_vec()).unwrap() } else { binary(&body) }
 }
 
 fn binary(body: &[u8]) -> String {
@@ -137,25 +118,25 @@ fn trigger_ids() -> [TriggerId; 3] {
 }
 
 fn creation(lines: &mut Lines) {
-    let request = json(&[TaskRequest { key: "order-1".to_owned(), payload: data("payload") }]);
+    let request = [TaskRequest { key: "order-1".to_owned(), payload: data("payload") }];
     let outcomes = [
         Triggered::Task { index: TASK },
         Triggered::Planned { tx: TX },
         Triggered::Ignored { reason: reason() },
         Triggered::Used,
     ];
-    lines.exchange(requests::CREATE_TASK, &request, &json(&outcomes));
+    lines.exchange::<messages::CreateTask>(&request, &outcomes);
     let mut admissions = Vec::from(outcomes.map(Admission::Admitted));
     admissions.extend([
         Admission::NotAllowed,
         Admission::NoSpareCapacity,
         Admission::OverRate { per_minute: 60, seconds: 5 },
     ]);
-    lines.exchange(requests::APPLICATION_TASK, &request, &json(&admissions));
+    lines.exchange::<messages::ApplicationTask>(&request, &admissions);
 
-    let ids = json(&trigger_ids());
-    lines.exchange(requests::APPROVE_MINED, &ids, &json(&[SIGNATURE]));
-    lines.exchange(requests::REJECTS, &ids, &json(&[true, false]));
+    let ids = trigger_ids();
+    lines.exchange::<messages::ApproveMined>(&ids, &[SIGNATURE]);
+    lines.exchange::<messages::Rejects>(&ids, &[true, false]);
     let event = EventLog {
         address: Address::repeat_byte(1),
         topics: vec![DIGEST],
@@ -170,7 +151,7 @@ fn creation(lines: &mut Lines) {
         Some(Trigger::Event(event)),
         Some(Trigger::Request(data("payload"))),
     ];
-    lines.exchange(requests::CAUSE, &ids, &json(&causes));
+    lines.exchange::<messages::Cause>(&ids, &causes);
 
     let asked = trigger_ids().map(|trigger| ObservationRequest {
         trigger,
@@ -180,7 +161,7 @@ fn creation(lines: &mut Lines) {
         bundle: DIGEST,
     });
     let observation = SignedObservation { at: TIME_MS, value: data("1.08"), signature: SIGNATURE };
-    lines.exchange(requests::OBSERVE, &canonical(&asked), &canonical(&[observation]));
+    lines.exchange::<messages::Observe>(&asked, &[observation]);
 }
 
 fn responses(lines: &mut Lines) {
@@ -199,7 +180,7 @@ fn responses(lines: &mut Lines) {
         envelope_signature: SIGNATURE,
     };
     let acks = [true, false].map(|counted| Ack { boot_id: DIGEST, counted });
-    lines.exchange(requests::RESPONSE, &canonical(&[envelope]), &json(&acks));
+    lines.exchange::<messages::Response>(&[envelope], &acks);
 
     let signed = SignedAnswer { key, digest: DIGEST, payload: data("1.08"), size: 4 };
     let records = [
@@ -208,7 +189,7 @@ fn responses(lines: &mut Lines) {
         Answer::Missing { why: reason() },
         Answer::Unknown { why: reason() },
     ];
-    lines.exchange(requests::ANSWER, &json(&[TASK]), &json(&records));
+    lines.exchange::<messages::ResponseRecord>(&[TASK], &records);
 
     let batch = vec![
         BatchEntry { task: TASK_ID, digests: vec![DIGEST] },
@@ -216,18 +197,18 @@ fn responses(lines: &mut Lines) {
     ];
     let replies = [BatchReply::Signed(data("signed")), BatchReply::Lacks(vec![TASK, 8])];
     let relayed = RelayedBatch { aggregator: NodeId(11), to: NodeId(12), entries: batch.clone(), signature: SIGNATURE };
-    lines.exchange(requests::RELAY_BATCH, &json(&[relayed]), &json(&replies));
-    lines.exchange(requests::SIGN_BATCH, &json(&[batch]), &json(&replies));
+    lines.exchange::<messages::RelayBatch>(&[relayed], &replies);
+    lines.exchange::<messages::SignBatch>(&[batch], &replies);
 
-    for kind in [requests::APPROVE_END, requests::APPROVE_ANSWERED, requests::APPROVE_REPLACEMENT] {
-        lines.exchange(kind, &json(&[TASK_ID]), &json(&[SIGNATURE]));
-    }
+    lines.exchange::<messages::ApproveEnd>(&[TASK_ID], &[SIGNATURE]);
+    lines.exchange::<messages::ApproveAnswered>(&[TASK_ID], &[SIGNATURE]);
+    lines.exchange::<messages::ApproveReplacement>(&[TASK_ID], &[SIGNATURE]);
 }
 
 fn questions(lines: &mut Lines) {
     let position = Position { block: BLOCK.number, log_index: 2 };
     let id = QuestionId { position, block_hash: BLOCK.hash, tx: TX };
-    lines.exchange(requests::RETRY, &json(&[None, Some(id)]), &json(&[5_usize]));
+    lines.exchange::<messages::Retry>(&[None, Some(id)], &[5_usize]);
 
     let changes = vec![QueueChange::Defer { id, time: TIME_SECONDS, reason: reason() }, QueueChange::Advance(position)];
     let mut updates = vec![QueueUpdate { releases: 9, changes }];
@@ -236,7 +217,7 @@ fn questions(lines: &mut Lines) {
     {
         updates.push(QueueUpdate { releases: 9, changes: vec![QueueChange::Close { id, why }] });
     }
-    lines.exchange(requests::APPROVE_QUEUE, &json(&updates), &json(&[SIGNATURE]));
+    lines.exchange::<messages::ApproveQueue>(&updates, &[SIGNATURE]);
 }
 
 fn signed_join() -> SignedJoin {
@@ -259,94 +240,48 @@ fn signed_join() -> SignedJoin {
 }
 
 fn membership(lines: &mut Lines) {
-    let join = json(&[signed_join()]);
-    let proven = json(&[ProvenJoin {
+    let join = [signed_join()];
+    let proven = [ProvenJoin {
         statement: signed_join(),
         challenge: B256::repeat_byte(0x13),
         block: BLOCK,
         attempt: B256::repeat_byte(0x14),
         proof: SIGNATURE,
-    }]);
-    let joined = json(&[Joined { node: NODE, members: vec![MemberRecord { node: NodeId(2), join: signed_join() }] }]);
-    let approval = json(&[SIGNATURE]);
-    lines.exchange(requests::JOIN, &join, &joined);
-    lines.exchange(requests::APPROVE_JOIN, &join, &approval);
-    lines.exchange(requests::JOIN_STATEMENT, &proven, &joined);
-    lines.exchange(requests::APPROVE_STATEMENT, &proven, &approval);
-    lines.exchange(requests::REMOVE, &json(&[NODE]), &json(&[()]));
-    lines.exchange(requests::APPROVE_REMOVAL, &json(&[NODE]), &approval);
-    lines.exchange(requests::ROTATE, &json(&[()]), &json(&[()]));
+    }];
+    let joined = [Joined { node: NODE, members: vec![MemberRecord { node: NodeId(2), join: signed_join() }] }];
+    let approval = [SIGNATURE];
+    lines.exchange::<messages::Join>(&join, &joined);
+    lines.exchange::<messages::ApproveJoin>(&join, &approval);
+    lines.exchange::<messages::JoinStatement>(&proven, &joined);
+    lines.exchange::<messages::ApproveStatement>(&proven, &approval);
+    lines.exchange::<messages::Remove>(&[NODE], &[()]);
+    lines.exchange::<messages::ApproveRemoval>(&[NODE], &approval);
+    lines.exchange::<messages::Rotate>(&[()], &[()]);
 }
 
 fn health(lines: &mut Lines) {
-    let empty = [binary(b"")];
-    lines.exchange(requests::APPLIED, &empty, &json(&[412_u64]));
-    lines.exchange(requests::DISK, &empty, &json(&[12_u64]));
-    lines.exchange(requests::HEAD, &empty, &json(&[BLOCK.number]));
-    lines.exchange(requests::TIME, &empty, &json(&[TIME_MS]));
+    let empty = [()];
+    lines.exchange::<messages::Applied>(&empty, &[412_u64]);
+    lines.exchange::<messages::Disk>(&empty, &[12_u64]);
+    lines.exchange::<messages::Head>(&empty, &[BLOCK.number]);
+    lines.exchange::<messages::Time>(&empty, &[TIME_MS]);
 
     // Release 0.3 compares most of these replies byte by byte, so even added whitespace would break it.
-    let verdicts = json(&[true, false]);
-    lines.exchange(requests::REACHES, &json(&[NODE]), &verdicts);
-    lines.exchange(requests::OPPOSES, &json(&[NODE]), &verdicts);
-    lines.exchange(requests::READS_SOURCE, &json(&[(CHAIN_ID, TIME_SECONDS)]), &verdicts);
+    let verdicts = [true, false];
+    lines.exchange::<messages::Reaches>(&[NODE], &verdicts);
+    lines.exchange::<messages::Opposes>(&[NODE], &verdicts);
+    lines.exchange::<messages::ReadsSource>(&[(CHAIN_ID, TIME_SECONDS)], &verdicts);
     let constants = string_constants(CONSENSUS_SOURCE);
-    lines.exchange(&constants["REACHES_VOTERS"], &empty, &[constants["YES"].clone(), constants["NO"].clone()]);
+    let kind = &constants["REACHES_VOTERS"];
+    lines.push(kind, "request", &binary(b""));
+    lines.push(kind, "reply", &constants["YES"]);
+    lines.push(kind, "reply", &constants["NO"]);
 }
 
 fn bundles(lines: &mut Lines) {
-    lines.exchange(requests::APPROVE_ACTIVATION, &json(&[DIGEST]), &json(&[SIGNATURE]));
-    // This reply has no type, so the handler produces it.
-    let request = json(&[PartRequest { digest: DIGEST, offset: 1 << 20 }]);
-    let store: &dyn BundleStore = &LastPart;
-    let reply = futures::executor::block_on(fetch::serve(Some(store), request[0].as_bytes())).unwrap();
-    lines.exchange(requests::BUNDLE_PART, &request, &[binary(&reply)]);
-}
-
-/// A store whose bundles end four bytes after the requested offset.
-struct LastPart;
-
-#[async_trait]
-impl BundleStore for LastPart {
-    async fn has(&self, _digest: B256) -> bool {
-        true
-    }
-
-    async fn part(&self, _digest: B256, offset: u64) -> Option<(u64, Bytes)> {
-        Some((offset + 4, data("part")))
-    }
-
-    async fn keep(&self, _digest: B256, _bytes: Bytes) -> Result<(), LoadFailure> {
-        Ok(())
-    }
-
-    async fn review(&self, _digest: B256, _before: B256) -> Result<Option<Asks>, LoadFailure> {
-        Ok(None)
-    }
-
-    async fn load(&self, _digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
-        Err(LoadFailure::Refused(reason()))
-    }
-
-    async fn load_shadow(&self, _digest: B256, _is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
-        Err(LoadFailure::Refused(reason()))
-    }
-
-    fn is_approved(&self, _digest: B256) -> bool {
-        true
-    }
-
-    async fn approve(&self, _digest: B256) -> Result<(), LoadFailure> {
-        Ok(())
-    }
-
-    async fn kept(&self) -> Result<Vec<B256>, LoadFailure> {
-        Ok(Vec::new())
-    }
-
-    async fn remove(&self, _digest: B256) -> Result<(), LoadFailure> {
-        Ok(())
-    }
+    lines.exchange::<messages::ApproveActivation>(&[DIGEST], &[SIGNATURE]);
+    let part = Part { length: (1 << 20) + 4, bytes: data("part") };
+    lines.exchange::<messages::BundlePart>(&[PartRequest { digest: DIGEST, offset: 1 << 20 }], &[part]);
 }
 
 fn settings(registry: Registry, policy: Policy, mode: Mode, order: Order) -> Settings {
@@ -406,14 +341,13 @@ fn settings_approvals(lines: &mut Lines) {
         let deadline_ms = (variant.rotation.mode == Mode::Assignment).then_some(60_000);
         approvals.push(approval(Some(Proposal { revision: 11, settings: variant, deadline_ms })));
     }
-    let bodies = json(&approvals);
-    lines.exchange(requests::SETTINGS_APPROVAL, &bodies, &bodies);
+    let bodies: Vec<_> = approvals.into_iter().map(Some).collect();
+    lines.exchange::<messages::Stance>(&bodies, &bodies);
 }
 
 fn refusals(lines: &mut Lines) {
-    for body in canonical(&[RequestCode::UnknownRequest.refusal("a-later-kind")]) {
-        lines.push("refusal", "body", &body);
-    }
+    let refusal = RequestCode::UnknownRequest.refusal("a-later-kind");
+    lines.push("refusal", "body", &encoded::<_, Canonical>(&refusal));
     for error in RequestCode::ALL {
         lines.push("refusal", "general", error.code());
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::samples;
+use crate::peers::messages::RequestKind;
 
 const HEADER: &str = "\
 # The requests between members in release 0.3. This file never changes.
@@ -42,9 +43,8 @@ fn requests_and_replies_of_release_0_3_are_read_and_written_unchanged() {
 
 #[test]
 fn every_request_kind_has_a_sample_request_and_reply() {
-    let declared = samples::string_constants("host/engine/src/rpc/requests.rs");
     let of_consensus = samples::string_constants(samples::CONSENSUS_SOURCE);
-    let mut expected: BTreeSet<&str> = declared.values().map(String::as_str).collect();
+    let mut expected: BTreeSet<&str> = RequestKind::ALL.iter().map(|kind| kind.name()).collect();
     expected.insert(of_consensus["REACHES_VOTERS"].as_str());
     let text = samples::text();
     for part in ["request", "reply"] {

@@ -1,0 +1,142 @@
+//! The bodies of requests and replies that no lower layer defines. Their serialized forms are frozen.
+
+use std::ops::RangeInclusive;
+
+use eigenshift_ledger::Settings;
+use eigenshift_ledger::state::TaskId;
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TaskRequest {
+    pub key: String,
+    pub payload: Bytes,
+}
+
+/// What the leader did about a trigger.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "outcome")]
+pub enum Triggered {
+    /// The leader created this task.
+    Task { index: TaskIndex },
+    /// The leader sent this transaction, which creates the task on chain. The cluster starts the task once the transaction is confirmed.
+    Planned { tx: B256 },
+    /// The plugin wants no task, for this reason.
+    Ignored { reason: String },
+    /// An earlier trigger with the same id already created a task or transaction.
+    Used,
+}
+
+/// The leader's reply to a request.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Admission {
+    Admitted(Triggered),
+    NotAllowed,
+    NoSpareCapacity,
+    OverRate { per_minute: u32, seconds: u64 },
+}
+
+/// An aggregator's reply to a response that it did not reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ack {
+    /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
+    /// it, because they resend a response until its response key is certified.
+    pub boot_id: B256,
+    /// False if the aggregator has not opened the task yet. The aggregator then buffers the response for a minute.
+    pub counted: bool,
+}
+
+/// One task of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BatchEntry {
+    pub task: TaskId,
+    /// The digests of its certified responses, as the AVS's logic derives them.
+    pub digests: Vec<B256>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum BatchReply {
+    Signed(Bytes),
+    /// The operator has not signed these tasks' responses, or not yet.
+    Lacks(Vec<TaskIndex>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RelayedBatch {
+    pub aggregator: NodeId,
+    /// The member that is asked to sign.
+    pub to: NodeId,
+    pub entries: Vec<BatchEntry>,
+    /// By the aggregator's node key.
+    pub signature: NodeSignature,
+}
+
+/// A member, and the message that its operator signed to join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberRecord {
+    pub node: NodeId,
+    pub join: SignedJoin,
+}
+
+/// The cluster's reply to a successful join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Joined {
+    /// The new member's node id.
+    pub node: NodeId,
+    /// All members, including the new one. The new member checks each operator's signature before it trusts a node key.
+    pub members: Vec<MemberRecord>,
+}
+
+/// An operator's join authorization, and its node's proof that it wants to join now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProvenJoin {
+    pub statement: SignedJoin,
+    /// Issued by the member that receives the request.
+    pub challenge: B256,
+    /// The newest block that the node knows.
+    pub block: BlockRef,
+    /// A random id of this join attempt. The joining node keeps it only in memory, and only until it receives a reply, so a node that still
+    /// knows this id cannot have voted yet.
+    pub attempt: B256,
+    /// The node key's signature over all other fields.
+    pub proof: NodeSignature,
+}
+
+/// The settings that a cluster should have next.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// One more than the number of changes so far.
+    pub revision: u64,
+    pub settings: Settings,
+    /// How long a question (a contract event that becomes a task) is retried; 0 means a single attempt. None keeps the current deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+}
+
+/// A member's release, and the settings proposal that it approves, if any.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsApproval {
+    pub release: String,
+    /// The ledger versions that the release supports.
+    pub ledger: RangeInclusive<u32>,
+    pub approves: Option<Proposal>,
+    /// Signature over [`eigenshift_ledger::command::Claim::Settings`]. None during the cooldown after a change.
+    pub signature: Option<NodeSignature>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PartRequest {
+    pub digest: B256,
+    pub offset: u64,
+}
+
+pub(crate) struct Part {
+    /// The length of the whole bundle.
+    pub length: u64,
+    pub bytes: Bytes,
+}
