@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Settings;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
+use crate::rules::Rules;
 use crate::settings::LEDGER_VERSION;
 use crate::state::{State, TaskId, TriggerId};
 
@@ -206,7 +207,7 @@ impl Command {
     /// Returns the command that the cluster's ledger version uses to end a task. The command has no approvals yet.
     #[must_use]
     pub fn ending(state: &State, (task, created_at): TaskId, outcome: Outcome, at: Option<BlockRef>) -> Self {
-        if state.version() >= 4 {
+        if state.rules().endings_need_approval() {
             Self::EndTask(Box::new(EndTask { task, created_at, outcome, at, approvals: Vec::new() }))
         } else {
             Self::Close { task, outcome, at }
@@ -338,7 +339,7 @@ impl HealthIssue {
     /// variants.
     #[must_use]
     pub const fn on_version(self, version: u32) -> Self {
-        if version >= 4 {
+        if Rules::of(version).has_detailed_health_issues() {
             return self;
         }
         match self {
@@ -362,8 +363,10 @@ impl HealthIssue {
     #[must_use]
     pub const fn describe(self, version: u32) -> &'static str {
         match self {
-            Self::ChainBehind if version < 4 => "its chain endpoint lacks the newest blocks, or its clock is wrong",
-            Self::NoFunds if version < 4 => {
+            Self::ChainBehind if !Rules::of(version).has_detailed_health_issues() => {
+                "its chain endpoint lacks the newest blocks, or its clock is wrong"
+            }
+            Self::NoFunds if !Rules::of(version).has_detailed_health_issues() => {
                 "its account cannot pay for transactions, or its configuration, signer or chain endpoint refuses them"
             }
             Self::Stopping => "its operator is stopping it",

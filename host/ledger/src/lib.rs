@@ -4,7 +4,7 @@
 //! `eigenshift-engine` reads the state and performs the outstanding work.
 //!
 //! # Layout
-//! - [`settings`]: the cluster settings.
+//! - [`settings`]: the cluster settings. [`rules`]: what each ledger version changes.
 //! - [`command`]: all commands, and the signed form in which they are stored in the Raft log.
 //! - [`state`]: the state and its parts; [`rotation`]: which operator leads or aggregates next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
@@ -27,7 +27,7 @@
 //! # Versions
 //! The settings select the version of the rules ([`settings::LEDGER_VERSIONS`]). Nodes of different releases apply the same log, and old
 //! logs are replayed. A change must therefore preserve the behaviour of earlier versions, byte for byte:
-//! - Gate a changed rule on the version: `if settings.ledger_version >= 3`. The same applies to the validation of [`settings`],
+//! - Give a changed rule a name in [`Rules`], and ask for that name. The same applies to the validation of [`settings`],
 //!   certificates and signatures.
 //! - Give a new field of the state, a task or a member `#[serde(default, skip_serializing_if = "...")]`, and leave it at its default in
 //!   lower versions.
@@ -50,6 +50,7 @@ pub mod machine;
 pub mod queue;
 pub mod reply;
 pub mod rotation;
+pub mod rules;
 pub mod settings;
 pub mod state;
 pub mod window;
@@ -57,5 +58,6 @@ pub mod window;
 pub use command::{Command, SignedCommand};
 pub use machine::{Halt, LedgerEntry, Machine, Payload, RestoreError};
 pub use reply::{Accepted, Refusal, Reply};
+pub use rules::{Rules, majority};
 pub use settings::Settings;
 pub use state::{Member, Phase, State, Task, TriggerId};

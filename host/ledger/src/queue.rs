@@ -291,7 +291,7 @@ impl State {
     /// Whether a trigger is already consumed, so that it cannot create another task. `block` is the number of its task's reference block.
     #[must_use]
     pub fn is_used_at(&self, trigger: &TriggerId, block: u64) -> bool {
-        match QuestionId::of_trigger(trigger, block).filter(|_| self.version() >= 4) {
+        match QuestionId::of_trigger(trigger, block).filter(|_| self.rules().has_question_queue()) {
             Some(id) => self.intake(&id) == Intake::Taken,
             None => self.is_used(trigger),
         }

@@ -8,6 +8,8 @@ use eigenshift_bls::{Curve, Scheme};
 use eigenshift_types::{Quorums, Registry, RegistryKind};
 use serde::{Deserialize, Serialize};
 
+use crate::rules::Rules;
+
 /// When the rotation moves on to the next operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -151,7 +153,8 @@ pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;
 pub const FUEL_SCHEDULE: &str = "wasmtime-48";
 
 impl Settings {
-    /// Returns the defaults: one quorum (number 0) with a threshold of 67 percent, and BN254 keys.
+    /// Returns the defaults: one quorum (number 0) with a threshold of 67 percent, and BN254 keys. Leadership
+    /// rotates, and one task is open at a time. Most clusters want [`Settings::recommended`].
     #[must_use]
     pub fn new(registry: impl Into<Registry>) -> Self {
         Self {
@@ -177,6 +180,21 @@ impl Settings {
             fuel_schedule: FUEL_SCHEDULE.to_owned(),
             registry: registry.into(),
         }
+    }
+
+    /// Returns the defaults of the `eigenshift` program: those of [`Settings::new`], except that the aggregator rotates
+    /// instead of the leader, and 256 tasks may be open.
+    #[must_use]
+    pub fn recommended(registry: impl Into<Registry>) -> Self {
+        let mut settings = Self::new(registry);
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 256;
+        settings
+    }
+
+    #[must_use]
+    pub const fn rules(&self) -> Rules {
+        Rules::of(self.ledger_version)
     }
 
     /// Returns the signature scheme of the operators' keys.
@@ -221,7 +239,7 @@ impl Settings {
                 self.registry.kind() == RegistryKind::OperatorRegistry || self.curve == Curve::Bn254,
                 "EigenLayer's contracts have keys over bn254 only",
             ),
-            (self.since() <= self.ledger_version, "ECDSA registries need ledger-version 4"),
+            (self.rules().includes(self.since()), "ECDSA registries need ledger-version 4"),
             (
                 self.registry.kind() != RegistryKind::EcdsaStakeRegistry || self.quorums.numbers == [0],
                 "an ECDSA stake registry has only the quorum 0",

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{ComplaintKind, HealthIssue, Intent, PlanTask, Publication};
 use crate::queue::Queue;
 use crate::rotation::Rotation;
+use crate::rules::{Rules, majority};
 use crate::settings::{LEDGER_VERSION, Settings};
 use crate::window::Window;
 
@@ -400,6 +401,11 @@ impl State {
         self.settings.as_ref().map_or(LEDGER_VERSION, |settings| settings.ledger_version)
     }
 
+    #[must_use]
+    pub fn rules(&self) -> Rules {
+        Rules::of(self.version())
+    }
+
     /// The unsettled task with this id.
     #[must_use]
     pub fn unsettled_task(&self, id: TaskId) -> Option<&Task> {
@@ -410,7 +416,7 @@ impl State {
     #[must_use]
     pub fn is_majority<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
         let voters: BTreeSet<&NodeId> = nodes.into_iter().filter(|node| self.voters.contains(node)).collect();
-        voters.len() * 2 > self.voters.len()
+        voters.len() >= majority(self.voters.len())
     }
 
     /// The next healthy voter after the leader, wrapping around.
@@ -450,7 +456,8 @@ impl State {
     /// aggregates. Always false before version 4.
     #[must_use]
     pub fn is_outbound_only(&self, node: NodeId) -> bool {
-        self.version() >= 4 && self.members.get(&node).is_some_and(|member| member.join.join.is_outbound_only())
+        self.rules().allows_outbound_only()
+            && self.members.get(&node).is_some_and(|member| member.join.join.is_outbound_only())
     }
 
     /// Whether a voter other than `node` accepts inbound connections.
@@ -467,7 +474,8 @@ impl State {
     pub fn is_healthy(&self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
         let against = member.obstacles.keys().filter(|by| self.voters.contains(by)).count();
-        let has_no_issue = !member.down && !member.obstacles.contains_key(&node) && against * 2 <= self.voters.len();
+        let has_no_issue =
+            !member.down && !member.obstacles.contains_key(&node) && against < majority(self.voters.len());
         has_no_issue && !self.is_outbound_only(node)
     }
 

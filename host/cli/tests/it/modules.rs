@@ -22,9 +22,31 @@ fn top_level_modules_do_not_depend_on_each_other_in_a_circle() {
     }
 }
 
-/// Reads which top-level modules the files of each top-level module use. `lib.rs` does not count, because it may use
-/// all of them.
-fn read(src: &Path) -> Uses {
+#[test]
+fn ledger_versions_are_compared_only_in_the_rules() {
+    let compares = |line: &&str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let is_version = |word: &str| {
+            let name = word.trim_end_matches([')', '(', ',', ';']);
+            name.ends_with("version") || name.contains("LEDGER_VERSION")
+        };
+        words.windows(3).any(|words| match words[1] {
+            "<" | "<=" | ">" | ">=" => is_version(words[0]) || is_version(words[2]),
+            "==" | "!=" => is_version(words[0]) && words[2].starts_with(|first: char| first.is_ascii_digit()),
+            _ => false,
+        })
+    };
+    for name in ["ledger", "engine", "api", "node", "service", "cli"] {
+        for (module, code) in sources(&root().join("host").join(name).join("src")) {
+            let found = code.lines().find(compares);
+            let is_owner = name == "ledger" && module == "rules";
+            assert_eq!(found.is_some(), is_owner, "host/{name}, {module}: name the rule in `Rules`: {found:?}");
+        }
+    }
+}
+
+/// The production code of each top-level module.
+fn sources(src: &Path) -> BTreeMap<String, String> {
     let mut sources = BTreeMap::<String, String>::new();
     let mut folders = vec![src.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -40,6 +62,13 @@ fn read(src: &Path) -> Uses {
             }
         }
     }
+    sources
+}
+
+/// Reads which top-level modules the files of each top-level module use. `lib.rs` does not count, because it may use
+/// all of them.
+fn read(src: &Path) -> Uses {
+    let mut sources = sources(src);
     // `crate::Name` means the module that `lib.rs` takes the name from.
     let mut homes: BTreeMap<String, String> = sources.keys().map(|module| (module.clone(), module.clone())).collect();
     let lib = sources.remove("lib").unwrap();

@@ -276,7 +276,7 @@ impl Joins {
         // Task responses are sent to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
         let version = self.ctx.ledger.read(State::version);
-        if join.is_outbound_only() && version < 4 {
+        if join.is_outbound_only() && !self.ctx.rules().allows_outbound_only() {
             return Err(JoinError::OutboundOnlyTooEarly(version));
         }
         let lookup = self.lookups.allow(&self.ctx, join.operator).await.ok_or(JoinError::Busy)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::Command;
+use eigenshift_ledger::Rules;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_types::{Bytes, NodeId, SignedJoin, TaskIndex};
 use futures::future::join_all;
@@ -135,7 +136,7 @@ impl AvsHandle {
     /// the highest ledger version that the joining node supports.
     pub fn check_newcomer(&self, newest: u32) -> Result<(), JoinError> {
         let version = self.ctx.setting(|settings| settings.ledger_version);
-        if newest < version { Err(JoinError::TooOld(version)) } else { Ok(()) }
+        if Rules::of(newest).includes(version) { Ok(()) } else { Err(JoinError::TooOld(version)) }
     }
 
     /// Adds an operator to the cluster. This node verifies the operator's message; the leader verifies it again and commits it.

@@ -30,7 +30,7 @@ fn find_waiting(state: &State, name: QuestionName) -> Result<QuestionId, Request
         QuestionName::Task(index) => waiting.task == Some(index),
         QuestionName::Event(block, log_index) => (id.position.block, id.position.log_index) == (block, log_index),
     });
-    let why = if state.version() < 4 {
+    let why = if !state.rules().has_question_queue() {
         "questions wait only on ledger version 4: run `eigenshift cluster upgrade`"
     } else {
         "no such question is waiting; `eigenshift task questions` lists those that are. A closed question is never retried"

@@ -69,7 +69,7 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
         } else if task.is_unsettled() {
             queue.cursor = queue.cursor.min(Some(id.position));
             queue.marks.remove(&id.mark());
-        } else if state.version() < 4 && id.position >= from {
+        } else if !state.rules().has_question_queue() && id.position >= from {
             queue.marks.insert(id.mark());
         }
     }

@@ -22,7 +22,7 @@ use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
 use crate::logic::versions::{BundleStore, LoadFailure};
-use crate::peers::approvals::{self, Approval};
+use crate::peers::approvals::{self};
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::util::json_file::JsonFile;
@@ -116,14 +116,15 @@ fn report(state: &State, local: &LocalState, digest: B256, has_shadow: bool) -> 
     let reports = state.bundle_reports.get(&digest);
     let has_reported_ready = reports.is_some_and(|reports| reports.ready.contains(&local.node));
     let has_reported = has_reported_ready || reports.is_some_and(|reports| reports.refused.contains_key(&local.node));
-    if has_reported && state.version() < 4 {
+    if has_reported && !state.rules().has_revisable_bundle_reports() {
         return None;
     }
     let refuse = |why: &str| (!has_reported).then(|| Action::ReportRefused(digest, why.to_owned()));
     let wait = |why: &str| {
         let why: String = why.chars().take(MAX_REASON_CHARS).collect();
         let is_new = reports.and_then(|reports| reports.waiting.get(&local.node)) != Some(&why);
-        (state.version() >= 4 && local.caught_up && is_new).then_some(Action::ReportWaiting(digest, why))
+        (state.rules().has_revisable_bundle_reports() && local.caught_up && is_new)
+            .then_some(Action::ReportWaiting(digest, why))
     };
     if let Some(why) = local.refused.get(&digest) {
         return refuse(why);

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_ledger::Rules;
 use eigenshift_types::B256;
 
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
-
-/// The first ledger version whose members all accept questions from source chains.
-const MIN_LEDGER_VERSION: u32 = 4;
 
 /// The `lag` of each source chain whose events create tasks, by chain id.
 type Lags = BTreeMap<u64, Duration>;
@@ -17,7 +15,7 @@ type Lags = BTreeMap<u64, Duration>;
 /// Why a loaded bundle must not replace the active one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Obstacle {
-    #[error("events of other chains need ledger version {MIN_LEDGER_VERSION}: run `eigenshift cluster upgrade`")]
+    #[error("events of other chains need ledger version 4: run `eigenshift cluster upgrade`")]
     OldLedger,
     /// `lag` decides in which block an event becomes a question, so a change would skip events or repeat them.
     #[error(
@@ -33,7 +31,7 @@ fn lags(logic: &dyn Callbacks) -> Lags {
 }
 
 fn compare(new: &Lags, active: &Lags, ledger_version: u32) -> Option<Obstacle> {
-    if !new.is_empty() && ledger_version < MIN_LEDGER_VERSION {
+    if !new.is_empty() && !Rules::of(ledger_version).allows_source_chains() {
         return Some(Obstacle::OldLedger);
     }
     let changed = new.iter().find(|&(id, lag)| active.get(id).is_some_and(|before| before != lag));

@@ -14,8 +14,8 @@ use std::time::Duration;
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Env, Pool};
-use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{Address, NodeId, OperatorId, Service, SigningDomain, TaskIndex, TaskSpec, logic};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -224,6 +224,11 @@ impl AvsContext {
     /// Reads one of the cluster's settings. Returns the type's default while this node has no settings yet.
     pub fn setting<T: Default>(&self, value: impl FnOnce(&Settings) -> T) -> T {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
+    }
+
+    /// The rules of the cluster's ledger version. Do not call this inside a ledger read.
+    pub fn rules(&self) -> Rules {
+        self.ledger.read(State::rules)
     }
 
     /// What the host adds to the digests of a task before operators sign them.

@@ -113,7 +113,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 /// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before ledger version 4, the URL in
 /// the ledger may be an old one that the leader has replayed.
 fn members_with_new_urls(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
-    if state.version() < 4 || as_of.is_some_and(|index| index > state.applied) {
+    if !state.rules().membership_follows_urls() || as_of.is_some_and(|index| index > state.applied) {
         return Vec::new();
     }
     let newer = |known: &Peer| {

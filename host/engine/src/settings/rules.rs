@@ -100,7 +100,7 @@ pub(super) enum UpgradeBlocker {
 pub fn deadline_problem(settings: &Settings, deadline_ms: u64) -> Option<&'static str> {
     match settings.expiry {
         _ if deadline_ms == 0 => None,
-        _ if settings.ledger_version < 4 => Some("deadline needs ledger version 4"),
+        _ if !settings.rules().has_question_queue() => Some("deadline needs ledger version 4"),
         _ if !(1000..=MAX_DEADLINE_MS).contains(&deadline_ms) => Some("deadline must be 1 second to 365 days"),
         Expiry::Blocks(_) => Some("deadline needs expiry, not expiry-blocks: set expiry too, or deadline = \"expiry\""),
         Expiry::Ms(_) => None,
@@ -156,7 +156,7 @@ impl Proposal {
         if now.ledger_version != next.ledger_version && !self.is_upgrade_of(now) {
             return Err(SettingsError::Invalid("the ledger version can only increase by one, with no other change"));
         }
-        if self.deadline_ms.is_some() && now.ledger_version < 4 {
+        if self.deadline_ms.is_some() && !now.rules().has_question_queue() {
             return Err(SettingsError::Invalid(
                 "deadline needs ledger version 4: run `eigenshift cluster upgrade` first",
             ));

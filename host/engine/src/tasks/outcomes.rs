@@ -38,7 +38,7 @@ impl EndedTask {
             operators: signers.set.operators.len(),
             signed: signers.set.position(own).map(|position| signers.has_signed(position)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
-            is_last_attempt: state.version() < 4 && QuestionId::of_task(task).is_some(),
+            is_last_attempt: !state.rules().has_question_queue() && QuestionId::of_task(task).is_some(),
         })
     }
 

@@ -101,7 +101,7 @@ pub(super) fn report(state: &mut State, context: Context, digest: B256, report: 
         return Err(invalid("nobody proposed the bundle"));
     }
     let author = context.author;
-    let is_replaceable = state.version() >= 4;
+    let is_replaceable = state.rules().has_revisable_bundle_reports();
     let reports = state.bundle_reports.entry(digest).or_default();
     let is_repeated = match &report {
         Report::Ready if is_replaceable => reports.ready.contains(&author),
@@ -316,7 +316,7 @@ pub fn is_ready_without(state: &State, digest: B256, set: &OperatorSet, down: &B
     let (Some(settings), Some(reports)) = (&state.settings, state.bundle_reports.get(&digest)) else { return false };
     let up = || state.members.keys().filter(|node| !down.contains(*node));
     let has_enough_stake = |stakes: QuorumStakes| Stake::from(stakes.sum(up())).reaches(stakes.total, stakes.threshold);
-    state.version() >= 4
+    state.rules().waives_activation_margin()
         && up().all(|node| reports.ready.contains(node))
         && QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(has_enough_stake))
 }
@@ -344,7 +344,7 @@ pub fn ready_stakes(state: &State, digest: B256) -> Vec<ReadyStake> {
             quorum: stakes.number,
             ready_percent: Stake::from(ready).percent_of(stakes.total),
             needed_percent: stakes.threshold_with_margin(),
-            needed_if_all_up_percent: (state.version() >= 4).then_some(stakes.threshold),
+            needed_if_all_up_percent: (state.rules().waives_activation_margin()).then_some(stakes.threshold),
         }
     };
     let quorums = || QuorumStakes::of(state, state.settings.as_ref()?, known_set(state)?);

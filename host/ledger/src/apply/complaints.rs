@@ -30,7 +30,8 @@ pub(super) fn complain(
     if task.is_some_and(|task| !state.tasks.contains_key(&task)) {
         return Err(Refusal::InvalidComplaint { why: "its task is not known" });
     }
-    let has_quotas = state.version() >= 4;
+    let has_quotas = state.rules().has_complaint_quotas();
+    let is_binding = state.rules().has_binding_complaints();
     if has_quotas && !state.voters.contains(&context.author) {
         return Ok(Reply::NoOp);
     }
@@ -51,7 +52,7 @@ pub(super) fn complain(
     match (kind, task) {
         (ComplaintKind::Receipt, Some(index)) if is_upheld(state, kind, index) => {
             // Without a certificate there is nothing to resubmit.
-            if has_quotas && state.tasks.get(&index).is_some_and(is_confirmed_without_certificate) {
+            if is_binding && state.tasks.get(&index).is_some_and(is_confirmed_without_certificate) {
                 state.complaints.retain(|known| known.task != task);
                 reopen(state, index);
             } else {
@@ -64,7 +65,7 @@ pub(super) fn complain(
         (ComplaintKind::InvalidTask, Some(index)) if is_upheld(state, kind, index) => {
             reject(state, index, "most voters cannot confirm that its trigger makes this task");
         }
-        (ComplaintKind::Certificate, Some(index)) if has_quotas && is_upheld(state, kind, index) => {
+        (ComplaintKind::Certificate, Some(index)) if is_binding && is_upheld(state, kind, index) => {
             state.complaints.retain(|known| known.task != task);
             if state.tasks.get(&index).is_some_and(|task| !task.certificates.is_empty()) {
                 reopen(state, index);
@@ -110,7 +111,7 @@ fn enforce_quota(state: &mut State, author: NodeId) {
 fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
     let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
-    if state.version() >= 4 {
+    if state.rules().has_binding_complaints() {
         return state.is_majority(by);
     }
     by.into_iter().filter(|node| state.members.contains_key(node)).count() * 2 > state.members.len()

@@ -32,7 +32,7 @@ pub(super) fn record_all(state: &mut State, context: Context, intents: &Intents)
 
 /// Checks an intent, without changing the state. Returns the position of an earlier intent that it evicts.
 fn check(state: &mut State, context: Context, intent: &Intent) -> Result<Option<usize>, Refusal> {
-    let version = state.version();
+    let rules = state.rules();
     let task = unsettled_mut(state, intent.task)?;
     check_assignment(task, context, intent.assignment_epoch)?;
     if !task.submits {
@@ -57,5 +57,5 @@ fn check(state: &mut State, context: Context, intent: &Intent) -> Result<Option<
     // assignment is evicted.
     let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
     let why = "64 transactions were announced for this task, which is the limit";
-    former.filter(|_| version >= 4).map(Some).ok_or(Refusal::InvalidIntent { why })
+    former.filter(|_| rules.evicts_former_intents()).map(Some).ok_or(Refusal::InvalidIntent { why })
 }

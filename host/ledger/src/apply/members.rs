@@ -8,6 +8,7 @@ use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
 use crate::entry::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
+use crate::rules::majority;
 use crate::settings::{Mode, Settings};
 use crate::state::{Cluster, Member, State, first_index, push_bounded};
 use crate::window::Window;
@@ -40,7 +41,8 @@ fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
 
 /// Refuses a join that makes `node` outbound-only if that would leave the cluster without a voter that can be leader.
 fn check_voter_remains(state: &State, node: NodeId, join: &SignedJoin) -> Result<(), Refusal> {
-    if state.version() >= 4 && join.join.is_outbound_only() && !state.has_reachable_voter_besides(node) {
+    if state.rules().allows_outbound_only() && join.join.is_outbound_only() && !state.has_reachable_voter_besides(node)
+    {
         return Err(Refusal::InvalidJoin { why: "the last voter with a listener cannot become outbound-only" });
     }
     Ok(())
@@ -64,7 +66,7 @@ pub(super) fn bootstrap(
     if let Some(why) = bootstrap.settings.problem() {
         return Ok(Err(Refusal::InvalidSettings { why }));
     }
-    if bootstrap.settings.ledger_version >= 4 {
+    if bootstrap.settings.rules().has_question_queue() {
         if bootstrap.join.join.is_outbound_only() {
             return Ok(Err(Refusal::InvalidJoin { why: "the bootstrap node cannot be outbound-only" }));
         }
@@ -135,7 +137,8 @@ pub(super) fn add(
     let replaced = state.member_of(message.operator).map(|(node, _)| node);
     // Approvals do not expire. Without this check, a leader could replay the approvals of an abandoned join to evict the operator's current
     // node.
-    if state.version() >= 4 && state.member_of(message.operator).is_some_and(|(_, present)| present.supersedes(message))
+    if state.rules().refuses_superseded_joins()
+        && state.member_of(message.operator).is_some_and(|(_, present)| present.supersedes(message))
     {
         return Err(Refusal::InvalidJoin { why: "the operator's present node has joined at a later block" });
     }
@@ -304,10 +307,10 @@ fn check_replacement(
     if revision != state.settings_revision + 1 {
         return Err(Refusal::InvalidSettings { why: "the revision is not one above the current one" });
     }
-    if current.ledger_version < 3 && settings.registry != current.registry {
+    if !current.rules().allows_registry_changes() && settings.registry != current.registry {
         return Err(Refusal::InvalidSettings { why: "the registry cannot change within an epoch" });
     }
-    if current.ledger_version >= 3 && settings.ledger_version < current.ledger_version {
+    if current.rules().forbids_downgrades() && !settings.rules().includes(current.ledger_version) {
         return Err(Refusal::InvalidSettings { why: "the ledger version cannot go back" });
     }
     // The registry's address is part of what ECDSA keys sign, so open tasks would become invalid.
@@ -334,7 +337,7 @@ pub(super) fn check_approvals(
         let member = state.members.get(voter);
         member.zip(signature).is_some_and(|(member, signature)| member.key().verifies(&bytes, signature))
     };
-    let need = state.voters.len() / 2 + 1;
+    let need = majority(state.voters.len());
     let have = state.voters.iter().filter(has_signed).take(need).count();
     if have < need {
         return Err(Refusal::NotApproved { have, need });

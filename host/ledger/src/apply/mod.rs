@@ -112,7 +112,7 @@ fn signed_command(
     };
     let id = cluster.id;
     let epoch = cluster.epoch;
-    let version = state.version();
+    let rules = state.rules();
     let Some(author) = state.members.get_mut(&signed.author) else {
         return Ok(Refusal::UnknownAuthor { author: signed.author }.into());
     };
@@ -120,7 +120,7 @@ fn signed_command(
         return Ok(Refusal::BadSignature.into());
     }
     // The ledger version determines which commands exist, so even a node whose software knows this command must refuse it.
-    let command = signed.command().ok().filter(|command| command.since() <= version);
+    let command = signed.command().ok().filter(|command| rules.includes(command.since()));
     let Some(command) = command else { return Ok(Refusal::UnknownCommand.into()) };
     match author.commands.take(signed.id) {
         Seen::New
@@ -215,8 +215,8 @@ fn state_digest(state: &mut State, context: Context, index: u64, digest: B256) -
         return Ok(Reply::NoOp);
     }
     state.digests.insert(context.author, digest);
-    let same = state.voters.iter().filter(|voter| state.digests.get(voter) == Some(&digest)).count();
-    if digest != ours && same * 2 > state.voters.len() {
+    let same = state.voters.iter().filter(|voter| state.digests.get(voter) == Some(&digest));
+    if digest != ours && state.is_majority(same) {
         return Err(Halt::Diverged { index, ours, theirs: digest });
     }
     Ok(ACCEPTED)

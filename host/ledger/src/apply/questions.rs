@@ -22,7 +22,7 @@ const MAX_WAITING_BYTES: usize = 16 << 20;
 const MAX_CLOSED: usize = 256;
 
 fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
-    QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.version() >= 4)
+    QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.rules().has_question_queue())
 }
 
 /// Refuses a new task while the number of marks is at its limit, until the cursor catches up. An event before the last mark is never

@@ -59,7 +59,7 @@ fn drop_unused_set(state: &mut State, digest: Option<B256>) {
 /// Returns the question id of a trigger, or `None` if the queue does not track the trigger. `block` is the number of the task's reference
 /// block.
 fn question(state: &State, trigger: &TriggerId, block: u64) -> Option<QuestionId> {
-    QuestionId::of_trigger(trigger, block).filter(|_| state.version() >= 4)
+    QuestionId::of_trigger(trigger, block).filter(|_| state.rules().has_question_queue())
 }
 
 fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), Refusal> {
@@ -87,7 +87,7 @@ fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), R
 
 fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<TaskIndex>) {
     if let TriggerId::Timer { name, start } = &trigger
-        && state.version() >= 4
+        && state.rules().tracks_timer_slots()
     {
         // An older slot does not replace a newer one. A new timer always gets an entry, so invented timers cannot lock it out.
         state.newest_slots.retain(|known| known.slot_of(name).is_none_or(|known| known > *start));
@@ -160,7 +160,7 @@ pub(super) fn close_plan(
 /// The ledger has no clock, so it trusts the leader's time. At worst, a malicious leader makes timers fire twice.
 pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    let keeps_times = state.version() >= 4 && after < MIN_SLOT_TIME_MS;
+    let keeps_times = state.rules().tracks_timer_slots() && after < MIN_SLOT_TIME_MS;
     let stays =
         |slot: &TriggerId| !slot.begins_after(after) || (keeps_times && slot.begins_after(MIN_SLOT_TIME_MS - 1));
     state.triggers.retain(stays);
@@ -178,7 +178,7 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
         return Err(Refusal::InvalidTask { why: "a threshold is below that of the cluster settings, or above 100" });
     }
     // With a higher threshold, a leader could make its own signature indispensable.
-    if settings.ledger_version >= 4 && quorums.thresholds != settings.quorums.thresholds {
+    if settings.rules().pins_task_terms() && quorums.thresholds != settings.quorums.thresholds {
         return Err(Refusal::InvalidTask { why: "its thresholds are not those of the cluster settings" });
     }
     Ok(())
@@ -200,13 +200,13 @@ pub(super) fn create(
     check_trigger(state, &trigger, spec.reference_block.number)?;
     let is_elsewhere =
         matches!(trigger, TriggerId::Event { block_hash, .. } if block_hash != spec.reference_block.hash);
-    if settings.ledger_version >= 4 && is_elsewhere {
+    if settings.rules().pins_task_terms() && is_elsewhere {
         return Err(Refusal::InvalidTask { why: "its event is not in its reference block" });
     }
     let index = spec.index;
     let moved = replaceable_task(state, index, &trigger);
     let is_event = matches!(trigger, TriggerId::Event { .. });
-    let is_source_event = trigger.source_event().is_some() && settings.ledger_version >= 4;
+    let is_source_event = trigger.source_event().is_some() && settings.rules().allows_source_chains();
     let needs_new_index = !is_event || (is_source_event && moved.is_none());
     let is_forgotten = needs_new_index && index < state.index_floor;
     if is_forgotten || (moved.is_none() && state.tasks.contains_key(&index)) {
@@ -239,7 +239,7 @@ pub(super) fn create(
     let aggregator = begin_attempt(state, context, &spec, batch_size)?;
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
-    if is_event && state.version() < 4 {
+    if is_event && !state.rules().has_question_queue() {
         state.event_block = spec.reference_block.number;
     }
     use_trigger(state, trigger.clone(), spec.reference_block.number, Some(index));
@@ -320,11 +320,12 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
     let known = state.tasks.get(&index)?;
     // The cluster numbers the tasks of source chains. If another event could take such an index, the operators that have signed under it
     // would refuse the new task, while the others sign it, and neither group might be a majority.
-    let changes_source_event = known.trigger.source_event() != trigger.source_event() && state.version() >= 4;
+    let changes_source_event =
+        known.trigger.source_event() != trigger.source_event() && state.rules().allows_source_chains();
     if changes_source_event && trigger.source_event().is_some() {
         return None;
     }
-    if let Some(id) = QuestionId::of_task(known).filter(|_| state.version() >= 4) {
+    if let Some(id) = QuestionId::of_task(known).filter(|_| state.rules().has_question_queue()) {
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
         // Events before the cursor are beyond the reach of reorgs.
         let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id) && !changes_source_event;
@@ -340,9 +341,9 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
         }
         // The contract assigned the new task an index that the cluster has already given to a task from a timer or a manual trigger. From
         // version 4, even a certified task loses the index, because a leader can copy a certificate from any task.
-        (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
-            Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
-        }
+        (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => Some(known).filter(|known| {
+            !known.is_live() && (known.certificates.is_empty() || state.rules().events_reclaim_indexes())
+        }),
         _ => None,
     }
 }
@@ -355,7 +356,7 @@ fn is_given_up(state: &State, task: &Task) -> bool {
 
 /// See [`State::contested_task`].
 pub(crate) fn contested_task(state: &State, index: TaskIndex, trigger: &TriggerId) -> Option<TaskId> {
-    let known = replaceable_task(state, index, trigger).filter(|_| state.version() >= 4)?;
+    let known = replaceable_task(state, index, trigger).filter(|_| state.rules().replacements_need_approval())?;
     (QuestionId::of_task(known).is_some() && !is_given_up(state, known)).then(|| known.id())
 }
 
@@ -519,7 +520,7 @@ fn check_end(
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<(), Refusal> {
     match (state.tasks.get(&index), outcome) {
-        (Some(task), Outcome::Expired | Outcome::Failed { .. }) if state.version() >= 4 => {
+        (Some(task), Outcome::Expired | Outcome::Failed { .. }) if state.rules().endings_need_approval() => {
             check_approvals(state, Claim::ending(task.id(), outcome), approvals)
         }
         _ => Ok(()),
@@ -609,7 +610,7 @@ fn resolve_dispute(state: &mut State, context: Context, index: TaskIndex, outcom
 /// Fails a task that a majority of voters finds invalid, even if it has certificates. Its trigger is released, so that the next leader can
 /// create a valid task. Up to version 3, only a live task releases its trigger, and a confirmed task is left unchanged.
 pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
-    let version = state.version();
+    let rules = state.rules();
     let is_waiting = state.tasks.get(&index).is_some_and(|task| state.queue.waiting_for(task).is_some());
     let Some(task) = state.tasks.get_mut(&index) else { return };
     let outcome = Outcome::Failed { reason: reason.to_owned() };
@@ -618,12 +619,12 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     match &task.phase {
         Phase::Closed(Outcome::Done) => {
             task.phase = Phase::Closed(outcome);
-            if version < 4 {
+            if !rules.has_binding_complaints() {
                 return;
             }
         }
         // A malicious leader can close its task with an arbitrary transaction before the complaints arrive.
-        Phase::Closed(Outcome::Finalized { .. }) if version >= 4 => {
+        Phase::Closed(Outcome::Finalized { .. }) if rules.has_binding_complaints() => {
             task.disputed = false;
             task.phase = Phase::Closed(outcome);
             state.unsettled.remove(&index);

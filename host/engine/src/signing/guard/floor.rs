@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::{B256, TaskIndex, frame};
-use redb::{ReadableTable, WriteTransaction};
+use redb::WriteTransaction;
 use serde::{Deserialize, Serialize};
 
 use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
@@ -33,7 +33,7 @@ impl Floor {
             state.tasks.values().partition(|task| QuestionId::of_task(task).is_some());
         let blocks = events.iter().map(|task| task.spec.reference_block.number);
         let blocks = blocks.chain(state.queue.waiting.keys().map(|id| id.position.block));
-        (state.version() >= 4).then(|| Self {
+        (state.rules().has_question_queue()).then(|| Self {
             index: others.iter().map(|task| task.spec.index).fold(state.index_floor, TaskIndex::min),
             block: blocks.fold(state.queue.cursor.map_or(0, |cursor| cursor.block), u64::min),
         })

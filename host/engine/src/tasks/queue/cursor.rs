@@ -163,7 +163,7 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
 /// blocks before it.
 pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
     let ctx = &queue.ctx;
-    if ctx.ledger.read(|state| state.version() >= 4 && state.queue.cursor.is_none()) {
+    if ctx.ledger.read(|state| state.rules().has_question_queue() && state.queue.cursor.is_none()) {
         let releases = ctx.ledger.read(|state| state.queue.releases);
         let first = first_open(ctx).await?;
         queue.propose_changes(releases, vec![QueueChange::Advance(first)]).await?;
@@ -204,7 +204,7 @@ pub(crate) async fn run(queue: Arc<Queue>) {
 /// Advances the cursor by at most one page. Returns whether it can advance further.
 async fn advance(queue: &Queue) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
-    if ctx.ledger.read(State::version) < 4 {
+    if !ctx.rules().has_question_queue() {
         return Ok(false);
     }
     let mut feeds = feeds(ctx).await?;

@@ -100,7 +100,7 @@ impl Queue {
 
     /// Reports that this node's plugin considers a question's task invalid or already answered.
     pub(super) fn suspect(&self, id: QuestionId) {
-        if self.ctx.leads() && self.ctx.setting(|settings| settings.ledger_version >= 4) {
+        if self.ctx.leads() && self.ctx.rules().has_question_queue() {
             self.closing_hints.lock().insert(id);
             self.wake.notify_one();
         }

@@ -182,7 +182,8 @@ impl Retries {
         let time = ctx.chain.heads().borrow().timestamp;
         let mut found = std::mem::take(&mut *self.queue.closing_hints.lock());
         ctx.ledger.read(|state| {
-            let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
+            let open =
+                state.live_tasks().filter(|task| state.rules().has_question_queue() && task.phase == Phase::Open);
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
             // Skip tasks that have a recorded transaction: their aggregator checks the contract for an answer itself.
             found.retain(|id| open.get(id).is_some_and(|task| task.intents.is_empty()));

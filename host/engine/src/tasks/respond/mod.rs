@@ -107,7 +107,7 @@ impl Responder {
         };
         let evidence = format!("task {} is not valid: {why}", task.spec.index);
         health.accuse(creator, &evidence);
-        if ctx.ledger.read(State::version) >= 4 {
+        if ctx.rules().has_binding_complaints() {
             complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
         }
         true

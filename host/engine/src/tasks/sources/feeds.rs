@@ -22,7 +22,7 @@ pub(crate) async fn feeds_of(ctx: &AvsContext, logic: &dyn Callbacks) -> Result<
 
 fn source_feeds(ctx: &AvsContext, logic: &dyn Callbacks) -> Vec<Feed> {
     // Earlier ledger versions have no cursor, so they could lose these events.
-    let Some(source) = logic.source().filter(|_| ctx.setting(|settings| settings.ledger_version) >= 4) else {
+    let Some(source) = logic.source().filter(|_| ctx.rules().allows_source_chains()) else {
         return Vec::new();
     };
     let chains = logic.source_chains().iter();

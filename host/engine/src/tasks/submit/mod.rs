@@ -216,7 +216,7 @@ impl Submission<'_> {
                     .pending_tx(latest.tx)
                     .filter(|pending| !(pending.is_stuck && self.irreplaceable_batch == Some(latest.tx)))
             }),
-            evicts_former_intents: ctx.setting(|settings| settings.ledger_version >= 4),
+            evicts_former_intents: ctx.rules().evicts_former_intents(),
             shares_nonce_with_lower_task: self.tasks_with_same_nonce(task).iter().any(|(index, _)| *index < self.index),
         }
     }

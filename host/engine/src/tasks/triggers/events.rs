@@ -146,7 +146,7 @@ impl Events {
         self.withheld = backlog.oldest_withheld(self.chain_id).filter(|block| *block < first_unread);
         // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. This matters under
         // load, when the leader may change after every task.
-        self.must_rewind |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
+        self.must_rewind |= self.withheld.is_some() || !ctx.rules().has_question_queue();
         health.record_read(self.chain_id.map_or(ChainRead::Events, ChainRead::Source), None);
     }
 
@@ -235,7 +235,7 @@ impl Events {
             if last >= self.cursor {
                 // Before version 4, the ledger has no cursor from which skipped blocks could be recovered.
                 let is_recent = self.pruned_since.is_some_and(|since| ctx.now() < since + ctx.timeouts.overdue * 10);
-                if is_recent && ctx.ledger.read(State::version) < 4 {
+                if is_recent && !ctx.rules().has_question_queue() {
                     let why = format!("the logs of block {last} are pruned: add an endpoint that serves old logs");
                     return Err(eigenshift_chain::Error::Unavailable(why).into());
                 }
@@ -407,8 +407,8 @@ impl Events {
         let oldest_waiting_block =
             self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
-        let (version, event_block) = ctx.ledger.read(|state| (state.version(), state.event_block));
-        self.cursor = if version < 4 {
+        let (rules, event_block) = ctx.ledger.read(|state| (state.rules(), state.event_block));
+        self.cursor = if !rules.has_question_queue() {
             // All earlier blocks were read by this node, or by the leader that created the last event's task.
             self.repeat_from = 0;
             read.max(event_block).min(last_final).min(oldest_waiting_block)
@@ -456,7 +456,7 @@ impl Events {
         // Here, `InvalidTask` can only come from the operators that were asked for observations. The voters must confirm the rejection with
         // those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
-        if ctx.ledger.read(State::version) < 4 || is_dropped {
+        if !ctx.rules().has_question_queue() || is_dropped {
             let Some(delay) = delay else {
                 self.drop_event(&ctx.counters, id, &error);
                 return NextStep::Done;

@@ -32,7 +32,8 @@ async fn free_blocks(ctx: &AvsContext, health: &Health, name: &str, horizon: u64
     let is_early = |start: u64| horizon < start && start < MIN_SLOT_TIME_MS;
     // Before version 4, the command would also free the slots of all other timers.
     let has_early_slot = |state: &State| {
-        state.version() >= 4 && state.used_triggers().any(|trigger| trigger.slot_of(name).is_some_and(is_early))
+        state.rules().tracks_timer_slots()
+            && state.used_triggers().any(|trigger| trigger.slot_of(name).is_some_and(is_early))
     };
     if ctx.ledger.read(has_early_slot) && !health.is_behind().await {
         free_slots_after(ctx, horizon).await;

@@ -257,7 +257,7 @@ impl ObservationService {
         // that attempt.
         let (is_question, is_retry) = ctx.ledger.read(|state| {
             (
-                state.version() >= 4 && QuestionId::of_task(task).is_some(),
+                state.rules().has_question_queue() && QuestionId::of_task(task).is_some(),
                 state.queue.waiting_for(task).is_some_and(|_| task.created_at != task.first_created_at),
             )
         });

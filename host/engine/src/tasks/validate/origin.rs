@@ -128,7 +128,7 @@ impl OriginChecker {
     /// Checks that `task` follows from its trigger. `creator` is the member that was the leader when the task reached this node.
     pub(crate) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
         check_submits_flag(task, logic)?;
-        if self.ctx.identity.epoch.0 > 0 && self.ctx.ledger.read(State::version) < 4 {
+        if self.ctx.identity.epoch.0 > 0 && !self.ctx.rules().allows_successors() {
             return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
         }
         match (&task.trigger, logic.source()) {

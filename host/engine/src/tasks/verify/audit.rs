@@ -99,7 +99,7 @@ fn verdict(state: &State, task: &Task, invalid_in_epoch: Option<u64>) -> Verdict
         Phase::Closed(Outcome::Done | Outcome::Finalized { .. }) => {
             !task.disputed && invalid_in_epoch != Some(task.assignment_epoch)
         }
-        Phase::Closed(Outcome::Failed { .. }) => state.version() >= 4,
+        Phase::Closed(Outcome::Failed { .. }) => state.rules().endings_need_approval(),
         _ => false,
     };
     if is_settled { Verdict::Settled } else { Verdict::Unknown }

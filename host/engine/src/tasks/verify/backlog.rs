@@ -220,9 +220,10 @@ impl ChainBacklog {
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
         let mut has_accused = false;
         for (id, WatchedQuestion { time, deadline }) in watched {
-            let (intake, version) = ctx.ledger.read(|state| (state.intake(&id), state.version()));
+            let (intake, rules) = ctx.ledger.read(|state| (state.intake(&id), state.rules()));
             let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
-            let has_max_accusations = deadline.rounds >= MAX_ROUNDS && (version < 4 || intake == Intake::Deferred);
+            let has_max_accusations =
+                deadline.rounds >= MAX_ROUNDS && (!rules.has_question_queue() || intake == Intake::Deferred);
             let next = if intake == Intake::Taken || id.position < floor || has_max_accusations {
                 None
             } else if now < deadline.at {
@@ -277,10 +278,10 @@ impl ChainBacklog {
         };
         let Some(newest) = polled_confirmed_number(ctx).await? else { return Ok(false) };
         let Some(to) = feed.readable(&*ctx.chain, newest).await? else { return Ok(false) };
-        let (version, cursor) = ctx.ledger.read(|state| (state.version(), state.queue.cursor));
+        let (rules, cursor) = ctx.ledger.read(|state| (state.rules(), state.queue.cursor));
         let from = match scan_state.position {
             Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
-            None if version >= 4 => first_open(ctx).await?,
+            None if rules.has_question_queue() => first_open(ctx).await?,
             // Before version 4, the ledger does not record which events a leader has dropped, so scan only recent blocks.
             None => first_open(ctx).await?.max(Position::start_of(to.saturating_sub(OVERLAP))),
         };

@@ -247,7 +247,7 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
 async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) {
     let ctx = &*ctx;
     let index = task.spec.index;
-    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
+    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.rules().has_binding_complaints()) else { return };
     let mut backoff = Backoff::new(&ctx.timeouts);
     let deadline = ctx.now() + ctx.timeouts.overdue;
     // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.

@@ -103,7 +103,7 @@ impl From<IntentError> for Fallback {
 /// Returns why a cluster with these settings sends no batches.
 #[must_use]
 pub fn blocker(settings: &Settings) -> Option<&'static str> {
-    if settings.ledger_version < 4 {
+    if !settings.rules().allows_batches() {
         Some("batches need ledger version 4: run `eigenshift cluster upgrade`")
     } else if settings.rotation.mode != Mode::Assignment {
         Some("batches need rotation-mode = \"assignment\", which only a new cluster can choose")

@@ -1,0 +1,101 @@
+//! What each ledger version changes, by name. Only this module compares version numbers.
+//!
+//! The ledger and the engine ask for the same name, so one search finds both halves of a rule.
+
+use crate::settings::LEDGER_VERSION;
+
+/// The rules of one ledger version. They are derived from the version, and never stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    version: u32,
+}
+
+/// Declares a method for each rule, grouped by the first version that has it.
+macro_rules! rules {
+    ($(since $version:literal { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        impl Rules {
+            $($(
+                $(#[$doc])*
+                #[must_use]
+                pub const fn $name(self) -> bool {
+                    self.includes($version)
+                }
+            )*)*
+        }
+    };
+}
+
+rules! {
+    since 3 {
+        /// A change of settings may replace the registry.
+        allows_registry_changes,
+        /// A change of settings may not lower the version.
+        forbids_downgrades,
+    }
+    since 4 {
+        /// Contract events are tracked in the [queue](crate::queue), and retried until their deadline.
+        has_question_queue,
+        /// Ending a task without a result needs the approval of a majority of voters.
+        endings_need_approval,
+        /// Replacing the task of another trigger needs that approval, too.
+        replacements_need_approval,
+        /// An event may take the index of an ended timer or request task, even a certified one.
+        events_reclaim_indexes,
+        /// A majority's complaints reject an invalid task or certificate, even after the task has ended.
+        has_binding_complaints,
+        /// Each voter has its own quota of complaints, so that nobody can evict those of the others.
+        has_complaint_quotas,
+        /// A task has exactly the settings' thresholds, and an event's task has the event's block.
+        pins_task_terms,
+        /// The newest slot of each timer stays consumed, and slots may be block numbers.
+        tracks_timer_slots,
+        /// At its limit of intents, a task evicts those of former aggregators.
+        evicts_former_intents,
+        /// One transaction may submit the results of several tasks.
+        allows_batches,
+        /// Events of other chains may create tasks.
+        allows_source_chains,
+        /// Members may accept no inbound connections.
+        allows_outbound_only,
+        /// A cluster may succeed one that has lost its majority.
+        allows_successors,
+        /// An older join authorization cannot replace a member with a newer one.
+        refuses_superseded_joins,
+        /// Raft's membership follows a member's change of URLs.
+        membership_follows_urls,
+        /// A member may report that it waits for a bundle, and may change its report.
+        has_revisable_bundle_reports,
+        /// A bundle is activated without the stake margin if every member that is up has loaded it.
+        waives_activation_margin,
+        /// A wrong clock, a failing signer and similar causes are health issues of their own.
+        has_detailed_health_issues,
+    }
+}
+
+impl Rules {
+    pub const NEWEST: Self = Self::of(LEDGER_VERSION);
+
+    #[must_use]
+    pub const fn of(version: u32) -> Self {
+        Self { version }
+    }
+
+    /// Whether these rules have everything that `version` introduced. This is for versions that arrive as data, such as
+    /// [`Command::since`](crate::Command::since) or the newest version of a peer. Behaviour gets a named rule.
+    #[must_use]
+    pub const fn includes(self, version: u32) -> bool {
+        self.version >= version
+    }
+
+    /// Whether this release knows no later version.
+    #[must_use]
+    pub const fn is_newest(self) -> bool {
+        self.includes(LEDGER_VERSION)
+    }
+}
+
+/// The smallest number of voters that is a majority of `voters`.
+#[must_use]
+pub const fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
