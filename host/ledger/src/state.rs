@@ -406,6 +406,12 @@ impl State {
         Rules::of(self.version())
     }
 
+    /// Contract events before this block create no tasks.
+    #[must_use]
+    pub fn start_block(&self) -> u64 {
+        self.cluster.as_ref().map_or(0, |cluster| cluster.start_block)
+    }
+
     /// The unsettled task with this id.
     #[must_use]
     pub fn unsettled_task(&self, id: TaskId) -> Option<&Task> {

@@ -19,6 +19,7 @@
 //! - [`signer`]: the operator's key, and batch signatures. [`certificates`]: checks, holds and encodes certificates.
 //! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.
+//! - `legacy`: event intake on ledger versions 2 and 3.
 //! - `outcomes`: logs and counts how tasks end.
 //!
 //! A folder imports only from folders before it in this order: `sources`, `validate`, `signer`, `certificates`,
@@ -39,5 +40,6 @@ pub(crate) mod triggers;
 pub(crate) mod validate;
 pub(crate) mod verify;
 
+mod legacy;
 mod outcomes;
 mod workers;

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
 use super::tasks::{reject, reopen};
-use super::{ACCEPTED, Context, check_text, replace_leader};
+use super::{ACCEPTED, Context, check_text, legacy, replace_leader};
 use crate::command::ComplaintKind;
 use crate::reply::{Refusal, Reply};
 use crate::state::{Complaints, Phase, State, Task};
 
-/// Maximum number of stored complaints: for the whole cluster up to ledger version 3, and per voter from version 4.
+/// Maximum number of stored complaints of each voter.
 const MAX_COMPLAINTS: usize = 64;
-/// Maximum number of complaints that a member can have without support from another member. Applies up to version 3.
-const MAX_UNSUPPORTED_COMPLAINTS: usize = 8;
 
 pub(super) fn complain(
     state: &mut State,
@@ -38,7 +36,7 @@ pub(super) fn complain(
     let same = |known: &Complaints| (known.term, known.kind, known.task) == (term, kind, task);
     if !state.complaints.iter().any(same) {
         if !has_quotas {
-            evict_for_new_entry(state, context.author);
+            legacy::evict_complaint(state, context.author);
         }
         state.complaints.push_back(Complaints { term, kind, task, by: BTreeMap::new() });
     }
@@ -80,20 +78,7 @@ pub(super) fn complain(
     Ok(ACCEPTED)
 }
 
-/// Frees a slot for a new complaint. Up to version 3, all members share one list. A single member cannot evict the others' complaints, but
-/// two colluding members can.
-fn evict_for_new_entry(state: &mut State, author: NodeId) {
-    let is_unsupported = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&author);
-    if state.complaints.iter().filter(|known| is_unsupported(known)).count() >= MAX_UNSUPPORTED_COMPLAINTS {
-        let oldest = state.complaints.iter().position(is_unsupported);
-        oldest.and_then(|oldest| state.complaints.remove(oldest));
-    }
-    if state.complaints.len() >= MAX_COMPLAINTS {
-        state.complaints.pop_front();
-    }
-}
-
-/// From version 4, a new complaint evicts only its author's oldest complaint and the complaints of former voters.
+/// A new complaint evicts only its author's oldest complaint and the complaints of former voters.
 fn enforce_quota(state: &mut State, author: NodeId) {
     let State { complaints, voters, .. } = state;
     let author_count = complaints.iter().filter(|known| known.by.contains_key(&author)).count();
@@ -106,15 +91,11 @@ fn enforce_quota(state: &mut State, author: NodeId) {
     });
 }
 
-/// Whether a majority of voters has made this complaint about a task, counted across all Raft terms. Up to version 3, a majority of all
-/// members is required instead.
+/// Whether a majority of voters has made this complaint about a task, counted across all Raft terms.
 fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
     let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
-    if state.rules().has_binding_complaints() {
-        return state.is_majority(by);
-    }
-    by.into_iter().filter(|node| state.members.contains_key(node)).count() * 2 > state.members.len()
+    if state.rules().has_binding_complaints() { state.is_majority(by) } else { legacy::is_upheld(state, &by) }
 }
 
 /// A task can be confirmed without a certificate, because a reopened or recreated task keeps its transaction intents, and its aggregator

@@ -9,6 +9,7 @@
 pub mod bundles;
 mod complaints;
 mod intents;
+mod legacy;
 mod members;
 mod questions;
 pub(crate) mod tasks;

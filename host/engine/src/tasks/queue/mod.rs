@@ -40,7 +40,7 @@ use cursor::CursorProgress;
 use schedule::Schedule;
 
 /// If no deadline is configured, an event waits at least this long for its task to be created.
-pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
+const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Maximum number of questions checked against chain and plugin concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
 /// When this many failed questions are waiting to be recorded in the ledger, the leader stops reading events.

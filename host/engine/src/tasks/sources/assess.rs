@@ -3,16 +3,15 @@
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
-use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_ledger::{State, Task};
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
 
-use crate::chain::event_log::OVERLAP;
 use crate::chain::feed::Event;
 use crate::context::AvsContext;
-use crate::context::blocks::final_number;
 use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::errors::StepError;
+use crate::tasks::legacy;
 use crate::tasks::sources::feeds::{feeds, plan_event};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,47 +101,9 @@ pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64,
 
 /// The earliest chain position that may hold a question that is not recorded in the ledger.
 pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
-    let read_positions = |state: &State| {
-        (state.queue.cursor, state.event_block, state.cluster.as_ref().map_or(0, |cluster| cluster.start_block))
-    };
-    let (cursor, event_block, start_block) = ctx.ledger.read(read_positions);
-    let from = match cursor {
+    let from = match ctx.ledger.read(|state| state.queue.cursor) {
         Some(cursor) => cursor,
-        None if event_block <= start_block => Position::default(),
-        // Non-final blocks may have been reorged since the last event's task was created.
-        None => Position::start_of(event_block.min(final_number(&*ctx.chain).await?).saturating_sub(OVERLAP)),
+        None => legacy::first_open(ctx).await?,
     };
-    Ok(from.max(Position::start_of(start_block)).max(window_floor(ctx).await?))
-}
-
-/// Returns a position before which every event has already had a task, even if the ledger no longer remembers that event. Until the ledger
-/// has a [cursor](crate::tasks::queue::cursor), it remembers only a fixed number of recent triggers: the *window*. If there is a cursor, or
-/// the window is not full, this returns the start of the chain.
-pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
-    let samples = |state: &State| {
-        let is_full = state.queue.cursor.is_none() && state.triggers.len() >= state.max_triggers();
-        is_full.then(|| (window_samples(state), state.event_block))
-    };
-    let Some((samples, event_block)) = ctx.ledger.read(samples) else { return Ok(Position::default()) };
-    if samples.is_empty() {
-        let has_handled_events =
-            ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| event_block > cluster.start_block));
-        let is_plausible = has_handled_events && event_block <= ctx.chain.heads().borrow().block.number;
-        return Ok(if is_plausible { Position::start_of(event_block.saturating_add(1)) } else { Position::default() });
-    }
-    let mut floor = Position::default();
-    for trigger in samples {
-        let TriggerId::Event { block_hash, log_index, .. } = trigger else { continue };
-        if let Some(header) = ctx.chain.header_by_hash(block_hash).await? {
-            floor = floor.max(Position { block: header.block.number, log_index });
-        }
-    }
-    Ok(floor)
-}
-
-/// Returns the oldest event in the trigger window, and the event a quarter of the way through the window. The second sample is needed
-/// because the oldest event may have been handled out of order.
-fn window_samples(state: &State) -> Vec<TriggerId> {
-    let events = || state.triggers.iter().filter(|trigger| matches!(trigger, TriggerId::Event { .. }));
-    [0, events().count() / 4].into_iter().filter_map(|at| events().nth(at).cloned()).collect()
+    Ok(from.max(Position::start_of(ctx.ledger.read(State::start_block))))
 }

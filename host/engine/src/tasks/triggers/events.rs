@@ -18,8 +18,9 @@ use crate::health::{ChainRead, Health};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
-use crate::tasks::queue::{MIN_CREATION_TIMEOUT, Queue, cursor};
-use crate::tasks::sources::assess::{first_open, window_floor};
+use crate::tasks::legacy::{self, PrunedWait, window_floor};
+use crate::tasks::queue::{Queue, cursor};
+use crate::tasks::sources::assess::first_open;
 use crate::tasks::sources::feeds::feed_of;
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
@@ -32,15 +33,6 @@ const MAX_BATCH: usize = 256;
 
 /// Maximum number of events that may wait for their tasks while later events overtake them.
 const MAX_WAITING: usize = 64;
-
-/// Maximum number of *unobserved* events: those that wait because the operators could not provide observations for them. Applies only
-/// before ledger version 4, and in addition to [`MAX_WAITING`]. Any user of the contract can ask for something that does not exist, so
-/// these events must not block others. Beyond this limit, the oldest is dropped.
-const MAX_UNOBSERVED: usize = 1024;
-
-/// Maximum number of unobserved events that the leader retries concurrently. The other permits of [`ConcurrentCreator`] stay free for new
-/// events and timers.
-const MAX_CONCURRENT_RETRIES: usize = 2;
 
 /// An event whose task cannot be created now. Times are monotonic.
 struct WaitingEvent {
@@ -55,6 +47,7 @@ struct WaitingEvent {
 }
 
 impl WaitingEvent {
+    /// Only the [`legacy`] intake keeps such events in memory.
     const fn is_unobserved(&self) -> bool {
         matches!(self.why, Some(TriggerError::NotObserved(_)))
     }
@@ -101,8 +94,7 @@ pub(crate) struct Events {
     last_pruned: Option<u64>,
     /// When that block is tried again (monotonic).
     next_probe: Duration,
-    /// Since when every scan has begun at pruned blocks (monotonic).
-    pruned_since: Option<Duration>,
+    pruned_wait: PrunedWait,
     /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
@@ -129,7 +121,7 @@ impl Events {
             ahead: ReadAhead::new(),
             last_pruned: None,
             next_probe: Duration::ZERO,
-            pruned_since: None,
+            pruned_wait: PrunedWait::default(),
             ignored: BTreeSet::new(),
             waiting: BTreeMap::new(),
             failures: Failures::new("event-scan-failure", "events not read yet"),
@@ -219,26 +211,19 @@ impl Events {
         let Some(confirmed) = confirmed.filter(|confirmed| *confirmed >= self.cursor) else { return Ok(false) };
         let newest = feed.readable(&*ctx.chain, confirmed).await?;
         let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
-        let first = |state: &State| {
-            let start_block = state.cluster.as_ref().map_or(0, |cluster| cluster.start_block);
-            state.queue.cursor.unwrap_or_default().max(Position::start_of(start_block))
-        };
+        let first = |state: &State| state.queue.cursor.unwrap_or_default().max(Position::start_of(state.start_block()));
         let repeated = Position::start_of(self.cursor.saturating_sub(OVERLAP).max(self.repeat_from));
         let from = repeated.max(ctx.ledger.read(first)).max(window_floor(ctx).await?);
         if from.block > newest {
             return Ok(false);
         }
         let page = self.pager.read_retained(&*ctx.chain, feed, from, newest).await?;
-        self.pruned_since = page.last_pruned.map(|_| self.pruned_since.unwrap_or_else(|| ctx.now()));
+        if !ctx.rules().has_question_queue() {
+            self.pruned_wait.check(ctx, page.last_pruned, self.cursor)?;
+        }
         if let Some(last) = page.last_pruned {
             // Blocks of the overlap have been read before.
             if last >= self.cursor {
-                // Before version 4, the ledger has no cursor from which skipped blocks could be recovered.
-                let is_recent = self.pruned_since.is_some_and(|since| ctx.now() < since + ctx.timeouts.overdue * 10);
-                if is_recent && !ctx.rules().has_question_queue() {
-                    let why = format!("the logs of block {last} are pruned: add an endpoint that serves old logs");
-                    return Err(eigenshift_chain::Error::Unavailable(why).into());
-                }
                 Box::pin(cursor::establish(&self.queue)).await?;
                 self.last_pruned = Some(last);
                 ctx.counters.count("event-scan", "pruned-logs");
@@ -314,11 +299,10 @@ impl Events {
 
     /// Whether an event in `block` may get its task before the waiting events do.
     fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
-        let mut unobserved = self.waiting.iter().filter(|(_, waiting)| waiting.is_unobserved());
-        let count = unobserved.clone().count();
-        let oldest = unobserved.next().map(|(id, _)| *id);
-        let others = self.waiting.len() - count;
-        if let Some(oldest) = oldest.filter(|_| count > MAX_UNOBSERVED)
+        let unobserved: Vec<_> =
+            self.waiting.values().filter(|waiting| waiting.is_unobserved()).map(|waiting| waiting.event.id).collect();
+        let others = self.waiting.len() - unobserved.len();
+        if let Some(oldest) = legacy::excess_unobserved(&unobserved)
             && let Some(WaitingEvent { why: Some(why), .. }) = self.waiting.remove(&oldest)
         {
             self.drop_event(counters, oldest, &why);
@@ -335,11 +319,11 @@ impl Events {
 
     /// The waiting events that are eligible for a retry, each with the time of its next attempt.
     fn next_tries(&self) -> Vec<(Duration, QuestionId)> {
-        let (mut unobserved, others): (Vec<_>, Vec<_>) =
+        let (unobserved, others): (Vec<_>, Vec<_>) =
             self.waiting.iter().partition(|(_, waiting)| waiting.is_unobserved());
-        unobserved.sort_by_key(|(_, waiting)| (!waiting.is_gathering, waiting.next_try));
-        unobserved.truncate(MAX_CONCURRENT_RETRIES);
-        others.into_iter().chain(unobserved).map(|(id, waiting)| (waiting.next_try, *id)).collect()
+        let unobserved = unobserved.into_iter().map(|(id, waiting)| (waiting.is_gathering, waiting.next_try, *id));
+        let others = others.into_iter().map(|(id, waiting)| (waiting.next_try, *id));
+        others.chain(legacy::next_retries(unobserved.collect())).collect()
     }
 
     /// Retries the waiting events that are due. Returns a delay if no event can get a task now.
@@ -357,7 +341,7 @@ impl Events {
                     self.waiting.insert(id, waiting);
                     return Some(delay);
                 }
-                NextStep::Later(_, why) if self.has_timed_out(ctx, &waiting).await => {
+                NextStep::Later(_, why) if legacy::has_timed_out(ctx, &id, waiting.since).await => {
                     self.drop_event(&ctx.counters, id, &why);
                     continue;
                 }
@@ -370,15 +354,6 @@ impl Events {
             self.waiting.insert(id, waiting);
         }
         None
-    }
-
-    /// Whether an event has waited so long that the next leader would no longer find it.
-    async fn has_timed_out(&self, ctx: &AvsContext, waiting: &WaitingEvent) -> bool {
-        let now = ctx.now();
-        now.saturating_sub(waiting.since) >= MIN_CREATION_TIMEOUT
-            && final_number(&*ctx.chain)
-                .await
-                .is_ok_and(|last| waiting.event.id.position.block < last.saturating_sub(OVERLAP))
     }
 
     fn drop_event(&mut self, counters: &Counters, id: QuestionId, why: &TriggerError) {
@@ -407,15 +382,13 @@ impl Events {
         let oldest_waiting_block =
             self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
-        let (rules, event_block) = ctx.ledger.read(|state| (state.rules(), state.event_block));
-        self.cursor = if !rules.has_question_queue() {
-            // All earlier blocks were read by this node, or by the leader that created the last event's task.
-            self.repeat_from = 0;
-            read.max(event_block).min(last_final).min(oldest_waiting_block)
-        } else {
+        self.cursor = if ctx.rules().has_question_queue() {
             let read = if releases == self.releases { read.min(last_final).min(oldest_waiting_block) } else { 0 };
             self.repeat_from = first_open(ctx).await?.block;
             read.max(self.repeat_from)
+        } else {
+            self.repeat_from = 0;
+            legacy::first_unread(ctx, read).min(last_final).min(oldest_waiting_block)
         };
         self.must_rewind = false;
         self.withheld = None;
