@@ -14,7 +14,8 @@ use super::rate::RecentRequests;
 use crate::context::AvsContext;
 use crate::context::applications::key_of;
 use crate::peers::bodies::Admission;
-use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
+use crate::tasks::create::admission::{ApplicationShare, Work};
+use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::sources::feeds::feeds_of;
 
 /// How long a request waits for capacity, or for its turn to be sent to the leader.
@@ -25,35 +26,6 @@ const MAX_SENT_REQUESTS: usize = 16;
 
 /// Maximum number of requests at the leader, from all members. Further ones are refused at once.
 const MAX_RECEIVED_REQUESTS: usize = 64;
-
-/// Half of the plans that the ledger holds.
-const MAX_PLANS: usize = 32;
-
-/// Who uses the cluster's capacity.
-#[derive(Clone, Copy, Debug, Default)]
-struct Load {
-    max_open: usize,
-    /// All live tasks.
-    live: usize,
-    /// The live tasks of applications, including those that their transactions have created on chain.
-    own_tasks: usize,
-    own_plans: usize,
-    /// Requests of applications that are becoming a task or a plan.
-    creating: usize,
-    /// Whether an event, a timer or an administrator's request is waiting.
-    is_contested: bool,
-}
-
-impl Load {
-    /// Applications get at most half of the open tasks, but at least one. While others wait, they get none of the second half.
-    const fn has_capacity(self) -> bool {
-        let half = self.max_open / 2;
-        let own = self.own_tasks + self.own_plans + self.creating;
-        (own < half || own == 0)
-            && self.own_plans + self.creating < MAX_PLANS
-            && (!self.is_contested || self.live + self.creating < half)
-    }
-}
 
 pub(crate) struct Intake {
     ctx: Arc<AvsContext>,
@@ -170,7 +142,7 @@ impl Intake {
                 return Ok(Triggered::Used);
             }
             if let Some(_creating) = self.start_creating(key) {
-                match self.creator.create(id, trigger, None, Duration::ZERO).await {
+                match self.creator.create(Firing::new(id.clone(), trigger.clone(), None), Duration::ZERO).await {
                     Err(TriggerError::NoRoom(_)) => {}
                     done => return done,
                 }
@@ -189,15 +161,13 @@ impl Intake {
         let is_contested = self.creator.is_contested();
         let may_start = self.ctx.ledger.read(|state| {
             let mut creating = self.creating.lock();
-            let load = Load {
-                max_open: state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize),
-                live: state.live_tasks().count(),
-                own_tasks: state.live_tasks().filter(|task| self.ctx.application_tasks.contains(&task.trigger)).count(),
-                own_plans: state.plans.keys().filter_map(key_of).count(),
+            let share = ApplicationShare {
+                tasks: state.live_tasks().filter(|task| self.ctx.application_tasks.contains(&task.trigger)).count(),
+                plans: state.plans.keys().filter_map(key_of).count(),
                 creating: creating.len(),
                 is_contested,
             };
-            load.has_capacity() && creating.insert(key.to_owned())
+            self.creator.admits(state, Work::Application(share)) && creating.insert(key.to_owned())
         });
         may_start.then(|| Creating(self, key))
     }
@@ -227,31 +197,6 @@ impl Intake {
                     self.recent.lock().note(key, now);
                 }
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn applications_get_half_of_the_capacity_and_yield_to_other_triggers() {
-        let eight = Load { max_open: 8, ..Load::default() };
-        let one = Load { max_open: 1, ..Load::default() };
-        let cases = [
-            (Load { live: 7, own_tasks: 3, ..eight }, true),
-            (Load { live: 4, own_tasks: 4, ..eight }, false),
-            (Load { live: 2, own_tasks: 2, own_plans: 1, creating: 1, ..eight }, false),
-            (Load { live: 3, is_contested: true, ..eight }, true),
-            (Load { live: 4, is_contested: true, ..eight }, false),
-            (one, true),
-            (Load { creating: 1, ..one }, false),
-            (Load { is_contested: true, ..one }, false),
-            (Load { max_open: 256, own_plans: MAX_PLANS, ..eight }, false),
-        ];
-        for (load, expected) in cases {
-            assert_eq!(load.has_capacity(), expected, "{load:?}");
         }
     }
 }

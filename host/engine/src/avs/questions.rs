@@ -10,7 +10,8 @@ use crate::peers::messages;
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
-use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
+use crate::tasks::create::TriggerError;
+use crate::tasks::create::admission::{lacks_funds, lacks_stake};
 
 /// Maximum number of questions in [`QuestionsStatus::oldest`].
 const MAX_LISTED: usize = 10;

@@ -15,11 +15,12 @@ use eigenshift_types::{B256, BlockRef};
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{TaskCreator, free_capacity};
+use super::TaskCreator;
 use crate::chain::feed::Event;
 use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::logic::{Callbacks, TaskSource};
+use crate::tasks::create::admission::Capacity;
 use crate::tasks::sources::assess::is_answered_before;
 use crate::tasks::sources::feeds::plan_trigger;
 
@@ -113,7 +114,7 @@ impl<K: Ord, T> Window<K, T> {
 impl ReadAhead {
     /// How many events to read ahead. Results for events that must wait for task capacity would expire unused.
     pub fn capacity(ctx: &AvsContext) -> usize {
-        ctx.ledger.read(free_capacity).min(MAX_EVENTS)
+        ctx.ledger.read(Capacity::of).free().min(MAX_EVENTS)
     }
 
     pub fn fill(&mut self, creator: &TaskCreator, next: &[&Event]) {

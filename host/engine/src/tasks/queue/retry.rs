@@ -8,7 +8,7 @@ use std::time::Duration;
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Closing, Intake, MAX_CHANGES, QuestionId, QueueChange};
 use eigenshift_ledger::{Command, Phase, State};
-use eigenshift_types::logic::{CallError, Trigger};
+use eigenshift_types::logic::CallError;
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
@@ -18,7 +18,8 @@ use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests::RequestCode;
 use crate::tasks::certificates::proofs::certificates;
-use crate::tasks::create::{RECENT_STATE_BLOCKS, TaskCreator, TriggerError, free_capacity, has_capacity};
+use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::{Firing, RECENT_STATE_BLOCKS, TaskCreator, TriggerError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
 use crate::tasks::sources::feeds::plan_event;
@@ -69,7 +70,7 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         });
         retries.check_leader_and_endpoint().await;
         let wants_capacity = ctx.leads() && retries.run_leader_pass().await;
-        retries.creator.reserve(wants_capacity);
+        retries.creator.update_demand(|demand| demand.has_retry = wants_capacity);
         let has_work =
             !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
         // The ledger changes often, and one pass per tick is enough.
@@ -226,7 +227,7 @@ impl Retries {
         let capacity = ctx.setting(|settings| settings.max_open_tasks as usize);
         let quota = self.queue.schedule.lock().quota(capacity, self.creator.is_contested(), now);
         let quota = quota.min(MAX_CREATIONS).saturating_sub(self.creations.len());
-        let free = ctx.ledger.read(|state| if has_capacity(state) { free_capacity(state) } else { 0 });
+        let free = ctx.ledger.read(Capacity::of).available();
         due.truncate(quota.min(free).min(max));
         (due, quota > 0 && free == 0)
     }
@@ -301,10 +302,7 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
         return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(ctx.timeouts.overdue * 5));
     }
     let created = match find_event(ctx, &id).await {
-        Ok(Some(event)) => {
-            let log = Trigger::Event(event.log);
-            creator.create_from(&trigger, &log, event.chain_id, Some(id.block()), Duration::ZERO).await
-        }
+        Ok(Some(event)) => creator.create(Firing::of_event(ctx, event, None), Duration::ZERO).await,
         Ok(None) => Err(TriggerError::NotNow("the leader's endpoint does not have its event".to_owned())),
         Err(error) => Err(TriggerError::not_now(error)),
     };

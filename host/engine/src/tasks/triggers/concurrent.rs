@@ -6,16 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
-use eigenshift_types::BlockRef;
-use eigenshift_types::logic::Trigger;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use crate::chain::feed::Event;
 use crate::context::AvsContext;
-use crate::tasks::create::read_ahead::Prepared;
-use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_capacity, has_capacity};
+use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 
 /// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,37 +39,8 @@ impl ConcurrentCreator {
     }
 
     /// Like [`TaskCreator::create`], but returns none while the creation continues in the background.
-    pub async fn create(
-        &self,
-        ctx: &AvsContext,
-        id: TriggerId,
-        trigger: Trigger,
-        block: Option<BlockRef>,
-    ) -> Option<CreationResult> {
-        self.create_from(ctx, id, trigger, None, block, None).await
-    }
-
-    /// Like [`ConcurrentCreator::create`], for an event of any chain.
-    pub async fn create_for_event(
-        &self,
-        ctx: &AvsContext,
-        event: &Event,
-        prepared: Option<Box<Prepared>>,
-    ) -> Option<CreationResult> {
-        let id = event.id.trigger(ctx.service.chain_id);
-        self.create_from(ctx, id, Trigger::Event(event.log.clone()), event.chain_id, Some(event.id.block()), prepared)
-            .await
-    }
-
-    async fn create_from(
-        &self,
-        ctx: &AvsContext,
-        id: TriggerId,
-        trigger: Trigger,
-        chain_id: Option<u64>,
-        block: Option<BlockRef>,
-        prepared: Option<Box<Prepared>>,
-    ) -> Option<CreationResult> {
+    pub async fn create(&self, ctx: &AvsContext, mut firing: Firing) -> Option<CreationResult> {
+        let id = firing.id.clone();
         let ended = self.started.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
         match ended {
             Some(Err(TryRecvError::Empty)) => return None,
@@ -82,10 +50,11 @@ impl ConcurrentCreator {
             }
             None => {}
         }
-        if ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) || !ctx.ledger.read(has_capacity) {
-            return Some(self.creator.create_prepared(&id, &trigger, chain_id, block, Duration::ZERO, prepared).await);
+        let free = ctx.ledger.read(Capacity::of).available();
+        if free == 0 || ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) {
+            return Some(self.creator.create(firing, Duration::ZERO).await);
         }
-        let free = ctx.ledger.read(free_capacity);
+        firing.prepared = None;
         let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
         if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_within_capacity) {
             let mut started = self.started.lock();
@@ -96,7 +65,7 @@ impl ConcurrentCreator {
             let creator = self.creator.clone();
             started.insert(id.clone(), result);
             ctx.spawn(async move {
-                let created = creator.create_from(&id, &trigger, chain_id, block, Duration::ZERO).await;
+                let created = creator.create(firing, Duration::ZERO).await;
                 if let Err(error @ TriggerError::NotObserved(_)) = &created {
                     tracing::warn!(trigger = ?id, "{error}");
                 }

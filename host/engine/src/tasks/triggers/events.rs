@@ -16,7 +16,7 @@ use crate::context::blocks::{final_number, polled_confirmed_number};
 use crate::context::{AvsContext, Backoff};
 use crate::health::{ChainRead, Health};
 use crate::tasks::create::read_ahead::ReadAhead;
-use crate::tasks::create::{TaskCreator, TriggerError, Triggered};
+use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
 use crate::tasks::legacy::{self, PrunedWait, window_floor};
 use crate::tasks::queue::{Queue, cursor};
@@ -408,7 +408,7 @@ impl Events {
         let block = id.block();
         let trigger = id.trigger(ctx.service.chain_id);
         let prepared = self.ahead.take(id).await.flatten();
-        let created = creator.create_for_event(ctx, &waiting.event, prepared).await;
+        let created = creator.create(ctx, Firing::of_event(ctx, waiting.event.clone(), prepared)).await;
         let error = match created {
             None => return NextStep::Gathering,
             Some(Ok(Triggered::Ignored { reason })) => {

@@ -72,11 +72,11 @@ pub(crate) async fn run(sources: TriggerSources) {
         // A node whose scans fail for several seconds steps down as leader.
         health.record_read(ChainRead::Events, scanned.as_ref().err().map(ToString::to_string).as_deref());
         let next_scan = events.record_scan_result(ctx, scanned);
-        request_creator.set_waiting_event(None, events.waiting_for_capacity);
+        request_creator.update_demand(|demand| demand.set_event(None, events.waiting_for_capacity));
         let next_timer = timers.fire_all(ctx, &creator, health).await;
         let delay = next_scan.into_iter().chain(next_timer).min();
         let is_waiting = events.waiting_for_capacity.is_some() || timers.is_waiting_for_capacity();
-        request_creator.set_idle_term(Some(term).filter(|_| !is_waiting));
+        request_creator.update_demand(|demand| demand.idle_term = Some(term).filter(|_| !is_waiting));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() || timers.wants_blocks() => if changed.is_err() { return },
             Ok(()) = reorgs.changed() => events.on_reorg(),

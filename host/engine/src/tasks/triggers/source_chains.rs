@@ -29,7 +29,7 @@ struct CapacityClaim<'a> {
 
 impl CapacityClaim<'_> {
     fn set(&self, position: Option<Position>) {
-        self.creator.set_waiting_event(Some(self.chain_id), position);
+        self.creator.update_demand(|demand| demand.set_event(Some(self.chain_id), position));
     }
 }
 

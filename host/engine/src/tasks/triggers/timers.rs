@@ -10,7 +10,8 @@ use eigenshift_types::logic::CallError;
 use crate::context::{AvsContext, Backoff, Timeouts};
 use crate::health::Health;
 use crate::logic::{Schedule, Timer};
-use crate::tasks::create::{TriggerError, has_capacity};
+use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::{Firing, TriggerError};
 use crate::tasks::sources::slots::{
     CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at,
 };
@@ -156,7 +157,7 @@ impl Timers {
         next: Duration,
     ) -> Duration {
         let Some(slot) = due.filter(|slot| self.last_handled.get(&slot.name) != Some(&slot.start)) else { return next };
-        if !ctx.ledger.read(has_capacity) {
+        if ctx.ledger.read(Capacity::of).available() == 0 {
             self.is_waiting_for_capacity = true;
             return ctx.timeouts.tick;
         }
@@ -168,7 +169,7 @@ impl Timers {
         }
         let is_substituted = self.substituted.get(&slot.name) == Some(&slot.start);
         let created = match slot.block(ctx, is_substituted).await {
-            Ok(block) => creator.create(ctx, slot.id(), slot.trigger(), block).await,
+            Ok(block) => creator.create(ctx, Firing::new(slot.id(), slot.trigger(), block)).await,
             Err(error) => Some(Err(TriggerError::not_now(error))),
         };
         let Some(created) = created else { return next.min(RESULT_POLL_INTERVAL) };

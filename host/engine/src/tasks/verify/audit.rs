@@ -22,7 +22,7 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
-use crate::tasks::create::free_capacity;
+use crate::tasks::create::admission::Capacity;
 use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
@@ -374,7 +374,7 @@ impl Audit {
         let ctx = &self.ctx;
         let youngest = ctx.ledger.read(|state| {
             let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| ctx.age(task.id()));
-            ages.min().filter(|_| free_capacity(state) <= state.live_tasks().count())
+            ages.min().filter(|_| Capacity::of(state).free() <= state.live_tasks().count())
         });
         let Some(excess_age) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue + ctx.batch_wait())) else {
             return false;

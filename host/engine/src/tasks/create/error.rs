@@ -1,0 +1,110 @@
+//! Why a trigger created no task.
+
+use std::time::Duration;
+
+use eigenshift_types::logic::{CallError, TransactionError};
+
+/// Why a trigger created no task.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TriggerError {
+    /// Only the leader creates tasks, and another node leads or is about to.
+    #[error("this node is not the leader; send the request to the leader")]
+    NotLeader,
+    /// The cluster has reached its limit of open tasks, or a leadership transfer is in progress.
+    #[error("no task could be created within {0:?}: too many are open, or a leadership transfer is due; try again")]
+    NoRoom(Duration),
+    /// The plugin's `on-trigger` failed.
+    #[error("the plugin failed to create a task: {0}")]
+    Plugin(CallError),
+    /// The chain endpoint or the cluster did not reply.
+    #[error("temporarily unavailable: {0}; try again")]
+    NotNow(String),
+    /// This node cannot read the chain data that a task needs.
+    #[error("the leader cannot read the chain: {0}")]
+    Chain(String),
+    /// The members cannot reach the stake threshold, or the AVS's chain has no valid operator table.
+    #[error("no task can be certified now: {0}; try again")]
+    NoOperators(String),
+    /// The operators that provided an observation in time do not reach the stake threshold, or the plugin's `combine` produced no result
+    /// from the observations.
+    #[error("no task was created: {0}")]
+    NotObserved(String),
+    /// The plugin cannot create tasks from this kind of trigger, or what it returned is not allowed.
+    #[error("invalid trigger: {0}")]
+    Invalid(&'static str),
+    /// The transaction that would create the task reverts in simulation.
+    #[error("task creation reverted in simulation: {0}; fix the request, or retry if the cause is temporary")]
+    Reverted(String),
+    /// The plugin is not allowed to send the transaction that would create the task.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+impl TriggerError {
+    /// Stable machine-readable name.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotLeader => "not-leader",
+            Self::NoRoom(_) => "no-room",
+            Self::Plugin(error) => error.code(),
+            Self::NotNow(_) | Self::Chain(_) => "not-now",
+            Self::NoOperators(_) => "no-operators",
+            Self::NotObserved(_) => "not-observed",
+            Self::Invalid(_) => "invalid-trigger",
+            Self::Reverted(_) => "transaction-reverted",
+            Self::Transaction(error) => error.code(),
+        }
+    }
+
+    /// Whether a client should repeat the same request. A revert counts as permanent, because only the client can judge its reason.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::NotLeader
+            | Self::NoRoom(_)
+            | Self::NotNow(_)
+            | Self::Chain(_)
+            | Self::NoOperators(_)
+            | Self::NotObserved(_) => true,
+            Self::Plugin(error) => error.is_transient(),
+            Self::Invalid(_) | Self::Reverted(_) | Self::Transaction(_) => false,
+        }
+    }
+
+    pub(crate) fn not_now(error: impl std::fmt::Display) -> Self {
+        Self::NotNow(error.to_string())
+    }
+
+    pub(super) fn chain(error: impl std::fmt::Display) -> Self {
+        Self::Chain(error.to_string())
+    }
+}
+
+/// The ledger's reason for refusing a new task or its operator set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LedgerRefusal {
+    /// Too many tasks are open, a leadership transfer is due, or another bundle was just activated.
+    Contention,
+    NotLeader,
+    IndexUsed,
+    /// The task breaks a rule, so a retry would also fail.
+    InvalidTask,
+    /// The operator set is inconsistent or empty.
+    InvalidOperatorSet,
+    Other,
+}
+
+impl LedgerRefusal {
+    /// Parses an [`eigenshift_ledger::Refusal::code`]. The ledger's reply has only the code and a message.
+    pub fn of(code: &str) -> Self {
+        match code {
+            "too-many-open-tasks" | "hand-over-due" | "wrong-bundle" => Self::Contention,
+            "not-leader" => Self::NotLeader,
+            "index-used" => Self::IndexUsed,
+            "invalid-task" | "too-large" => Self::InvalidTask,
+            "invalid-operator-set" => Self::InvalidOperatorSet,
+            _ => Self::Other,
+        }
+    }
+}
