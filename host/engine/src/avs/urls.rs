@@ -8,7 +8,7 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::{B256, Join, NodeId, SignedJoin};
 
 use super::join::{JoinError, Urls, probe};
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::health::Health;
 use crate::replication::ledger::CommandError;
 use crate::rpc::http::HttpClient;
@@ -74,7 +74,7 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
 async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
     let NewUrls { urls, statement, wallet } = new;
     let node = ctx.identity.node;
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     let mut was_outdated = false;
     loop {
         let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
@@ -91,7 +91,7 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
             if previous.is_none() {
                 tracing::warn!(code = refusal.code(), "{refusal}");
             }
-            ctx.env.clock.sleep(backoff.next()).await;
+            ctx.env.clock.sleep(backoff.next_delay()).await;
             continue;
         }
         let new_join = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..current_join };
@@ -122,7 +122,7 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
             }
             Err(why) => tracing::debug!("this node's new URLs are not published yet: {why}"),
         }
-        ctx.env.clock.sleep(backoff.next()).await;
+        ctx.env.clock.sleep(backoff.next_delay()).await;
     }
 }
 

@@ -20,7 +20,7 @@ use super::shadow::{Shadows, Verdict};
 use super::sources::obstacle;
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::peers::approvals::{self};
 use crate::peers::messages;
@@ -268,7 +268,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
     // ledger may not change after that for a long time.
     let mut leadership = ctx.group.leadership();
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     // Do not unload or delete bundles until this node has caught up with the log.
     let mut caught_up = false;
     let mut recorded_activations = None;
@@ -287,13 +287,13 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
             driver.clean_up().await;
         }
         if all_done {
-            backoff = Backoff::new(&ctx.timeouts);
+            backoff.reset();
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             Some((digest, loaded)) = driver.loads.next() => driver.loaded(digest, loaded),
-            () = ctx.env.clock.sleep(backoff.next()), if !all_done => {}
+            () = ctx.env.clock.sleep(backoff.next_delay()), if !all_done => {}
         }
     }
 }

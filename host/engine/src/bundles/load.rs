@@ -13,7 +13,6 @@ use super::fetch::fetch;
 use super::trust::UntrustedBundle;
 use super::waiting::{Attempt, Wait};
 use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
-use crate::context::Backoff;
 use crate::logic::Callbacks;
 use crate::logic::versions::{BundleStore, LoadFailure};
 
@@ -85,7 +84,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
         Err(why @ UntrustedBundle::UnknownPublisher(_)) => return wait_for_configuration("untrusted", why.to_string()),
         Err(why @ UntrustedBundle::InvalidSignature) => return refuse(why.to_string()),
     };
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     while ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         let loaded = async {
             let _loading = load_semaphore.acquire().await.map_err(|closed| LoadFailure::NotNow(closed.to_string()))?;
@@ -121,7 +120,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
             Err(LoadFailure::NotNow(why)) => {
                 ctx.counters.count("bundle-load", "will-retry");
                 tracing::warn!(bundle = %digest, "bundle not loaded yet: {why}");
-                ctx.env.clock.sleep(backoff.next()).await;
+                ctx.env.clock.sleep(backoff.next_delay()).await;
             }
             Err(LoadFailure::Waiting(why)) => return wait_for_configuration("waiting", why),
             Err(LoadFailure::Refused(why)) => return refuse(why),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use eigenshift_chain::Chain;
 use eigenshift_consensus::{Group, Leadership};
-use eigenshift_env::{Env, Pool};
+use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{Address, NodeId, OperatorId, Service, SigningDomain, TaskIndex, TaskSpec, logic};
@@ -66,6 +66,32 @@ pub struct Timeouts {
     /// Members stop following a leader whose leadership transfer is overdue by this long. The delays before members accuse (request a
     /// replacement for) or suspend a leader that stalls tasks are multiples of this value.
     pub overdue: Duration,
+}
+
+impl Timeouts {
+    pub(crate) const fn backoff(&self) -> Backoff {
+        Backoff::new(self.retry_first, self.retry_most)
+    }
+
+    /// How long a fault must persist before it counts against the leader. Until then, this node's endpoint may be behind.
+    pub(crate) fn suspicion_delay(&self) -> Duration {
+        self.overdue / 2
+    }
+
+    /// Interval at which members search the chain for events without a task, and the leader advances the cursor.
+    pub(crate) fn scan_interval(&self) -> Duration {
+        self.overdue / 2
+    }
+
+    /// How long the voters get to reject an invalid task.
+    pub(crate) fn rejection_period(&self) -> Duration {
+        self.suspicion_delay() * 4
+    }
+
+    /// Interval at which members check for work that the leader withholds. At most one signed task is sampled in each.
+    pub(crate) fn audit_interval(&self) -> Duration {
+        self.overdue / 12
+    }
 }
 
 impl Default for Timeouts {
@@ -149,7 +175,7 @@ impl AvsContext {
 
     /// Runs `work` to completion. After a panic, backs off and restarts it.
     pub async fn restart_on_panic<W: Future<Output = ()>>(self: Arc<Self>, work: impl Fn() -> W) {
-        let mut backoff = Backoff::new(&self.timeouts);
+        let mut backoff = self.timeouts.backoff();
         loop {
             let attempt = work();
             if AssertUnwindSafe(attempt).catch_unwind().await.is_ok() {
@@ -157,7 +183,7 @@ impl AvsContext {
             }
             self.counters.count("panic", "began-again");
             tracing::error!("a component of this AVS panicked and will restart: please report the panic message");
-            self.env.clock.sleep(backoff.next()).await;
+            self.env.clock.sleep(backoff.next_delay()).await;
         }
     }
 
@@ -267,28 +293,6 @@ fn leads(node: NodeId, leadership: &Leadership) -> bool {
     leadership.ready && leadership.leader == Some(node)
 }
 
-/// Exponential backoff: each delay is twice the previous one, up to a maximum.
-pub(crate) struct Backoff {
-    next: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    pub fn new(timeouts: &Timeouts) -> Self {
-        Self::up_to(timeouts.retry_most, timeouts)
-    }
-
-    pub fn up_to(max: Duration, timeouts: &Timeouts) -> Self {
-        Self { next: timeouts.retry_first, max }
-    }
-
-    pub fn next(&mut self) -> Duration {
-        let delay = self.next;
-        self.next = (delay * 2).min(self.max);
-        delay
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -298,12 +302,5 @@ mod tests {
         let is_leading =
             |(leader, ready)| leads(NodeId(1), &Leadership { term: 2, leader: Some(NodeId(leader)), ready });
         assert_eq!([(1, true), (1, false), (2, true)].map(is_leading), [true, false, false]);
-    }
-
-    #[test]
-    fn the_backoff_doubles_up_to_a_limit() {
-        let mut backoff = Backoff::new(&Timeouts::default());
-        let delays: Vec<u128> = (0..9).map(|_| backoff.next().as_millis()).collect();
-        assert_eq!(delays, [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::TransferError;
+use eigenshift_env::Backoff;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::NodeId;
@@ -25,8 +26,7 @@ const MAX_TRANSFER_ATTEMPTS: u32 = 3;
 
 /// How long a member stays marked as down after it could not be elected, because it reaches too few voters. The time doubles with each
 /// further failure.
-const INITIAL_COOLDOWN: Duration = Duration::from_secs(60);
-const MAX_COOLDOWN: Duration = Duration::from_secs(3600);
+const COOLDOWN: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(3600));
 
 /// How long a successful check that a member can win an election is cached. Leadership may change many times a second.
 const ELECTABILITY_TTL: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ struct Successors {
 
 /// A period during which a member is not a transfer target.
 struct Cooldown {
-    length: Duration,
+    backoff: Backoff,
     end: Duration,
 }
 
@@ -190,13 +190,13 @@ impl Successors {
     /// Starts a member's cooldown.
     fn start_cooldown(&mut self, next: NodeId, why: &dyn std::fmt::Display, now: Duration) {
         self.electable_at.remove(&next);
-        let length =
-            self.unelected.get(&next).map_or(INITIAL_COOLDOWN, |cooldown| (cooldown.length * 2).min(MAX_COOLDOWN));
+        let mut backoff = self.unelected.get(&next).map_or(COOLDOWN, |cooldown| cooldown.backoff);
+        let length = backoff.next_delay();
         tracing::warn!(
             "node {next} is excluded from leadership for {} s: {why}; check its connections",
             length.as_secs()
         );
-        self.unelected.insert(next, Cooldown { length, end: now + length });
+        self.unelected.insert(next, Cooldown { backoff, end: now + length });
     }
 }
 

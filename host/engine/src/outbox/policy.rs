@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_chain::{Fees, GasPrice};
+use eigenshift_env::Backoff;
 use eigenshift_types::{AvsId, B256};
 
 use super::account::{Moment, Nonces, Slot};
@@ -25,8 +26,7 @@ const MIN_FOREIGN_GRACE: Duration = Duration::from_secs(10);
 const OUTBID_AFTER_BLOCKS: u64 = 2;
 /// Waiting alone raises a tip only up to this multiple of the suggested one. Beyond that, the tip is not the cause.
 const MAX_TIP_FACTOR: u128 = 4;
-/// The delay between rebroadcasts starts at one second, and doubles this often.
-const MAX_REBROADCAST_DOUBLINGS: u32 = 3;
+const REBROADCAST_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
 
 /// What an AVS's endpoint says about the account.
 #[derive(Clone, Copy, Debug)]
@@ -266,7 +266,7 @@ impl Rules<'_> {
 
     fn needs_rebroadcast(&self, nonce: u64, slot: &Slot) -> bool {
         let is_wanted = slot.owner == self.sender.avs && slot.wanted_at == self.seen.at;
-        let backoff = Duration::from_secs(1 << slot.rebroadcasts.min(MAX_REBROADCAST_DOUBLINGS));
+        let backoff = REBROADCAST_BACKOFF.delay(slot.rebroadcasts);
         if !is_wanted || slot.signed.is_none() || slot.underpriced_since.is_some() {
             false
         } else if slot.has_broadcast_failed {

@@ -1,7 +1,7 @@
 //! Waits until this node has applied what the leader has.
 
 use super::{ask_within, messages};
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 
 impl AvsContext {
     /// Asks the leader for its last applied index, and waits until this node has applied that entry too. Returns
@@ -19,7 +19,7 @@ impl AvsContext {
 
     /// Index of the last entry that the leader has applied. None when this node leads, or when the Raft group stops.
     async fn index_at_leader(&self) -> Option<u64> {
-        let mut backoff = Backoff::new(&self.timeouts);
+        let mut backoff = self.timeouts.backoff();
         let mut leadership = self.group.leadership();
         loop {
             let current_leader = leadership.borrow_and_update().leader;
@@ -34,7 +34,7 @@ impl AvsContext {
             {
                 return Some(applied);
             }
-            self.env.clock.sleep(backoff.next()).await;
+            self.env.clock.sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use eigenshift_aggregation::{ContractParts, contract_parts};
+use eigenshift_env::Backoff;
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{Blame, ProcessError};
 use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
@@ -37,7 +38,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the first transient failure is cached. The time doubles with each further attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, Duration::from_secs(30));
 
 /// Minimum time between two verifications that readers can repeat at will: retries, and tasks that are too old for the cache. The first
 /// verification of a recent task does not wait, because the cluster's own rate bounds those.
@@ -87,11 +88,6 @@ fn unverified(spec: &TaskSpec, why: impl Display) -> ResultError {
 
 fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
     ResultError::Invalid { index: spec.index, why: why.to_string() }
-}
-
-/// How long a transient failure is cached.
-fn retry_interval(earlier_attempts: u32) -> Duration {
-    RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(earlier_attempts)).min(MAX_RETRY_INTERVAL)
 }
 
 impl ResultReader {
@@ -224,7 +220,7 @@ impl ResultReader {
         let verdict = verdict.unwrap_or_else(|| Err(unverified(&task.spec, "the verification timed out")));
         let lifetime = match &verdict {
             Ok(_) => Duration::MAX,
-            Err(error) if error.is_transient() => retry_interval(earlier_attempts),
+            Err(error) if error.is_transient() => RETRY_BACKOFF.delay(earlier_attempts),
             Err(_) => INVALID_LIFETIME,
         };
         ctx.counters.count("proof", verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
@@ -314,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_failure_that_persists_is_cached_for_longer() {
-        let seconds = [0, 1, 4, 5, u32::MAX].map(|attempts| retry_interval(attempts).as_secs());
+        let seconds = [0, 1, 4, 5, u32::MAX].map(|attempts| RETRY_BACKOFF.delay(attempts).as_secs());
         assert_eq!(seconds, [1, 2, 16, 30, 30]);
     }
 }

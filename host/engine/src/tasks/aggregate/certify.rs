@@ -12,7 +12,7 @@ use futures::future::join;
 use tokio::sync::{Mutex, watch};
 use tracing::Instrument;
 
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::certificates::new_certificates::NewCertificates;
@@ -29,7 +29,7 @@ pub(crate) struct Certifier {
 impl Certifier {
     /// Keeps a task open for aggregation. Restarts the aggregation in each new assignment epoch, that is, whenever the task is reassigned.
     pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<u64>) {
-        let mut backoff = Backoff::new(&self.ctx.timeouts);
+        let mut backoff = self.ctx.timeouts.backoff();
         loop {
             let current = *epoch.borrow_and_update();
             let mut changes = self.ctx.ledger.changes();
@@ -42,7 +42,7 @@ impl Certifier {
             // `changes` also reports when this node has loaded a plugin bundle.
             tokio::select! {
                 Ok(()) = changes.changed() => {}
-                () = self.ctx.env.clock.sleep(backoff.next()) => {}
+                () = self.ctx.env.clock.sleep(backoff.next_delay()) => {}
             }
         }
     }
@@ -122,7 +122,7 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
 /// Proposes a certificate to the ledger. Retries for as long as this node aggregates the task.
 async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
     let Certifier { ctx, collector, new_certificates, .. } = certifier;
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     loop {
         let assignment = ctx.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
@@ -159,7 +159,7 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
                 tracing::warn!(task = certificate.task, "certificate not committed yet: {error}");
             }
         }
-        ctx.env.clock.sleep(backoff.next()).await;
+        ctx.env.clock.sleep(backoff.next_delay()).await;
     }
 }
 
@@ -168,7 +168,7 @@ async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidenc
     let task = evidence.task;
     let operator = evidence.operator;
     tracing::warn!(task, %operator, "equivocation: an operator signed two conflicting responses");
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     loop {
         let store = Arc::clone(&store);
         let proof = evidence.clone();
@@ -181,6 +181,6 @@ async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidenc
                 tracing::error!("{error}");
             }
         }
-        ctx.env.clock.sleep(backoff.next()).await;
+        ctx.env.clock.sleep(backoff.next_delay()).await;
     }
 }

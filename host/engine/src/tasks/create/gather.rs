@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError, ObserveSettings};
@@ -11,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::chain::operator_sets::missing_stake;
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
 use crate::logic::{Observer, catch_panic};
 use crate::peers::{self, messages};
@@ -125,7 +126,7 @@ async fn collect(
         members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
     let ask = async |member: (NodeId, usize, Author), mut backoff: Option<Backoff>| {
         if let Some(backoff) = &mut backoff {
-            clock.sleep(backoff.next()).await;
+            clock.sleep(backoff.next_delay()).await;
         }
         let is_own = member.0 == ctx.identity.node;
         let given = if is_own {
@@ -147,8 +148,10 @@ async fn collect(
         let (node, position, author) = member;
         // The member may briefly lack the latest block or log entry.
         if given.as_ref().is_err_and(|error| error.is(RequestCode::NotNow)) && ctx.leads() {
-            pending_requests
-                .push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &ctx.timeouts)))));
+            pending_requests.push(ask(
+                member,
+                backoff.or_else(|| Some(Backoff::new(ctx.timeouts.retry_first, Duration::from_secs(1)))),
+            ));
         }
         rejecting_operators
             .extend(given.as_ref().is_err_and(|error| error.is(RequestCode::InvalidTask)).then_some(author.0));

@@ -174,7 +174,7 @@ pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
 /// Advances the cursor while this node leads.
 pub(crate) async fn run(queue: Arc<Queue>) {
     let ctx = &queue.ctx;
-    let mut delay = ctx.timeouts.overdue / 2;
+    let mut delay = ctx.timeouts.scan_interval();
     let mut failures = Failures::new("cursor-failure", "failed to advance the cursor");
     // The head at which the last attempt found nothing more to do.
     let mut idle_at = None;
@@ -195,8 +195,8 @@ pub(crate) async fn run(queue: Arc<Queue>) {
         });
         delay = match has_more {
             Ok(true) => ctx.timeouts.tick,
-            _ if has_many_marks => ctx.timeouts.overdue / 12,
-            _ => ctx.timeouts.overdue / 2,
+            _ if has_many_marks => ctx.timeouts.audit_interval(),
+            _ => ctx.timeouts.scan_interval(),
         };
     }
 }

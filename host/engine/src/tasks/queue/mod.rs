@@ -67,7 +67,7 @@ pub(crate) struct Queue {
 impl Queue {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
         Self {
-            schedule: Mutex::new(Schedule::new(ctx.timeouts.overdue)),
+            schedule: Mutex::default(),
             ctx,
             health,
             failed: Mutex::default(),

@@ -12,6 +12,7 @@ use eigenshift_types::logic::CallError;
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
+use super::schedule::{MAX_RETRY_DELAY, NEGLECT_TIMEOUT};
 use super::{MAX_CONCURRENT_CHECKS, Queue, closing};
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
@@ -25,6 +26,13 @@ use crate::tasks::sources::assess::{block_time, find_event};
 use crate::tasks::sources::feeds::plan_event;
 use crate::telemetry::failures::Failures;
 use crate::util::since::Since;
+
+/// Delay after a pass that the voters refused, or that could start no attempt.
+const BLOCKED_PASS_DELAY: Duration = Duration::from_secs(1);
+/// Minimum time between two checks of an overdue question.
+const CLOSING_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum time between two probes for pruned state.
+const STATE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum number of concurrent task creations for waiting questions. Each may wait for observations.
 const MAX_CREATIONS: usize = 8;
@@ -92,11 +100,10 @@ impl Retries {
     async fn check_leader_and_endpoint(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
         let now = ctx.now();
-        let unit = ctx.timeouts.overdue;
         let neglected = self.queue.schedule.lock().neglected(now);
         if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_healthy()) {
-            self.next_accusation = now + unit * 10;
-            health.accuse_recent(unit, &format!("question {id} has had no attempt for a long time"));
+            self.next_accusation = now + NEGLECT_TIMEOUT;
+            health.accuse_recent(ctx.timeouts.overdue, &format!("question {id} has had no attempt for a long time"));
         }
         let oldest = ctx.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
         let head = ctx.chain.heads().borrow().block.number;
@@ -107,7 +114,7 @@ impl Retries {
             return;
         };
         if now >= self.next_probe {
-            self.next_probe = now + unit / 2;
+            self.next_probe = now + STATE_PROBE_INTERVAL;
             if !plugin_fails(ctx, &id).await {
                 *self.queue.unreadable.lock() = None;
                 return;
@@ -167,7 +174,7 @@ impl Retries {
             }
         }
         if !refused.is_empty() {
-            self.next_pass = ctx.now() + ctx.timeouts.overdue / 60;
+            self.next_pass = ctx.now() + BLOCKED_PASS_DELAY;
         }
         // If the voters do not agree to close a question, it stays open.
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
@@ -198,7 +205,7 @@ impl Retries {
             let overdue_ids =
                 asked_times.filter(|(id, asked_at)| closing::is_over(state, id, *asked_at, time)).map(|(id, _)| id);
             let is_recent = |id: &QuestionId| {
-                self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < ctx.timeouts.overdue / 12)
+                self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < CLOSING_CHECK_INTERVAL)
             };
             let (recent, others): (Vec<_>, Vec<_>) = overdue_ids.partition(is_recent);
             let next: Vec<_> = others.into_iter().take(MAX_CHANGES / 4).collect();
@@ -221,7 +228,7 @@ impl Retries {
             return (due, false);
         }
         if self.creator.blocker().await.is_some() {
-            self.next_pass = now + ctx.timeouts.overdue / 60;
+            self.next_pass = now + BLOCKED_PASS_DELAY;
             return (Vec::new(), false);
         }
         let capacity = ctx.setting(|settings| settings.max_open_tasks as usize);
@@ -299,7 +306,7 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
     let ctx = &queue.ctx;
     let trigger = id.trigger(ctx.service.chain_id);
     if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now()) {
-        return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(ctx.timeouts.overdue * 5));
+        return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(MAX_RETRY_DELAY));
     }
     let created = match find_event(ctx, &id).await {
         Ok(Some(event)) => creator.create(Firing::of_event(ctx, event, None), Duration::ZERO).await,

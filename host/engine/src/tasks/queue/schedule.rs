@@ -8,6 +8,18 @@ use std::time::Duration;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
 
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(5);
+pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Members accuse a leader that has not retried a question for this long.
+pub(super) const NEGLECT_TIMEOUT: Duration = MAX_RETRY_DELAY.saturating_mul(2);
+/// While new triggers wait, retries start at most once per this period for each task of the capacity.
+const CONTESTED_RETRY_PERIOD: Duration = Duration::from_secs(240);
+
+/// The delay before the next attempt: half of the time that the question has waited so far.
+fn retry_delay(waited: Duration) -> Duration {
+    (waited / 2).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY)
+}
+
 struct Entry {
     /// Number of failed attempts, and when this node saw the first and the latest one.
     attempts: u32,
@@ -18,27 +30,16 @@ struct Entry {
     is_running: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Schedule {
-    /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
-    unit: Duration,
     entries: BTreeMap<QuestionId, Entry>,
     /// When the last attempt started, whichever node led.
     last_start: Option<Duration>,
 }
 
 impl Schedule {
-    pub const fn new(unit: Duration) -> Self {
-        Self { unit, entries: BTreeMap::new(), last_start: None }
-    }
-
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
-    }
-
-    /// The delay before the next attempt: half of the time that the question has waited so far. With the default timeouts, it ranges from 5
-    /// seconds to 5 minutes.
-    fn backoff(&self, waited: Duration) -> Duration {
-        (waited / 2).clamp(self.unit / 12, self.unit * 5)
     }
 
     /// Updates the schedule from the ledger's waiting questions.
@@ -48,7 +49,7 @@ impl Schedule {
             let known = before.remove(id);
             let first = known.as_ref().map_or(now, |known| known.first);
             let was_idle = known.as_ref().is_some_and(|known| !known.is_running);
-            let due = now + self.backoff(now.saturating_sub(first));
+            let due = now + retry_delay(now.saturating_sub(first));
             let new = Entry { attempts: waiting.attempts, first, last: now, due, is_running: false };
             let mut entry = known.filter(|known| known.attempts == waiting.attempts).unwrap_or(new);
             entry.is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
@@ -61,8 +62,7 @@ impl Schedule {
         // for the same reason, which is now gone, so retry them soon.
         let is_closed = |id: &QuestionId| state.queue.closed.iter().any(|closed| closed.id == *id);
         if before.iter().any(|(id, entry)| entry.is_running && !is_closed(id)) {
-            let shortest = self.backoff(Duration::ZERO);
-            self.entries.values_mut().for_each(|entry| entry.due = entry.due.min(entry.last + shortest));
+            self.entries.values_mut().for_each(|entry| entry.due = entry.due.min(entry.last + MIN_RETRY_DELAY));
         }
     }
 
@@ -79,7 +79,7 @@ impl Schedule {
     pub fn quota(&self, capacity: usize, is_contested: bool, now: Duration) -> usize {
         let running = self.entries.values().filter(|entry| entry.is_running).count();
         let free = (capacity / 2).max(1).saturating_sub(running);
-        let interval = self.unit * 4 / u32::try_from(capacity).unwrap_or(u32::MAX).max(1);
+        let interval = CONTESTED_RETRY_PERIOD / u32::try_from(capacity).unwrap_or(u32::MAX).max(1);
         let has_interval_passed = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
         if is_contested { free.min(usize::from(has_interval_passed)) } else { free }
     }
@@ -88,7 +88,7 @@ impl Schedule {
     pub fn start(&mut self, id: &QuestionId, now: Duration) {
         self.last_start = Some(now);
         let waited = self.entries.get(id).map_or(Duration::ZERO, |entry| now.saturating_sub(entry.first));
-        self.postpone(id, now + self.backoff(waited));
+        self.postpone(id, now + retry_delay(waited));
     }
 
     pub fn postpone(&mut self, id: &QuestionId, until: Duration) {
@@ -104,7 +104,7 @@ impl Schedule {
 
     /// Returns a question that has had no attempt for twice the longest backoff.
     pub fn neglected(&self, now: Duration) -> Option<QuestionId> {
-        let is_neglected = |entry: &Entry| !entry.is_running && now.saturating_sub(entry.last) >= self.unit * 10;
+        let is_neglected = |entry: &Entry| !entry.is_running && now.saturating_sub(entry.last) >= NEGLECT_TIMEOUT;
         self.entries.iter().find(|(_, entry)| is_neglected(entry)).map(|(id, _)| *id)
     }
 }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn the_backoff_grows_from_5_seconds_to_5_minutes() {
-        let mut schedule = Schedule::new(60 * SECOND);
+        let mut schedule = Schedule::default();
         let mut now = 0;
         let mut delays = Vec::new();
         for attempts in 1..7 {
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_result_for_one_question_makes_the_others_due() {
-        let mut schedule = Schedule::new(60 * SECOND);
+        let mut schedule = Schedule::default();
         schedule.see(&waiting(&[1, 2], 1), Duration::ZERO);
         let mut state = waiting(&[1, 2], 2);
         state.unsettled.insert(1);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn retries_leave_most_capacity_to_new_questions() {
-        let mut schedule = Schedule::new(60 * SECOND);
+        let mut schedule = Schedule::default();
         let mut state = waiting(&[1, 2, 3], 1);
         state.unsettled.insert(1);
         schedule.see(&state, Duration::ZERO);
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn retries_stay_spaced_when_the_leader_changes() {
-        let mut schedule = Schedule::new(60 * SECOND);
+        let mut schedule = Schedule::default();
         let mut state = waiting(&[1, 2], 1);
         schedule.see(&state, Duration::ZERO);
         assert_eq!(schedule.quota(1, true, 10 * SECOND), 1);

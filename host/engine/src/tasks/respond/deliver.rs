@@ -6,7 +6,7 @@ use eigenshift_consensus::AskError;
 use eigenshift_types::{NodeSignature, ResponseEnvelope, TaskIndex};
 use tokio::sync::watch;
 
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::health::Health;
 use crate::peers::request::DecodeError;
 use crate::peers::{self, PeerError, messages};
@@ -53,7 +53,7 @@ impl ResponseSender {
         mut destination: watch::Receiver<Destination>,
     ) {
         let ctx = &self.ctx;
-        let mut backoff = Backoff::new(&ctx.timeouts);
+        let mut backoff = ctx.timeouts.backoff();
         loop {
             let target = destination.borrow_and_update().clone();
             if target.certified.contains(&signed.key) {
@@ -66,17 +66,17 @@ impl ResponseSender {
                 Ok(Ack { counted: true, .. }) => {
                     self.answers.delivered(task, None);
                     self.health.own.lock().record_delivery(target.aggregator, true, ctx.now());
-                    backoff = Backoff::new(&ctx.timeouts);
+                    backoff.reset();
                     ctx.timeouts.resend
                 }
-                Ok(Ack { counted: false, .. }) => backoff.next(),
+                Ok(Ack { counted: false, .. }) => backoff.next_delay(),
                 Err(why) => {
                     self.answers.delivered(task, Some(&why.to_string()));
                     let reached = !matches!(why, DeliveryError::Unreachable { .. });
                     self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
                     ctx.counters.count("response-undelivered", "will-retry");
                     tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
-                    backoff.next()
+                    backoff.next_delay()
                 }
             };
             tokio::select! {

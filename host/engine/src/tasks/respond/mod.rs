@@ -13,6 +13,7 @@ pub(crate) mod sign;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::state::{TaskId, first_index};
 use eigenshift_ledger::{State, Task};
@@ -20,7 +21,7 @@ use eigenshift_types::{Address, NodeId};
 use tokio::sync::watch;
 
 use crate::bundles::{Bundles, failures};
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::logic::signer::SignError;
 use crate::logic::{Callbacks, answer};
 use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
@@ -63,7 +64,7 @@ impl Responder {
         let index = id.0;
         let task = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
         let Some(task) = task else { return };
-        let mut backoff = Backoff::new(&ctx.timeouts);
+        let mut backoff = ctx.timeouts.backoff();
         let arrived = ctx.now();
         let creator = ctx.ledger.read(|state| state.leader);
         let mut has_accused = false;
@@ -96,7 +97,7 @@ impl Responder {
     async fn accuse_if_invalid(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
         let ctx = &self.ctx;
         let health = &self.audit.health;
-        let has_persisted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.overdue / 2;
+        let has_persisted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.suspicion_delay();
         let why = match why {
             NoResponse::Invalid(why) => why.as_str(),
             NoResponse::Unconfirmed(why) if has_persisted && !health.is_behind().await => why.as_str(),
@@ -238,7 +239,7 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
         }
         NoResponse::UnknownBlock(_) => {
             let mut heads = ctx.chain.heads();
-            let delay = backoff.next();
+            let delay = backoff.next_delay();
             tokio::select! {
                 // A new block cuts the backoff short, unless the backoff has reached its maximum. A Byzantine leader may reference a
                 // nonexistent block, which this node would otherwise request at every new block.
@@ -246,9 +247,9 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
                 () = ctx.env.clock.sleep(delay) => {}
             }
         }
-        NoResponse::Later(_, delay) => ctx.env.clock.sleep(delay.unwrap_or_default().max(backoff.next())).await,
+        NoResponse::Later(_, delay) => ctx.env.clock.sleep(delay.unwrap_or_default().max(backoff.next_delay())).await,
         NoResponse::Answered => ctx.env.clock.sleep(ctx.timeouts.retry_most).await,
-        NoResponse::Unconfirmed(_) => ctx.env.clock.sleep(backoff.next()).await,
+        NoResponse::Unconfirmed(_) => ctx.env.clock.sleep(backoff.next_delay()).await,
         NoResponse::Final(_) | NoResponse::Invalid(_) => return false,
     }
     true

@@ -1,14 +1,18 @@
 //! Prunes the signing guard (this node's record of its signed responses) as the ledger drops old tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::context::AvsContext;
 use crate::signing::guard::Floor;
 
+/// Each pruning is a write to disk.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(120);
+
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     let mut pruned_to = Floor::default();
     loop {
-        ctx.env.clock.sleep(ctx.timeouts.overdue * 2).await;
+        ctx.env.clock.sleep(PRUNE_INTERVAL).await;
         let Some(floor) = ctx.ledger.read(Floor::of).filter(|floor| *floor != pruned_to) else { continue };
         loop {
             let guard = ctx.guard.clone();

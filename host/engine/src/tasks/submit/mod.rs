@@ -20,8 +20,8 @@ use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{B256, BlockRef, Outcome, TaskIndex};
 use tokio::sync::watch;
 
+use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
-use crate::context::{AvsContext, Backoff};
 use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
 use crate::peers::approvals;
@@ -89,7 +89,7 @@ struct Submission<'a> {
 
 impl Submission<'_> {
     async fn work(mut self, mut progress: watch::Receiver<Progress>) {
-        let mut backoff = Backoff::new(&self.ctx.timeouts);
+        let mut backoff = self.ctx.timeouts.backoff();
         let mut failures = Failures::new("submission-failure", "task not ended yet").of_task(self.index);
         let mut heads = self.ctx.chain.heads();
         loop {
@@ -124,15 +124,15 @@ impl Submission<'_> {
                 Ok(WakeUp::Tick) => self.ctx.timeouts.tick,
                 // The endpoint may report the block late, or may report it before the block's receipts are available.
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
-                Ok(WakeUp::Retry) => backoff.next(),
+                Ok(WakeUp::Retry) => backoff.next_delay(),
                 Err(_) => {
                     self.ctx.counters.count("submission", "will-retry");
-                    backoff.next()
+                    backoff.next_delay()
                 }
             };
             tokio::select! {
                 changed = progress.changed() => match changed {
-                    Ok(()) => backoff = Backoff::new(&self.ctx.timeouts),
+                    Ok(()) => backoff.reset(),
                     Err(_) => return,
                 },
                 Ok(()) = heads.changed(), if wakes_on_block => {}

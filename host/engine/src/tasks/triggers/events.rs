@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_types::B256;
@@ -12,8 +13,8 @@ use eigenshift_types::logic::{Blame, CallError};
 
 use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager, probe};
 use crate::chain::feed::{Event, Feed};
+use crate::context::AvsContext;
 use crate::context::blocks::{final_number, polled_confirmed_number};
-use crate::context::{AvsContext, Backoff};
 use crate::health::{ChainRead, Health};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
@@ -27,6 +28,11 @@ use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::failures::Failures;
+
+/// Interval at which skipped blocks are requested again.
+const PRUNED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a failing event is retried in memory before it is deferred.
+const LOCAL_RETRY_PERIOD: Duration = Duration::from_secs(5);
 
 /// Maximum number of events handled before the loop checks the timers again.
 const MAX_BATCH: usize = 256;
@@ -184,14 +190,14 @@ impl Events {
         let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), |event| event.id.position);
         self.queue
             .note_read(self.chain_id, self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
-        self.backoff = Backoff::new(&ctx.timeouts);
+        self.backoff.reset();
         Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
     }
 
     /// Requests a rewind if an endpoint serves the skipped blocks again.
     async fn probe_pruned(&mut self, ctx: &AvsContext, feed: &Feed) {
         let Some(last) = self.last_pruned.filter(|_| ctx.now() >= self.next_probe) else { return };
-        self.next_probe = ctx.now() + ctx.timeouts.overdue / 2;
+        self.next_probe = ctx.now() + PRUNED_PROBE_INTERVAL;
         if ctx.ledger.read(|state| state.queue.cursor.is_none_or(|position| position.block > last)) {
             self.last_pruned = None;
         } else if let Ok(Some(_)) =
@@ -259,7 +265,7 @@ impl Events {
                     );
                 }
                 handled += 1;
-                let backoff = Backoff::up_to(MAX_RETRY_DELAY, &ctx.timeouts);
+                let backoff = Backoff::new(ctx.timeouts.retry_first, MAX_RETRY_DELAY);
                 let mut waiting =
                     WaitingEvent { event, since: now, next_try: now, why: None, is_gathering: false, backoff };
                 match self.create_task(ctx, creator, &mut waiting).await {
@@ -372,7 +378,7 @@ impl Events {
         self.failures.record(&ctx.counters, ctx.now(), &scanned);
         scanned.unwrap_or_else(|_| {
             ctx.counters.count("event-scan", "failed");
-            Some(self.backoff.next())
+            Some(self.backoff.next_delay())
         })
     }
 
@@ -438,9 +444,8 @@ impl Events {
         }
         // Retry a brief failure locally, instead of deferring the question with a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
-        let is_short = |delay: &Duration| {
-            waited + *delay < ctx.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))
-        };
+        let is_short =
+            |delay: &Duration| waited + *delay < LOCAL_RETRY_PERIOD && !matches!(error, TriggerError::NotObserved(_));
         if let Some(delay) = delay.filter(is_short) {
             return NextStep::Later(delay, error);
         }

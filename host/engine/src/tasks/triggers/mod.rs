@@ -14,12 +14,13 @@ mod timers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_types::B256;
 use eigenshift_types::logic::CallError;
 use tokio::sync::watch;
 
-use crate::context::{AvsContext, Backoff};
+use crate::context::AvsContext;
 use crate::health::{ChainRead, Health};
 use crate::logic::Timer;
 use crate::replication::ledger::LedgerClient;
@@ -56,7 +57,7 @@ pub(crate) async fn run(sources: TriggerSources) {
     let mut heads = ctx.chain.heads();
     let mut changes = ctx.ledger.changes();
     let mut reorgs = reorgs.subscribe();
-    let mut events = Events::new(queue, None, Backoff::new(&ctx.timeouts));
+    let mut events = Events::new(queue, None, ctx.timeouts.backoff());
     let mut timers = Timers::new(timers, &ctx.timeouts);
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
@@ -122,7 +123,7 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
         TriggerError::Plugin(error) if !error.is_transient() => None,
         // These two occur before any call to the plugin or the chain, so a retry is cheap.
         TriggerError::NoRoom(_) | TriggerError::NotLeader => Some(tick),
-        _ => Some(backoff.next()),
+        _ => Some(backoff.next_delay()),
     }
 }
 
@@ -134,7 +135,7 @@ mod tests {
     fn a_trigger_is_retried_after_the_plugins_delay_a_tick_or_a_backoff() {
         let tick = Duration::from_millis(100);
         let second = Duration::from_secs(1);
-        let mut backoff = Backoff::up_to(4 * second, &crate::Timeouts { retry_first: second, ..Default::default() });
+        let mut backoff = Backoff::new(second, 4 * second);
         let mut delay = |error| retry_delay(&error, tick, &mut backoff);
         let wanted = |delay| TriggerError::Plugin(CallError::RetryAfter(delay));
         assert_eq!(delay(wanted(Duration::ZERO)), Some(tick));

@@ -7,7 +7,6 @@ use eigenshift_ledger::queue::Position;
 use super::TriggerSources;
 use super::concurrent::ConcurrentCreator;
 use super::events::Events;
-use crate::context::Backoff;
 use crate::health::{ChainRead, Health};
 use crate::tasks::create::TaskCreator;
 use crate::tasks::errors::StepError;
@@ -45,7 +44,7 @@ async fn scan(sources: &TriggerSources, chain_id: u64) {
     let creator = ConcurrentCreator::new(creator.clone());
     let mut heads = ctx.chain.heads();
     let mut reorgs = reorgs.subscribe();
-    let mut events = Events::new(queue.clone(), Some(chain_id), Backoff::new(&ctx.timeouts));
+    let mut events = Events::new(queue.clone(), Some(chain_id), ctx.timeouts.backoff());
     let mut next_comparison = Duration::ZERO;
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::logic::CallError;
 
-use crate::context::{AvsContext, Backoff, Timeouts};
+use crate::context::{AvsContext, Timeouts};
 use crate::health::Health;
 use crate::logic::{Schedule, Timer};
 use crate::tasks::create::admission::Capacity;
@@ -86,7 +87,7 @@ impl Timers {
             substituted: BTreeMap::new(),
             is_waiting_for_capacity: false,
             wants_blocks: false,
-            backoff: Backoff::new(timeouts),
+            backoff: timeouts.backoff(),
         }
     }
 
@@ -191,7 +192,7 @@ impl Timers {
             }
             tracing::warn!(timer = slot.name, slot = slot.number, "no task for the timer: {error}");
         }
-        self.backoff = Backoff::new(&ctx.timeouts);
+        self.backoff.reset();
         self.last_handled.insert(slot.name, slot.start);
         next
     }

@@ -31,7 +31,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     let Some(index) = task.filter(|_| target.is_some()) else { return };
     let ledger = ctx.ledger.clone();
     let clock = ctx.env.clock.clone();
-    let interval = ctx.timeouts.overdue / 2;
+    let interval = ctx.timeouts.suspicion_delay();
     ctx.spawn(async move {
         for _ in 0..MAX_RETRIES {
             clock.sleep(interval).await;

@@ -26,6 +26,9 @@ use crate::tasks::sources::slots::{counts_blocks, schedule_of};
 use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::validate::complaints::complain;
 
+/// How long the plugin is not asked again about a question that it has rejected.
+const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
+
 /// Maximum number of concurrent `observe` calls.
 const MAX_CONCURRENT_CALLS: usize = 64;
 /// Maximum number of cached observations whose tasks have not been created yet.
@@ -150,7 +153,7 @@ impl ObservationService {
         if let Some(delay) = refusals.delay(trigger, now) {
             return Err(not_observed_error(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
         }
-        if refusals.is_invalid(trigger, self.ctx.timeouts.overdue * 5, now) {
+        if refusals.is_invalid(trigger, REJECTION_LIFETIME, now) {
             return Err(RequestCode::InvalidTask.error("its plugin rejected the question as invalid"));
         }
         Ok(())

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::Backoff;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
@@ -26,8 +27,6 @@ use crate::tasks::create::admission::Capacity;
 use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
-/// Number of checks per [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is sampled between two checks.
-pub(crate) const CHECKS_PER_PERIOD: u32 = 12;
 /// Maximum number of tasks watched at a time.
 const MAX_WATCHED: usize = 32;
 const MAX_ACCUSATION_DELAY: Duration = Duration::from_secs(600);
@@ -49,7 +48,7 @@ impl Deadline {
     pub fn next(self, now: Duration) -> Self {
         Self {
             rounds: self.rounds.saturating_add(1),
-            ..Self::after(self.wait.saturating_mul(2).min(MAX_ACCUSATION_DELAY), now)
+            ..Self::after(Backoff::new(self.wait, MAX_ACCUSATION_DELAY).delay(1), now)
         }
     }
 }
@@ -143,7 +142,7 @@ impl Audit {
         let now = self.ctx.now();
         let mut next_sample = self.next_sample.lock();
         if now >= *next_sample {
-            *next_sample = now + self.ctx.timeouts.overdue / CHECKS_PER_PERIOD;
+            *next_sample = now + self.ctx.timeouts.audit_interval();
             drop(next_sample);
             self.watch(task, None);
         }
@@ -174,7 +173,7 @@ impl Audit {
         let ctx = &self.ctx;
         let mut audit_state = AuditState::default();
         loop {
-            ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
+            ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
             if !self.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
@@ -251,7 +250,7 @@ impl Audit {
                 Some((id, self.accuse(deadline, &format!("task {} has expired but is still open", id.0))))
             }
             (Some(id), Some((known, deadline))) if id == known => Some((id, deadline)),
-            (expired, _) => expired.map(|id| (id, Deadline::after(ctx.timeouts.overdue / 2, now))),
+            (expired, _) => expired.map(|id| (id, Deadline::after(ctx.timeouts.suspicion_delay(), now))),
         };
     }
 

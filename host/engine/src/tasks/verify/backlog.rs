@@ -22,7 +22,7 @@ use crate::tasks::errors::StepError;
 use crate::tasks::legacy::window_floor;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, first_open};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
-use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
+use crate::tasks::verify::audit::{Audit, Deadline};
 use crate::telemetry::failures::Failures;
 
 /// This many of the oldest questions are watched individually. Later events are only counted.
@@ -152,7 +152,7 @@ impl ChainBacklog {
         let mut check_failures = Failures::new("backlog-failure", "questions not compared with the ledger");
         let mut scan_failures = Failures::new("backlog-failure", "events not read");
         loop {
-            ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
+            ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
             if let Some(source) = self.chain_id.and_then(|chain_id| source_chain(ctx, chain_id)) {
                 let time = ctx.chain.heads().borrow().timestamp;
                 source.refresh(time).await;
@@ -166,7 +166,7 @@ impl ChainBacklog {
                     // The scans of all AVSs share one request if they run when a block arrives.
                     let mut heads = ctx.chain.heads();
                     heads.mark_unchanged();
-                    ctx.env.timeout(ctx.timeouts.overdue / 4, heads.changed()).await;
+                    ctx.env.timeout(ctx.timeouts.scan_interval() / 2, heads.changed()).await;
                 }
                 if self.chain_id.is_none()
                     && let Err(error) = self.check_anchor(&mut scan_state).await
@@ -179,7 +179,7 @@ impl ChainBacklog {
                 // The status of a source chain shows a failure until the next scan.
                 let is_due = has_more.unwrap_or(self.chain_id.is_some());
                 scan_state.is_idle = !is_due && self.chain_id.is_none() && self.known.lock().watched.is_empty();
-                scan_state.next_scan = ctx.now() + if is_due { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
+                scan_state.next_scan = ctx.now() + if is_due { Duration::ZERO } else { ctx.timeouts.scan_interval() };
             }
         }
     }
@@ -328,7 +328,7 @@ impl ChainBacklog {
         let ctx = &self.audit.ctx;
         let id = event.id;
         if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
-            let deadline = Deadline::after(ctx.timeouts.overdue / 2, ctx.now());
+            let deadline = Deadline::after(ctx.timeouts.suspicion_delay(), ctx.now());
             let watched = WatchedQuestion { time: block_time(ctx, id.block()).await?, deadline };
             self.known.lock().watched.insert(id, watched);
         }

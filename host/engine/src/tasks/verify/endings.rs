@@ -158,7 +158,7 @@ impl EndingApprover {
         if is_far_ahead(&*ctx.chain, newest, reference.number).await.map_err(RequestError::not_now)? {
             // A failed task uses up its slot, so the voters first get time to reject it, which frees the slot.
             let has_slot = matches!(task.trigger, TriggerId::Timer { .. });
-            return Ok(!has_slot || ctx.age(task.id()) >= ctx.timeouts.overdue * 2);
+            return Ok(!has_slot || ctx.age(task.id()) >= ctx.timeouts.rejection_period());
         }
         if let TriggerId::Event { .. } = task.trigger {
             let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;

@@ -27,8 +27,8 @@ use eigenshift_types::{B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome
 use parking_lot::Mutex;
 use tracing::Instrument;
 
+use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
-use crate::context::{AvsContext, Backoff};
 use crate::leader::rotation;
 use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer};
@@ -248,10 +248,10 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
     let ctx = &*ctx;
     let index = task.spec.index;
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.rules().has_binding_complaints()) else { return };
-    let mut backoff = Backoff::new(&ctx.timeouts);
+    let mut backoff = ctx.timeouts.backoff();
     let deadline = ctx.now() + ctx.timeouts.overdue;
     // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.
-    let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
+    let suspect_at = ctx.now() + ctx.timeouts.suspicion_delay();
     let why = loop {
         let checked = match origins.check_request(&task, logic.as_ref()).await {
             // If the cluster assigns the indexes, only the operators that signed the earlier task know that this index belongs to another
@@ -265,7 +265,7 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
         match checked {
             Err(NoResponse::Invalid(why)) => break why,
             Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if ctx.now() < deadline => {
-                ctx.env.clock.sleep(backoff.next()).await;
+                ctx.env.clock.sleep(backoff.next_delay()).await;
             }
             _ => return,
         }
