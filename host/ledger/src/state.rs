@@ -17,7 +17,7 @@ use crate::settings::{LEDGER_VERSION, Settings};
 use crate::window::Window;
 
 /// Identifies the cause of a task. Each trigger creates at most one task.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TriggerId {
     Timer {
         /// Name of the timer in the configuration.

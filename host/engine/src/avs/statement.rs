@@ -4,17 +4,16 @@
 //! challenge and a recent block. Only the operator's message is committed to the ledger (the Raft state machine), so members of release 0.1
 //! can apply the join. See `docs/protocol.md`, "Membership".
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use eigenshift_chain::Chain;
 use eigenshift_ledger::State;
 use eigenshift_types::{B256, BlockRef, Join, NodeId, NodeKey, NodeSignature, SignedJoin, frame};
-use parking_lot::Mutex;
 
 use super::join::{JoinError, Joined, Joins};
 pub use crate::peers::bodies::ProvenJoin;
 use crate::peers::{approvals, messages};
+use crate::util::cache::Cache;
 
 /// How long a join authorization is valid, in chain time.
 const LIFETIME_SECS: u64 = 7 * 24 * 3600;
@@ -39,17 +38,8 @@ impl ProvenJoin {
     }
 }
 
-/// The join attempts that succeeded through this node, newest first: each attempt's id, and the node id that it received.
-#[derive(Default)]
-pub(super) struct Admitted(Mutex<VecDeque<(B256, NodeId)>>);
-
-impl Admitted {
-    pub fn note(&self, attempt: B256, node: NodeId) {
-        let mut all = self.0.lock();
-        all.truncate(MAX_REPEATABLE - 1);
-        all.push_front((attempt, node));
-    }
-}
+/// The join attempts that succeeded through this node: each attempt's id, and the node id that it received.
+pub(super) type Admitted = Cache<B256, NodeId, MAX_REPEATABLE>;
 
 /// Checks that the block in a join authorization is canonical, and at most seven days old.
 #[eigenshift_env::boxed]
@@ -85,7 +75,7 @@ impl Joins {
             state.members.iter().find(|(_, member)| member.join == proven.statement).map(|(node, _)| *node)
         };
         let node = self.ctx.ledger.read(member)?;
-        let is_same_attempt = self.admitted.0.lock().contains(&(proven.attempt, node));
+        let is_same_attempt = self.admitted.get(&proven.attempt) == Some(node);
         is_same_attempt.then(|| self.joined(node))
     }
 
@@ -123,7 +113,7 @@ impl Joins {
             joins
                 .commit_member(proven.statement, approvals)
                 .await
-                .inspect(|joined| joins.admitted.note(proven.attempt, joined.node))
+                .inspect(|joined| joins.admitted.put(proven.attempt, joined.node))
         });
         admitting.await.ok().flatten().unwrap_or_else(|| Err(JoinError::not_now("the leader is stopping")))
     }

@@ -1,18 +1,19 @@
 //! Reads contract events from this node's chain endpoints, one page at a time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Chain, Error, Receipt};
 use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_types::B256;
 use eigenshift_types::EventLog;
 use eigenshift_types::logic::EventFilter;
-use parking_lot::Mutex;
 
 use super::feed::{Event, Feed, read_logs};
 use super::pruned::{self, PrunedLogs};
 use super::source_events::{self, SourceReader};
+use crate::util::cache::Cache;
 
 /// Maximum number of blocks in one query.
 const MAX_SPAN_BLOCKS: u64 = 500;
@@ -169,7 +170,7 @@ impl MergedPager {
 pub(crate) struct EventFinder {
     pub pruned: PrunedLogs,
     /// The most recent large receipts, each with the monotonic time at which it was fetched.
-    receipts: Mutex<VecDeque<(Duration, Arc<Receipt>)>>,
+    receipts: Cache<B256, (Duration, Arc<Receipt>), MAX_RECEIPTS>,
     /// Serializes the renewal of cached receipts, so that a burst of tasks shares one RPC request.
     fetching: tokio::sync::Mutex<()>,
 }
@@ -220,21 +221,16 @@ impl EventFinder {
     }
 
     async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {
-        let is_cached = self.receipts.lock().iter().any(|(_, receipt)| receipt.tx == id.tx);
-        let _fetching = if is_cached { Some(self.fetching.lock().await) } else { None };
-        let cached = self.receipts.lock().iter().find_map(|(since, receipt)| {
-            let is_valid = now.saturating_sub(*since) < RECEIPT_LIFETIME && receipt.block == id.block();
-            (is_valid && receipt.tx == id.tx).then(|| Arc::clone(receipt))
-        });
-        if cached.is_some() {
-            return Ok(cached);
+        let _fetching = if self.receipts.contains(&id.tx) { Some(self.fetching.lock().await) } else { None };
+        if let Some((since, receipt)) = self.receipts.get(&id.tx)
+            && now.saturating_sub(since) < RECEIPT_LIFETIME
+            && receipt.block == id.block()
+        {
+            return Ok(Some(receipt));
         }
         let receipt = chain.receipt(id.tx).await?.map(Arc::new);
         if let Some(receipt) = receipt.as_ref().filter(|receipt| receipt.logs.len() >= MIN_EVENTS_TO_CACHE) {
-            let mut receipts = self.receipts.lock();
-            receipts.retain(|(_, known)| known.tx != receipt.tx);
-            receipts.truncate(MAX_RECEIPTS - 1);
-            receipts.push_front((now, Arc::clone(receipt)));
+            self.receipts.put(receipt.tx, (now, Arc::clone(receipt)));
         }
         Ok(receipt)
     }

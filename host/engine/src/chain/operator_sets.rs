@@ -15,24 +15,10 @@ use parking_lot::Mutex;
 
 use self::tables::TableStore;
 use crate::Replica;
+use crate::util::cache::Cache;
 
-/// Capacity of each cache. The oldest entry is evicted first.
+/// Capacity of each cache.
 const MAX_CACHED: usize = 32;
-
-/// A small FIFO cache.
-type Cache<K, V> = Mutex<Vec<(K, Arc<V>)>>;
-
-fn find<K: PartialEq, V>(cache: &Cache<K, V>, key: &K) -> Option<Arc<V>> {
-    cache.lock().iter().find(|(known, _)| known == key).map(|(_, value)| Arc::clone(value))
-}
-
-fn insert<K, V>(cache: &Cache<K, V>, key: K, value: &Arc<V>) {
-    let mut entries = cache.lock();
-    if entries.len() >= MAX_CACHED {
-        entries.remove(0);
-    }
-    entries.push((key, Arc::clone(value)));
-}
 
 /// Returns a message about the first quorum in which the combined stake of `operators` is below the threshold. None if they reach the
 /// threshold in every quorum.
@@ -75,14 +61,14 @@ pub(crate) struct OperatorSets {
     /// The chain on which operators register. Usually the same as `chain`.
     source: Arc<dyn Chain>,
     /// Keyed by registry contract and block hash. Sets from operator tables are keyed by certificate verifier contract and Merkle root.
-    by_location: Cache<(Address, B256), OperatorSet>,
+    by_location: Cache<(Address, B256), Arc<OperatorSet>, MAX_CACHED>,
     /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
     latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     history: History,
     tables: TableStore,
     replica: Replica,
     /// Keyed by the digest of the operator set.
-    decoded: Cache<B256, Operators>,
+    decoded: Cache<B256, Arc<Operators>, MAX_CACHED>,
 }
 
 impl OperatorSets {
@@ -93,9 +79,9 @@ impl OperatorSets {
             replica,
             history: History::default(),
             tables,
-            by_location: Mutex::default(),
+            by_location: Cache::default(),
             latest_reply: Mutex::default(),
-            decoded: Mutex::default(),
+            decoded: Cache::default(),
         }
     }
 
@@ -127,13 +113,13 @@ impl OperatorSets {
         }
         let key = (settings.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
-        if let Some(set) = find(&self.by_location, &key).filter(has_quorums) {
+        if let Some(set) = self.by_location.get(&key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
         }
         if let Registry::EcdsaStakeRegistry(registry) = &settings.registry {
             let hints = self.replica.read(known_accounts);
             let set = Arc::new(self.history.stakes(self.chain.as_ref(), registry, hints, block.block).await?);
-            insert(&self.by_location, key, &set);
+            self.by_location.put(key, Arc::clone(&set));
             return Ok(TaskOperators { set, table_time: None });
         }
         let reply =
@@ -148,14 +134,14 @@ impl OperatorSets {
                 set
             }
         };
-        insert(&self.by_location, key, &set);
+        self.by_location.put(key, Arc::clone(&set));
         Ok(TaskOperators { set, table_time: None })
     }
 
     /// Drops the cached set of a block. An endpoint that is importing the next block can reply with that block's state, and a wrong set in
     /// the cache would keep this operator from signing any attempt for the block's questions.
     pub fn forget(&self, block: B256) {
-        self.by_location.lock().retain(|((_, known), _)| *known != block);
+        self.by_location.lock().retain(|(_, known), _| *known != block);
         self.history.forget();
     }
 
@@ -163,7 +149,7 @@ impl OperatorSets {
     /// root commits to keys and weights, but not which operators they belong to.
     async fn read_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
         let key = (registry.verifier, table.root);
-        if let Some(set) = find(&self.by_location, &key) {
+        if let Some(set) = self.by_location.get(&key) {
             return Ok(set);
         }
         // The chain comes first, so that a restart replaces what a faulty endpoint has put into the store.
@@ -177,18 +163,18 @@ impl OperatorSets {
             }
             Err(error) => Arc::new(self.tables.read(table.root).await.ok_or(error)?),
         };
-        insert(&self.by_location, key, &set);
+        self.by_location.put(key, Arc::clone(&set));
         Ok(set)
     }
 
     /// The set with its curve points decoded. None if the set is invalid. The first call for a set takes 0.3 ms per operator, so run it on
     /// the BLS pool.
     pub fn decoded(&self, set: &OperatorSet) -> Option<Arc<Operators>> {
-        if let Some(known) = find(&self.decoded, &set.digest) {
+        if let Some(known) = self.decoded.get(&set.digest) {
             return Some(known);
         }
         let decoded = Arc::new(Operators::from_set(set).ok()?);
-        insert(&self.decoded, set.digest, &decoded);
+        self.decoded.put(set.digest, Arc::clone(&decoded));
         Some(decoded)
     }
 }

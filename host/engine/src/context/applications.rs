@@ -1,10 +1,9 @@
 //! Recognizes the tasks that applications have requested.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
-use parking_lot::Mutex;
+
+use crate::util::cache::Cache;
 
 /// The ledger has no trigger of its own for applications. Their requests are those whose key has this prefix.
 pub(crate) const KEY_PREFIX: &str = "application/";
@@ -23,44 +22,25 @@ pub(crate) fn key_of(trigger: &TriggerId) -> Option<&str> {
 /// The latest transactions that were sent to create an application's task on chain. The ledger knows such a task only by its event, so a
 /// node that restarts after the plan has closed takes it for any other event's task. Never read the ledger while holding this lock.
 #[derive(Default)]
-pub(crate) struct ApplicationTasks(Mutex<Transactions>);
-
-/// Both fields hold the same transactions.
-#[derive(Default)]
-struct Transactions {
-    /// The idempotency key of each transaction's request.
-    keys: BTreeMap<B256, String>,
-    oldest_first: VecDeque<B256>,
-}
+pub(crate) struct ApplicationTasks(Cache<B256, String, MAX_REMEMBERED_TRANSACTIONS>);
 
 impl ApplicationTasks {
     /// Remembers a transaction of the request `key`. Returns whether it is new.
     pub fn note_transaction(&self, tx: B256, key: &str) -> bool {
         let mut known = self.0.lock();
-        if known.keys.contains_key(&tx) {
-            return false;
-        }
-        if known.keys.len() >= MAX_REMEMBERED_TRANSACTIONS
-            && let Some(oldest) = known.oldest_first.pop_front()
-        {
-            known.keys.remove(&oldest);
-        }
-        known.keys.insert(tx, key.to_owned());
-        known.oldest_first.push_back(tx);
-        true
+        !known.contains(&tx) && known.put(tx, key.to_owned()).is_none()
     }
 
     /// The transactions of a request, oldest first.
     pub fn transactions(&self, key: &str) -> Vec<B256> {
-        let known = self.0.lock();
-        known.oldest_first.iter().copied().filter(|tx| known.keys.get(tx).is_some_and(|own| own == key)).collect()
+        self.0.lock().iter().rev().filter(|(_, own)| *own == key).map(|(tx, _)| *tx).collect()
     }
 
     /// Whether an application caused this trigger, directly or through a transaction.
     pub fn contains(&self, trigger: &TriggerId) -> bool {
         match trigger {
             TriggerId::Request { .. } => key_of(trigger).is_some(),
-            TriggerId::Event { tx, .. } => self.0.lock().keys.contains_key(tx),
+            TriggerId::Event { tx, .. } => self.0.contains(tx),
             TriggerId::Timer { .. } => false,
         }
     }

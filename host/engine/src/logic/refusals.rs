@@ -1,12 +1,12 @@
 //! Remembers why this node's plugin produced no result for a trigger. A delay that the plugin requested, or its rejection of the trigger,
 //! must still apply to later attempts.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::CallError;
-use parking_lot::Mutex;
+
+use crate::util::cache::Cache;
 
 /// Maximum number of remembered triggers. It exceeds the number of questions that can be waiting or open at once with the default settings.
 const MAX_TRIGGERS: usize = 4096;
@@ -23,31 +23,25 @@ pub(crate) enum Refusal {
 
 /// Each refusal with the time at which it occurred (monotonic).
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<TriggerId, (Duration, Refusal)>>);
+pub(crate) struct Refusals(Cache<TriggerId, (Duration, Refusal), MAX_TRIGGERS>);
 
 impl Refusals {
     /// Records the outcome of a call to `observe` or `on-task-request`.
     pub fn note(&self, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
-        let mut all = self.0.lock();
         let refusal = match error {
             None => {
-                all.remove(trigger);
+                self.0.lock().pop(trigger);
                 return;
             }
             Some(CallError::RetryAfter(delay)) => Refusal::Until(now.saturating_add((*delay).min(MAX_DELAY))),
             Some(CallError::InvalidTask(_)) => Refusal::Invalid,
             Some(_) => Refusal::Other,
         };
-        if all.len() >= MAX_TRIGGERS {
-            let mut times: Vec<Duration> = all.values().map(|(at, _)| *at).collect();
-            let (_, &mut oldest_quarter, _) = times.select_nth_unstable(MAX_TRIGGERS / 4);
-            all.retain(|_, (at, _)| *at > oldest_quarter);
-        }
-        all.insert(trigger.clone(), (now, refusal));
+        self.0.put(trigger.clone(), (now, refusal));
     }
 
     pub fn get(&self, trigger: &TriggerId) -> Option<Refusal> {
-        self.0.lock().get(trigger).map(|(_, refusal)| *refusal)
+        self.0.get(trigger).map(|(_, refusal)| refusal)
     }
 
     /// The remainder of the delay that the plugin requested.
@@ -58,10 +52,7 @@ impl Refusals {
 
     /// Whether the plugin has rejected the trigger as invalid within the last `span`.
     pub fn is_invalid(&self, trigger: &TriggerId, span: Duration, now: Duration) -> bool {
-        self.0
-            .lock()
-            .get(trigger)
-            .is_some_and(|(at, refusal)| *refusal == Refusal::Invalid && now.saturating_sub(*at) < span)
+        self.0.get(trigger).is_some_and(|(at, refusal)| refusal == Refusal::Invalid && now.saturating_sub(at) < span)
     }
 }
 

@@ -1,4 +1,5 @@
 //! Utilities that depend on no other part of the engine.
 
+pub(crate) mod cache;
 pub(crate) mod json_file;
 pub(crate) mod since;

@@ -5,7 +5,6 @@
 //! the original payload of a manual request, nor the period of a timer that only the leader has configured. If this node cannot reproduce a
 //! request or timer task, it rejects the task only if no honest leader could have created it.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,6 +27,7 @@ use crate::peers::{self, PeerError, messages};
 use crate::tasks::sources::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::tasks::validate::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
+use crate::util::cache::Cache;
 
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
 /// How far the clocks of two honest members can differ, in milliseconds: each is within 5 seconds of the majority's.
@@ -49,7 +49,7 @@ const INDEX_SOURCE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The triggers of the latest timer and request tasks that this process proposed, each with a hash of its task.
 #[derive(Default)]
-pub(crate) struct RecentTriggers(Mutex<VecDeque<(TriggerId, B256, Trigger)>>);
+pub(crate) struct RecentTriggers(Cache<(TriggerId, B256), Trigger, MAX_RECENT_TRIGGERS>);
 
 fn hash(spec: &TaskSpec) -> B256 {
     keccak256(frame::canonical(spec))
@@ -57,17 +57,15 @@ fn hash(spec: &TaskSpec) -> B256 {
 
 impl RecentTriggers {
     pub(crate) fn note(&self, id: &TriggerId, trigger: &Trigger, spec: &TaskSpec) {
-        let mut recent_triggers = self.0.lock();
-        recent_triggers.truncate(MAX_RECENT_TRIGGERS - 1);
-        recent_triggers.push_front((id.clone(), hash(spec), trigger.clone()));
+        self.0.put((id.clone(), hash(spec)), trigger.clone());
     }
 
     pub fn trigger(&self, id: &TriggerId) -> Option<Trigger> {
-        self.0.lock().iter().find(|(known, ..)| known == id).map(|(.., trigger)| trigger.clone())
+        self.0.lock().iter().find(|((known, _), _)| known == id).map(|(_, trigger)| trigger.clone())
     }
 
     fn has_created(&self, task: &Task) -> bool {
-        self.0.lock().iter().any(|(id, spec, _)| *id == task.trigger && *spec == hash(&task.spec))
+        self.0.contains(&(task.trigger.clone(), hash(&task.spec)))
     }
 }
 
@@ -86,7 +84,7 @@ pub(crate) struct OriginChecker {
     /// Number of a block that this node has seen finalized.
     finalized: AtomicU64,
     index_source: Mutex<Option<IndexSource>>,
-    verified_tasks: Mutex<VecDeque<TaskId>>,
+    verified_tasks: Cache<TaskId, (), MAX_VERIFIED_TASKS>,
 }
 
 type Plan = Result<TriggerPlan, CallError>;
@@ -121,7 +119,7 @@ impl OriginChecker {
             recent_triggers,
             finalized: AtomicU64::new(0),
             index_source: Mutex::default(),
-            verified_tasks: Mutex::default(),
+            verified_tasks: Cache::default(),
         }
     }
 
@@ -223,7 +221,7 @@ impl OriginChecker {
 
     /// Whether this node has verified that `task` matches its event.
     pub(crate) fn has_verified(&self, task: &Task) -> bool {
-        self.verified_tasks.lock().contains(&task.id())
+        self.verified_tasks.contains(&task.id())
     }
 
     /// Checks that the plugin derives this task from the task's event.
@@ -234,9 +232,7 @@ impl OriginChecker {
         if new.index.is_none() && !self.is_own_index(task) {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
-        let mut verified_tasks = self.verified_tasks.lock();
-        verified_tasks.truncate(MAX_VERIFIED_TASKS - 1);
-        verified_tasks.push_front(task.id());
+        self.verified_tasks.put(task.id(), ());
         Ok(())
     }
 
