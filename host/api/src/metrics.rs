@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
@@ -75,24 +76,21 @@ const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
     ("rpc_seconds", "Total latency of requests to the chain's endpoint", |totals| totals.time.as_secs_f64()),
 ];
 
-/// Events with a metric of their own: event, metric name, help text, label, and label values. Each value is initialized to 0, because
-/// Prometheus misses the first increase of a counter that appears at 1.
-const DEDICATED_EVENT_METRICS: [(&str, &str, &str, &str, &[&str]); 4] = [
-    ("reorg", "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across", &["cursor"]),
+/// Events with a metric of their own: counter, metric name, help text and label.
+const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 4] = [
+    (Counter::Reorg, "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across"),
     (
-        "question",
+        Counter::Question,
         "questions_closed",
         "Questions that ended without a result from this cluster, by reason",
         "reason",
-        &["answered", "gone", "rejected", "deadline", "abandoned", "overflow"],
     ),
-    ("task", "tasks", "Ended tasks, by outcome", "outcome", &["finalized", "done", "expired", "failed"]),
+    (Counter::Task, "tasks", "Ended tasks, by outcome", "outcome"),
     (
-        "own-response",
+        Counter::OwnResponse,
         "own_responses",
         "Tasks with a result, by whether this operator's signature counted",
         "result",
-        &["in-certificate", "missed"],
     ),
 ];
 
@@ -205,18 +203,19 @@ impl Collector for NodeMetrics {
         steps(encoder, &handles)?;
 
         let counts: Vec<_> = handles.iter().map(|avs| (avs_label(avs), avs.counters().bounded())).collect();
-        for (wanted, name, help, label, codes) in DEDICATED_EVENT_METRICS {
+        for (wanted, name, help, label) in DEDICATED_EVENT_METRICS {
             let samples = counts.iter().flat_map(|(avs, counts)| {
-                let mut own: BTreeMap<&str, u64> = codes.iter().map(|code| (*code, 0)).collect();
-                let counted = counts.iter().filter(|((event, _), _)| *event == wanted);
+                let mut own: BTreeMap<&str, u64> = wanted.initial_codes().into_iter().map(|code| (code, 0)).collect();
+                let counted = counts.iter().filter(|((event, _), _)| *event == wanted.name());
                 own.extend(counted.map(|((_, code), count)| (code.as_str(), *count)));
                 own.into_iter().map(|(code, count)| ([avs.clone(), (label, code.to_owned())], count))
             });
             counter(encoder, name, help, samples)?;
         }
         let events = counts.iter().flat_map(|(avs, counts)| {
-            let others =
-                counts.iter().filter(|((event, _), _)| DEDICATED_EVENT_METRICS.iter().all(|(own, ..)| own != event));
+            let others = counts
+                .iter()
+                .filter(|((event, _), _)| DEDICATED_EVENT_METRICS.iter().all(|(own, ..)| own.name() != *event));
             others.map(|((event, code), count)| {
                 ([avs.clone(), ("event", String::from(*event)), ("code", code.clone())], *count)
             })

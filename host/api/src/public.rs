@@ -13,6 +13,7 @@ use axum::{Extension, Json, Router};
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
 use eigenshift_engine::avs::statement::ProvenJoin;
+use eigenshift_engine::counters::Counter;
 use eigenshift_engine::evidence::Evidence;
 use eigenshift_engine::status::{AvsStatus, ObservationStatus, Questions, TaskStatus};
 use eigenshift_engine::{Ack, Rejection};
@@ -389,7 +390,7 @@ async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> Ap
 async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let signed: SignedJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
-        avs.counters().count("join-refused", error.code());
+        avs.counters().add(Counter::JoinRefused, error.code());
     })?;
     Ok(Json(avs.join(signed).await?))
 }
@@ -419,7 +420,7 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
 async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let proven: ProvenJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
-        avs.counters().count("join-refused", error.code());
+        avs.counters().add(Counter::JoinRefused, error.code());
     })?;
     Ok(Json(avs.join_with_statement(proven).await?))
 }
@@ -446,7 +447,7 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
 async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Ack> {
     let avs = public.avss.get(&avs?)?;
     let envelope: ResponseEnvelope = body::json(&public.env, body, MAX_RESPONSE_BYTES).await.inspect_err(|error| {
-        avs.counters().count("response-refused", error.code());
+        avs.counters().add(Counter::ResponseRefused, error.code());
     })?;
     Ok(Json(avs.receive(envelope).await?))
 }

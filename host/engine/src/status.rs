@@ -23,6 +23,7 @@ use utoipa::ToSchema;
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
+use crate::telemetry::counters::outcome_name;
 use crate::telemetry::times::{TaskTimes, millis};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, ProposedStatus, Readiness};
@@ -186,16 +187,6 @@ pub struct TaskStatus {
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
     pub times: Option<TaskTimes>,
-}
-
-pub(crate) fn outcome_name(outcome: &Outcome) -> &'static str {
-    match outcome {
-        Outcome::Finalized { .. } => "finalized",
-        Outcome::Done => "done",
-        Outcome::Expired => "expired",
-        Outcome::Failed { .. } if outcome.is_answered_elsewhere() => "answered",
-        Outcome::Failed { .. } => "failed",
-    }
 }
 
 impl TaskStatus {

@@ -131,6 +131,9 @@ pub enum Closing {
 }
 
 impl Closing {
+    pub const ALL: [Self; 6] =
+        [Self::Answered, Self::Gone, Self::Rejected, Self::Deadline, Self::Abandoned, Self::Overflow];
+
     /// Stable machine-readable name.
     #[must_use]
     pub const fn name(self) -> &'static str {

@@ -14,6 +14,7 @@ use crate::peers::messages;
 use crate::results::{Cursor, Feed, ResultError, TaskResult};
 use crate::rpc::requests::RequestError;
 use crate::tasks::create::{TriggerError, Triggered};
+use crate::telemetry::counters::Counter;
 
 /// How long this node may take to apply the task that the leader has just committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,12 +65,12 @@ impl AvsHandle {
     async fn admit_and_count(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
         let triggered = self.send_to_leader(request).instrument(self.span.clone()).await;
         match &triggered {
-            Ok(_) => self.ctx.counters.count("application-request", "accepted"),
+            Ok(_) => self.ctx.counters.add(Counter::ApplicationRequest, "accepted"),
             // The code may be the leader's.
             Err(error @ ApplicationError::Request(_)) => {
-                self.ctx.counters.count_foreign("application-request", error.code());
+                self.ctx.counters.add_foreign(Counter::ApplicationRequest, error.code());
             }
-            Err(error) => self.ctx.counters.count("application-request", error.code()),
+            Err(error) => self.ctx.counters.add(Counter::ApplicationRequest, error.code()),
         }
         triggered
     }

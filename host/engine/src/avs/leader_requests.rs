@@ -22,6 +22,7 @@ use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::settings::FIRST_RELEASE;
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::answers::Answer;
+use crate::telemetry::counters::Counter;
 
 /// How long a member keeps retrying to find a leader that accepts a request.
 const FIND_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -154,9 +155,9 @@ impl AvsHandle {
     fn count_rejection(&self, joined: Result<Joined, JoinError>) -> Result<Joined, JoinError> {
         if let Err(error) = &joined {
             if let JoinError::Leader { code, .. } = error {
-                self.ctx.counters.count_foreign("join-refused", code);
+                self.ctx.counters.add_foreign(Counter::JoinRefused, code);
             } else {
-                self.ctx.counters.count("join-refused", error.code());
+                self.ctx.counters.add(Counter::JoinRefused, error.code());
             }
         }
         joined

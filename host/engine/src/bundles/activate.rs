@@ -25,6 +25,7 @@ use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::peers::approvals::{self};
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
+use crate::telemetry::counters::Counter;
 use crate::util::json_file::JsonFile;
 
 /// Minimum time between two reports of this node that a bundle waits.
@@ -364,15 +365,15 @@ impl Driver {
                     true
                 }
                 Action::ReportReady(digest) => {
-                    propose_and_count(ctx, Command::BundleReady { digest }, "bundle-ready").await
+                    propose_and_count(ctx, Command::BundleReady { digest }, Counter::BundleReady).await
                 }
                 Action::ReportWaiting(..) if ctx.now() < self.next_waiting_report => false,
                 Action::ReportWaiting(digest, why) => {
                     self.next_waiting_report = ctx.now() + WAITING_REPORT_INTERVAL;
-                    propose_and_count(ctx, Command::BundleWaiting { digest, why }, "bundle-waiting").await
+                    propose_and_count(ctx, Command::BundleWaiting { digest, why }, Counter::BundleWaiting).await
                 }
                 Action::ReportRefused(digest, why) => {
-                    propose_and_count(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
+                    propose_and_count(ctx, Command::BundleRefused { digest, why }, Counter::BundleRefused).await
                 }
                 Action::Activate(digest) => activate(&self.bundles, digest).await,
                 Action::TransferLeadership(node) => transfer_leadership(ctx, node).await,
@@ -434,7 +435,7 @@ impl Driver {
         match deleting.await {
             Ok(()) => self.cleaned_at = Some(now),
             Err(error) => {
-                self.ctx.counters.count("bundle-collection", "failed");
+                self.ctx.counters.add(Counter::BundleCollection, "failed");
                 tracing::warn!("old bundles were not deleted: {error}");
             }
         }
@@ -456,7 +457,7 @@ async fn start_shadow(
             true
         }
         Err(why) => {
-            ctx.counters.count("shadow", "not-loaded");
+            ctx.counters.add(Counter::Shadow, "not-loaded");
             tracing::warn!(bundle = %digest, "cannot start the bundle's shadow run yet: {why}");
             false
         }
@@ -464,15 +465,15 @@ async fn start_shadow(
 }
 
 /// Proposes a command. Returns whether the ledger accepted it.
-async fn propose_and_count(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
+async fn propose_and_count(ctx: &AvsContext, command: Command, event: Counter) -> bool {
     match ctx.ledger.propose(&command).await {
         Ok(_) => {
-            ctx.counters.count(event, "logged");
+            ctx.counters.add(event, "logged");
             true
         }
         Err(error) => {
-            ctx.counters.count(event, "not-logged");
-            tracing::debug!("{event} not committed yet: {error}");
+            ctx.counters.add(event, "not-logged");
+            tracing::debug!("{} not committed yet: {error}", event.name());
             false
         }
     }
@@ -485,10 +486,10 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
     match approvals::collect::<messages::ApproveActivation, _>(ctx, &digest, own_approval).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
-            propose_and_count(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
+            propose_and_count(ctx, Command::Activate { digest, approvals }, Counter::BundleActivation).await
         }
         Err(error) => {
-            ctx.counters.count("bundle-activation", "not-approved");
+            ctx.counters.add(Counter::BundleActivation, "not-approved");
             tracing::debug!(bundle = %digest, "bundle not active yet: {error}");
             false
         }
@@ -535,9 +536,11 @@ async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, OperatorSetE
 
 async fn propose_operator_set(ctx: &AvsContext) -> bool {
     match operator_set(ctx).await {
-        Ok(set) => propose_and_count(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), "operator-set").await,
+        Ok(set) => {
+            propose_and_count(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), Counter::OperatorSet).await
+        }
         Err(error) => {
-            ctx.counters.count("operator-set", "not-read");
+            ctx.counters.add(Counter::OperatorSet, "not-read");
             tracing::debug!("operator set not read yet: {error}");
             false
         }
@@ -547,11 +550,11 @@ async fn propose_operator_set(ctx: &AvsContext) -> bool {
 async fn transfer_leadership(ctx: &AvsContext, to: NodeId) -> bool {
     match ctx.group.transfer_leadership(to).await {
         Ok(()) => {
-            ctx.counters.count("bundle-hand-over", "completed");
+            ctx.counters.add(Counter::BundleHandOver, "completed");
             true
         }
         Err(error) => {
-            ctx.counters.count("bundle-hand-over", "failed");
+            ctx.counters.add(Counter::BundleHandOver, "failed");
             tracing::debug!("this node still leads without the active bundle: {error}");
             false
         }

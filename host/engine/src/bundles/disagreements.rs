@@ -16,6 +16,7 @@ use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
 use crate::context::applications::ApplicationTasks;
 use crate::signing::guard::{GuardedTask, SignedResponse};
+use crate::telemetry::counters::Counter;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EndedTask {
@@ -131,11 +132,11 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
         None => *trial.before.insert(baseline_rate(ctx).await),
     };
     if !trial.now.is_worse_than(before) {
-        ctx.counters.count("disagreement", "chance");
+        ctx.counters.add(Counter::Disagreement, "chance");
         return;
     }
     for command in trial.held_back.drain(..) {
-        ctx.counters.count("disagreement", "reported");
+        ctx.counters.add(Counter::Disagreement, "reported");
         let ctx = Arc::clone(ctx);
         ctx.clone().spawn(async move {
             if let Err(error) = ctx.ledger.propose(&command).await {

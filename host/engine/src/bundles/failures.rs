@@ -10,6 +10,7 @@ use super::sources::are_readable;
 use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
+use crate::telemetry::counters::Counter;
 
 /// Reports a plugin failure to the cluster, unless the previous version also fails on the task. Once operators with a third of the stake
 /// have reported failures of the active bundle, the leader rolls the bundle back. The tasks of applications do not count: a client
@@ -31,7 +32,7 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         .ledger
         .read(|state| state.tasks.get(&spec.index).is_some_and(|task| ctx.application_tasks.contains(&task.trigger)));
     if is_requested {
-        return ctx.counters.count("no-answer", "application");
+        return ctx.counters.add(Counter::NoAnswer, "application");
     }
     let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
     let bundles = Arc::clone(bundles);
@@ -43,12 +44,12 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         let time = ctx.task(&spec).reference_time;
         // A plugin may trap on a read that failed.
         if !are_readable(ctx, digest, time).await {
-            return ctx.counters.count("no-answer", "source-chain");
+            return ctx.counters.add(Counter::NoAnswer, "source-chain");
         }
         if !previous_version_responds(&bundles, &spec).await {
-            return ctx.counters.count("no-answer", "as-before");
+            return ctx.counters.add(Counter::NoAnswer, "as-before");
         }
-        ctx.counters.count("no-answer", "reported");
+        ctx.counters.add(Counter::NoAnswer, "reported");
         if let Err(error) = ctx.ledger.propose(&Command::NoAnswer { task: index, reason }).await {
             tracing::warn!(task = index, "the plugin's failure was not reported to the cluster: {error}");
         }

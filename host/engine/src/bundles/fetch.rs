@@ -1,6 +1,6 @@
 //! Downloads plugin bundles from other members in parts, and serves such parts to other members.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use eigenshift_consensus::Refusal;
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
 use eigenshift_types::{B256, Bytes, NodeId};
@@ -10,6 +10,7 @@ use crate::logic::versions::{BundleStore, LoadFailure, PART_BYTES};
 use crate::peers::bodies::{Part, PartRequest};
 use crate::peers::{self, PeerError, messages};
 use crate::rpc::requests::RequestCode;
+use crate::telemetry::counters::Counter;
 
 /// What a bundle may hold besides its manifest and its component.
 const MAX_HEADER_BYTES: u64 = 8;
@@ -45,7 +46,7 @@ pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadF
         match fetch_from(ctx, node, digest).await {
             Ok(bytes) => return Ok(bytes),
             Err(error) => {
-                ctx.counters.count("bundle-fetch", "failed");
+                ctx.counters.add(Counter::BundleFetch, "failed");
                 why = format!("node {node}: {error}");
             }
         }

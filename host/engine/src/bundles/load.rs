@@ -15,6 +15,7 @@ use super::waiting::{Attempt, Wait};
 use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
 use crate::logic::Callbacks;
 use crate::logic::versions::{BundleStore, LoadFailure};
+use crate::telemetry::counters::Counter;
 
 /// The result of loading a bundle.
 #[derive(Clone)]
@@ -68,12 +69,12 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
     let signature = bundles.signature(digest);
     let attempt = bundles.waiting.lock().attempt(signature);
     let wait_for_configuration = |code: &'static str, why: String| {
-        ctx.counters.count("bundle-load", code);
+        ctx.counters.add(Counter::BundleLoad, code);
         tracing::warn!(bundle = %digest, "the bundle waits until you change this node's configuration: {why}");
         Loaded::Waiting(attempt, Wait { asks: None, missing: Some(why) })
     };
     let refuse = |why: String| {
-        ctx.counters.count("bundle-load", "refused");
+        ctx.counters.add(Counter::BundleLoad, "refused");
         tracing::error!(bundle = %digest, "bundle refused: {why}");
         Loaded::Refused(why.chars().take(MAX_REASON_CHARS).collect())
     };
@@ -102,7 +103,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                 && let Some(asks) = store.review(digest, last_approved(bundles, store)).await?
             {
                 let missing = store.missing(digest).await;
-                ctx.counters.count("bundle-load", "unapproved");
+                ctx.counters.add(Counter::BundleLoad, "unapproved");
                 tracing::warn!(
                     bundle = %digest,
                     missing = missing.as_deref(),
@@ -111,14 +112,14 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                 return Ok(Loaded::Waiting(attempt, Wait { asks: Some(asks), missing }));
             }
             let logic = store.load(digest).await?;
-            ctx.counters.count("bundle-load", "loaded");
+            ctx.counters.add(Counter::BundleLoad, "loaded");
             tracing::info!(bundle = %digest, "bundle loaded");
             Ok::<Loaded, LoadFailure>(Loaded::Logic(logic))
         };
         match loaded.await {
             Ok(loaded) => return loaded,
             Err(LoadFailure::NotNow(why)) => {
-                ctx.counters.count("bundle-load", "will-retry");
+                ctx.counters.add(Counter::BundleLoad, "will-retry");
                 tracing::warn!(bundle = %digest, "bundle not loaded yet: {why}");
                 ctx.env.clock.sleep(backoff.next_delay()).await;
             }

@@ -20,6 +20,7 @@ use crate::context::AvsContext;
 use crate::logic::versions::ShadowLogic;
 use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
+use crate::telemetry::counters::Counter;
 
 /// Maximum number of tasks queued for comparison. Further tasks are skipped.
 const MAX_QUEUED_SAMPLES: usize = 64;
@@ -101,7 +102,7 @@ impl Shadows {
         let bundle = spec.bundle_digest;
         let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), domain, bundle, responses };
         if self.samples.try_send(sample).is_err() {
-            ctx.counters.count("shadow", "left-out");
+            ctx.counters.add(Counter::Shadow, "left-out");
         }
     }
 
@@ -192,13 +193,13 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
             match compare(ctx, digest, logic.as_ref(), &sample).await {
                 Ok(difference) => {
                     let outcome = if difference.is_some() { "different" } else { "same" };
-                    ctx.counters.count("shadow", outcome);
+                    ctx.counters.add(Counter::Shadow, outcome);
                     if shadows.record(digest, difference) {
                         ctx.ledger.notify_watchers();
                     }
                 }
                 Err(error) => {
-                    ctx.counters.count("shadow", "not-compared");
+                    ctx.counters.add(Counter::Shadow, "not-compared");
                     tracing::debug!(bundle = %digest, "not compared: {error}");
                 }
             }

@@ -34,7 +34,7 @@ use crate::logic::refusals::Refusals;
 use crate::logic::versions::LoadedVersions;
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::signing::guard::Guard;
-use crate::telemetry::counters::Counters;
+use crate::telemetry::counters::{Counter, Counters};
 use crate::util::since::Since;
 
 /// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
@@ -181,7 +181,7 @@ impl AvsContext {
             if AssertUnwindSafe(attempt).catch_unwind().await.is_ok() {
                 return;
             }
-            self.counters.count("panic", "began-again");
+            self.counters.add(Counter::Panic, "began-again");
             tracing::error!("a component of this AVS panicked and will restart: please report the panic message");
             self.env.clock.sleep(backoff.next_delay()).await;
         }

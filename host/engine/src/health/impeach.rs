@@ -14,6 +14,7 @@ use futures::future::join_all;
 use super::Health;
 use super::standstill::Standstill;
 use crate::peers::{self, PeerError, messages};
+use crate::telemetry::counters::Counter;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
@@ -38,7 +39,7 @@ pub(crate) async fn run(health: Arc<Health>) {
             next_complaint = (leader_and_term, ctx.now() + REPEAT_INTERVAL);
             complain(&health, leader, why.clone());
             if health.may_abandon(leader) && majority_agrees(&health, &voters, leader).await {
-                ctx.counters.count("leader", "left");
+                ctx.counters.add(Counter::Leader, "left");
                 tracing::warn!(
                     "this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}"
                 );

@@ -17,6 +17,7 @@ use crate::outbox::{Funds, Unpaid};
 use crate::peers::{self, messages};
 use crate::replication::ledger::CommandError;
 use crate::signing::bls_key::BlsSigner;
+use crate::telemetry::counters::Counter;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A node compares its chain head with the other voters' heads once in this many checks.
@@ -52,7 +53,7 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
         }
         let previous = std::mem::replace(&mut health.own.lock().issue, issue);
         if let Some(issue) = issue.filter(|issue| Some(*issue) != previous) {
-            ctx.counters.count("health-issue", issue.name());
+            ctx.counters.add(Counter::HealthIssue, issue.name());
         }
         report(ctx, ctx.identity.node, issue).await;
         report_other_members(&health).await;

@@ -34,6 +34,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::context::AvsContext;
 use crate::peers::{self, messages};
+use crate::telemetry::counters::Counter;
 use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::describe_clock_skew;
@@ -109,7 +110,7 @@ impl Health {
 
     /// Requests a new leader in place of a member that has put false data into the ledger.
     pub fn accuse(&self, node: NodeId, why: &str) {
-        self.ctx.counters.count("leader", "accused");
+        self.ctx.counters.add(Counter::Leader, "accused");
         self.accusations.lock().accuse(node, why, self.ctx.now());
     }
 
@@ -119,7 +120,7 @@ impl Health {
         if self.ctx.fees_calm_for() < self.ctx.timeouts.overdue {
             return;
         }
-        self.ctx.counters.count("leader", "accused");
+        self.ctx.counters.add(Counter::Leader, "accused");
         tracing::warn!("this node asks for another leader: {why}");
         self.accusations.lock().accuse_recent(span, why, self.ctx.now());
     }

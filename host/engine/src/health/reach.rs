@@ -13,6 +13,7 @@ use futures::future::join_all;
 use super::Health;
 use crate::context::AvsContext;
 use crate::peers::{self, PeerError, messages};
+use crate::telemetry::counters::Counter;
 
 /// Time between two probes of a responsive leader.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
@@ -82,7 +83,7 @@ impl LeaderProbe {
         }
         self.not_before = self.next;
         if majority_agrees(ctx, leader).await {
-            ctx.counters.count("leader", "left");
+            ctx.counters.add(Counter::Leader, "left");
             tracing::warn!("this node abandons its leader, node {leader}: a majority of voters cannot reach it");
             // Until another node leads, this node keeps probing, and keeps refusing to follow the unreachable leader.
             ctx.group.stop_following(leader);

@@ -7,6 +7,7 @@ use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::Health;
 use crate::context::Timeouts;
+use crate::telemetry::counters::Counter;
 use crate::util::since::Since;
 
 /// The values that change when the leader makes progress. Tasks count as progress only in the rotation mode `leadership`.
@@ -51,7 +52,7 @@ impl Standstill {
         }
         *self = Self::default();
         if progress.is_transfer_due {
-            ctx.counters.count("leader", "left");
+            ctx.counters.add(Counter::Leader, "left");
             tracing::warn!(
                 "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
             );

@@ -10,6 +10,7 @@ use eigenshift_types::NodeId;
 
 use crate::context::AvsContext;
 use crate::replication::replica::peer;
+use crate::telemetry::counters::Counter;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -93,12 +94,12 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                 Change::Remove(node) => ctx.group.remove(node).await,
             };
             match result {
-                Ok(()) => ctx.counters.count("membership", "changed"),
+                Ok(()) => ctx.counters.add(Counter::Membership, "changed"),
                 Err(
                     MembershipError::NotCaughtUp { .. } | MembershipError::ChangeInFlight | MembershipError::Uncertain,
                 ) => {}
                 Err(error) => {
-                    ctx.counters.count("membership", "refused");
+                    ctx.counters.add(Counter::Membership, "refused");
                     tracing::warn!("membership change failed: {error}");
                 }
             }

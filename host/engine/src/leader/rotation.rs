@@ -8,6 +8,7 @@ use eigenshift_types::{OperatorId, OperatorSet};
 
 use crate::context::AvsContext;
 use crate::logic::{Rotation, catch_panic};
+use crate::telemetry::counters::Counter;
 
 /// The operators with their stakes, omitting those that are not in `set`.
 fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
@@ -46,7 +47,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
         Some(rotation) => match catch_panic(rotation.next(&candidates, last, seed)).await {
             Ok(index) => candidates.get(index).map_or(round_robin_choice, |candidate| candidate.operator_id),
             Err(error) => {
-                ctx.counters.count("rotation", error.code());
+                ctx.counters.add(Counter::Rotation, error.code());
                 tracing::warn!("the plugin did not choose the next leader: {error}");
                 if error.is_transient() {
                     return;

@@ -15,6 +15,7 @@ use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use super::rotation::choose_next;
 use crate::context::AvsContext;
 use crate::peers::approvals;
+use crate::telemetry::counters::Counter;
 
 /// Maximum number of tasks for which the leader concurrently collects voter approvals to end them.
 const MAX_ENDINGS: usize = 32;
@@ -80,7 +81,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                 endings.begin(&ctx, (end.task, end.created_at), command);
             } else if let Err(error) = ctx.ledger.propose(&command).await {
                 all_committed = false;
-                ctx.counters.count("duty", "refused");
+                ctx.counters.add(Counter::Duty, "refused");
                 tracing::debug!(?command, "not committed yet: {error}");
             }
         }
@@ -109,7 +110,7 @@ impl Endings {
         let task_ctx = Arc::clone(ctx);
         let ending = ctx.spawn(async move {
             if let Err(error) = approvals::propose_task_end(&task_ctx, command).await {
-                task_ctx.counters.count("duty", "refused");
+                task_ctx.counters.add(Counter::Duty, "refused");
                 tracing::debug!(task = task.0, "task not ended yet: {error}");
                 task_ctx.env.clock.sleep(ENDING_RETRY_INTERVAL).await;
             }
@@ -139,11 +140,11 @@ impl Successors {
         let next = ctx.ledger.read(|state| successor(state).filter(|next| *next != ctx.identity.node));
         let Some(next) = next else { return };
         if !self.can_win(ctx, next).await {
-            ctx.counters.count("hand-over", "failed");
+            ctx.counters.add(Counter::HandOver, "failed");
             return self.start_cooldown(next, &"it does not reach more than half of the voters", ctx.now());
         }
         let result = ctx.group.transfer_leadership(next).await;
-        ctx.counters.count("hand-over", outcome(&result));
+        ctx.counters.add(Counter::HandOver, outcome(&result));
         if let Some(command) = self.record_transfer(next, &result, ctx.now())
             && let Err(error) = ctx.ledger.propose(&command).await
         {

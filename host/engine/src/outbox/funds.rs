@@ -12,6 +12,7 @@ use super::policy::{Blocked, Decision};
 use super::shortage::{Demand, REFUSAL_LIFETIME, RecentCalls};
 use super::spending::{PaymentError, PendingStatus, Spending, SpendingStatus};
 use crate::context::AvsContext;
+use crate::telemetry::counters::Counter;
 
 /// Maximum age of the cached balance, while the account is idle and has funds.
 const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(300);
@@ -98,7 +99,7 @@ impl Funds {
     pub(super) fn record_decision(&self, decision: Arc<Decision>) {
         let previous = self.decision.lock().replace(Arc::clone(&decision));
         if let Some(why) = decision.blocked.filter(|_| previous.as_ref().is_none_or(|it| it.blocked.is_none())) {
-            self.ctx.counters.count("payment", why.code());
+            self.ctx.counters.add(Counter::Payment, why.code());
             tracing::warn!(account = %self.account, "{why}");
         }
         if previous.is_some_and(|previous| previous.seen.mined != decision.seen.mined) {
@@ -123,7 +124,7 @@ impl Funds {
 
     /// Records that this node does not pay for a transaction that transfers `value`.
     pub(super) async fn decline(&self, why: PaymentError, value: U256) {
-        self.ctx.counters.count("payment", why.code());
+        self.ctx.counters.add(Counter::Payment, why.code());
         self.expire_balance();
         let Some((available, _)) = why.available_and_needed() else { return self.record_error(why, None) };
         let Ok(Some(price)) = self.ctx.chain.gas_price().await else { return self.record_error(why, None) };

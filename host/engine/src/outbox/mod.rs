@@ -42,6 +42,7 @@ use crate::context::AvsContext;
 use crate::logic::Callbacks;
 use crate::outbox::spending::{PaymentError, Spending};
 use crate::replication::ledger::CommandError;
+use crate::telemetry::counters::Counter;
 pub(crate) use account::Account;
 use account::Slot;
 pub(crate) use funds::{Funds, Unpaid};
@@ -146,7 +147,7 @@ impl Outbox {
     /// node's operator, this node lets another member send it.
     pub fn allow(&self, logic: &dyn Callbacks, transaction: Transaction) -> Result<AllowedCall, TransactionError> {
         logic.check_transaction(&transaction).inspect_err(|error| {
-            self.ctx.counters.count("transaction", error.code());
+            self.ctx.counters.add(Counter::Transaction, error.code());
             tracing::error!(bundle = %logic.bundle_digest(), code = error.code(), "transaction refused: {error}");
             if error.is_operator_policy() {
                 self.funds.record_error(error.clone().into(), None);

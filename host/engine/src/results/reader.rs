@@ -24,6 +24,7 @@ use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::proof;
 use crate::tasks::submit::submission::is_complete;
 use crate::tasks::validate::check::{NoResponse, check_operator_set};
+use crate::telemetry::counters::Counter;
 
 /// Number of tasks whose proofs are cached. Equals the default retention.
 const MAX_CACHED_TASKS: usize = 1024;
@@ -223,7 +224,7 @@ impl ResultReader {
             Err(error) if error.is_transient() => RETRY_BACKOFF.delay(earlier_attempts),
             Err(_) => INVALID_LIFETIME,
         };
-        ctx.counters.count("proof", verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
+        ctx.counters.add(Counter::Proof, verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
         *known = Some((verdict.clone(), ctx.now().saturating_add(lifetime)));
         verdict
     }

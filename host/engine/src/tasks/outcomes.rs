@@ -5,9 +5,9 @@ use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{OperatorId, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
-use crate::status::{Signers, outcome_name};
+use crate::status::Signers;
 use crate::telemetry::answers::Answers;
-use crate::telemetry::counters::Counters;
+use crate::telemetry::counters::{Counter, Counters, outcome_name};
 use crate::telemetry::times::Times;
 
 /// An ended task, as this node's operator sees it.
@@ -45,9 +45,9 @@ impl EndedTask {
     fn report(&self, counters: &Counters, answers: &Answers) {
         let Self { index, outcome, signers, operators, signed, is_certified, is_last_attempt } = self;
         let task = *index;
-        counters.count("task", outcome_name(outcome));
+        counters.add(Counter::Task, outcome_name(outcome));
         if *is_last_attempt && *outcome == Outcome::Expired {
-            counters.count("question", Closing::Deadline.name());
+            counters.add(Counter::Question, Closing::Deadline.name());
         }
         let own_note = match signed {
             Some(true) => "",
@@ -81,7 +81,7 @@ impl EndedTask {
             && (matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
                 || (*is_certified && outcome.is_answered_elsewhere()))
         {
-            counters.count("own-response", if *signed { "in-certificate" } else { "missed" });
+            counters.add(Counter::OwnResponse, if *signed { "in-certificate" } else { "missed" });
         }
     }
 }
@@ -109,7 +109,7 @@ impl Outcomes {
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
         for Closed { id, task, why } in closed.into_iter().rev() {
-            ctx.counters.count("question", why.name());
+            ctx.counters.add(Counter::Question, why.name());
             if why.leaves_unanswered() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {

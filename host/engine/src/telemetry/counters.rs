@@ -3,7 +3,110 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use eigenshift_ledger::queue::Closing;
+use eigenshift_types::Outcome;
 use parking_lot::Mutex;
+
+macro_rules! counters {
+    ($($variant:ident = $name:literal,)*) => {
+        /// What the engine counts.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Counter {
+            $($variant,)*
+        }
+
+        impl Counter {
+            /// The event's stable name in metrics and in the status.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+counters! {
+    AggregationNotOpened = "aggregation-not-opened",
+    ApplicationRequest = "application-request",
+    Attempt = "attempt",
+    BacklogFailure = "backlog-failure",
+    Batch = "batch",
+    BundleActivation = "bundle-activation",
+    BundleCollection = "bundle-collection",
+    BundleFetch = "bundle-fetch",
+    BundleHandOver = "bundle-hand-over",
+    BundleLoad = "bundle-load",
+    BundleReady = "bundle-ready",
+    BundleRefused = "bundle-refused",
+    BundleWaiting = "bundle-waiting",
+    CertificateNotLogged = "certificate-not-logged",
+    ClosingFailure = "closing-failure",
+    Complaint = "complaint",
+    CursorFailure = "cursor-failure",
+    Disagreement = "disagreement",
+    Duty = "duty",
+    Equivocation = "equivocation",
+    EventDropped = "event-dropped",
+    EventScan = "event-scan",
+    EventScanFailure = "event-scan-failure",
+    HandOver = "hand-over",
+    HealthIssue = "health-issue",
+    JoinRefused = "join-refused",
+    Leader = "leader",
+    Membership = "membership",
+    NoAnswer = "no-answer",
+    Observation = "observation",
+    OperatorSet = "operator-set",
+    OwnResponse = "own-response",
+    Panic = "panic",
+    Payment = "payment",
+    Plan = "plan",
+    PlanFailure = "plan-failure",
+    Proof = "proof",
+    Question = "question",
+    QueueFailure = "queue-failure",
+    Reorg = "reorg",
+    Response = "response",
+    ResponseRefused = "response-refused",
+    ResponseUndelivered = "response-undelivered",
+    Rotation = "rotation",
+    Shadow = "shadow",
+    Submission = "submission",
+    SubmissionFailure = "submission-failure",
+    Task = "task",
+    Timer = "timer",
+    Transaction = "transaction",
+}
+
+impl Counter {
+    /// The codes that metrics show from the start: Prometheus misses the first increase of a counter that appears at 1.
+    #[must_use]
+    pub fn initial_codes(self) -> Vec<&'static str> {
+        match self {
+            Self::Task => OUTCOME_NAMES.into(),
+            Self::Question => Closing::ALL.map(Closing::name).into(),
+            Self::OwnResponse => vec!["in-certificate", "missed"],
+            Self::Reorg => vec!["cursor"],
+            _ => Vec::new(),
+        }
+    }
+}
+
+const OUTCOME_NAMES: [&str; 5] = ["finalized", "done", "expired", "answered", "failed"];
+
+pub(crate) fn outcome_name(outcome: &Outcome) -> &'static str {
+    let [finalized, done, expired, answered, failed] = OUTCOME_NAMES;
+    match outcome {
+        Outcome::Finalized { .. } => finalized,
+        Outcome::Done => done,
+        Outcome::Expired => expired,
+        Outcome::Failed { .. } if outcome.is_answered_elsewhere() => answered,
+        Outcome::Failed { .. } => failed,
+    }
+}
 
 /// How often each (event, code) happened.
 type Counts = BTreeMap<(&'static str, String), u64>;
@@ -32,6 +135,11 @@ pub const OTHER: &str = "other";
 
 impl Counters {
     /// Counts an event with one of the node's own codes.
+    pub fn add(&self, counter: Counter, code: &str) {
+        self.count(counter.name(), code);
+    }
+
+    /// Like [`Counters::add`], for an embedder's own event.
     pub fn count(&self, event: &'static str, code: &str) {
         let mut all = self.0.lock();
         let has_capacity = all.own.len() < MAX_OWN;
@@ -39,6 +147,11 @@ impl Counters {
     }
 
     /// Counts an event with the code of a plugin or of another node.
+    pub fn add_foreign(&self, counter: Counter, code: &str) {
+        self.count_foreign(counter.name(), code);
+    }
+
+    /// Like [`Counters::add_foreign`], for an embedder's own event.
     pub fn count_foreign(&self, event: &'static str, code: &str) {
         let mut all = self.0.lock();
         let has_capacity = all.foreign.len() < MAX_FOREIGN;
@@ -96,11 +209,11 @@ mod tests {
     #[test]
     fn foreign_codes_are_bounded_in_memory_and_in_metrics() {
         let counters = Counters::default();
-        counters.count("response-refused", "task-ended");
+        counters.add(Counter::ResponseRefused, "task-ended");
         for number in 0..10_000 {
-            counters.count_foreign("response-refused", &format!("code-{number}"));
+            counters.add_foreign(Counter::ResponseRefused, &format!("code-{number}"));
         }
-        counters.count("response-refused", "not-a-member");
+        counters.add(Counter::ResponseRefused, "not-a-member");
         assert_eq!(counters.all().len(), MAX_FOREIGN + 3);
         assert_eq!(counters.get("response-refused", "code-0"), 1);
         assert_eq!(counters.get("response-refused", "not-a-member"), 1);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_types::TaskIndex;
 
-use crate::telemetry::counters::Counters;
+use crate::telemetry::counters::{Counter, Counters};
 
 /// How long a loop must fail without a success before the first warning. An election or an endpoint failover takes less.
 const WARNING_DELAY: Duration = Duration::from_secs(30);
@@ -24,8 +24,8 @@ pub(crate) trait Failure: Display {
 
 /// The failures of one retry loop.
 pub(crate) struct Failures {
-    /// The event name under which failures are counted. The counter's code is the failure's [label](Failure::label).
-    event: &'static str,
+    /// The counter under which failures are counted. The counter's code is the failure's [label](Failure::label).
+    event: Counter,
     /// The prefix of each log line.
     message: &'static str,
     task: Option<TaskIndex>,
@@ -41,7 +41,7 @@ struct Streak {
 }
 
 impl Failures {
-    pub const fn new(event: &'static str, message: &'static str) -> Self {
+    pub const fn new(event: Counter, message: &'static str) -> Self {
         Self { event, message, task: None, streak: None }
     }
 
@@ -59,7 +59,7 @@ impl Failures {
         let cause = error.label();
         let message = self.message;
         let task = self.task;
-        counters.count(self.event, cause);
+        counters.add(self.event, cause);
         if let Some(lasted) = self.extend_streak(now) {
             tracing::warn!(task, cause, "{message} (failing for {} s): {error}", lasted.as_secs());
         } else {
@@ -98,12 +98,12 @@ mod tests {
 
     #[test]
     fn a_persistent_failure_warns_after_30_seconds_and_then_every_five_minutes() {
-        assert_eq!(warnings(&mut Failures::new("event", "failed"), 100..800), [30, 330, 630]);
+        assert_eq!(warnings(&mut Failures::new(Counter::PlanFailure, "failed"), 100..800), [30, 330, 630]);
     }
 
     #[test]
     fn a_success_restarts_the_delay() {
-        let mut failures = Failures::new("event", "failed");
+        let mut failures = Failures::new(Counter::PlanFailure, "failed");
         assert!(warnings(&mut failures, 0..29).is_empty());
         failures.record(&Counters::default(), Duration::from_secs(29), &Ok::<(), &'static str>(()));
         assert!(warnings(&mut failures, 30..60).is_empty());
@@ -112,16 +112,16 @@ mod tests {
 
     #[test]
     fn failures_that_are_far_apart_are_not_consecutive() {
-        assert_eq!(warnings(&mut Failures::new("event", "failed"), [0, 3600, 7200, 7240]), [40]);
+        assert_eq!(warnings(&mut Failures::new(Counter::PlanFailure, "failed"), [0, 3600, 7200, 7240]), [40]);
     }
 
     #[test]
     fn each_failure_is_counted_by_its_cause() {
         let counters = Counters::default();
-        let mut failures = Failures::new("event", "failed");
+        let mut failures = Failures::new(Counter::PlanFailure, "failed");
         for outcome in [Err("chain"), Ok(()), Err("plugin-trap"), Err("chain")] {
             failures.record(&counters, Duration::ZERO, &outcome);
         }
-        assert_eq!(["chain", "plugin-trap"].map(|cause| counters.get("event", cause)), [2, 1]);
+        assert_eq!(["chain", "plugin-trap"].map(|cause| counters.get("plan-failure", cause)), [2, 1]);
     }
 }

@@ -270,7 +270,7 @@ async fn long_a_failed_avs_reports_why_leaks_nothing_and_starts_once_fixed() {
     let shown = metrics().await;
     assert!(shown.contains(&calls(SECOND)) && shown.contains("eigenshift_plugin_cpu_seconds_total"), "{shown}");
     assert!(!shown.contains(&calls(AVS)), "native logic is not measured");
-    for outcome in ["finalized", "done", "expired", "failed"] {
+    for outcome in ["finalized", "done", "expired", "answered", "failed"] {
         let none = format!("eigenshift_tasks_total{{avs=\"{AVS}\",outcome=\"{outcome}\"}} 0");
         assert!(shown.contains(&none), "an alert needs the 0 before the first {outcome} task: {shown}");
     }

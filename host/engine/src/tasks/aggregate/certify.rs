@@ -16,6 +16,7 @@ use crate::context::AvsContext;
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::certificates::new_certificates::NewCertificates;
+use crate::telemetry::counters::Counter;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,
@@ -55,7 +56,7 @@ impl Certifier {
             None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
             None => ("operator-set", "the task's bundle or operator set is not available on this node".to_owned()),
         };
-        self.ctx.counters.count("aggregation-not-opened", code);
+        self.ctx.counters.add(Counter::AggregationNotOpened, code);
         tracing::warn!(task = index, "cannot aggregate yet: {why}");
         None
     }
@@ -155,7 +156,7 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         match result {
             Ok(_) => return,
             Err(error) => {
-                ctx.counters.count("certificate-not-logged", "will-retry");
+                ctx.counters.add(Counter::CertificateNotLogged, "will-retry");
                 tracing::warn!(task = certificate.task, "certificate not committed yet: {error}");
             }
         }
@@ -174,10 +175,10 @@ async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidenc
         let proof = evidence.clone();
         let Ok(stored) = ctx.io_pool.run(move || store.insert(proof)).await else { return };
         match stored {
-            Ok(true) => return ctx.counters.count("equivocation", "kept"),
-            Ok(false) => return ctx.counters.count("equivocation", "no-room"),
+            Ok(true) => return ctx.counters.add(Counter::Equivocation, "kept"),
+            Ok(false) => return ctx.counters.add(Counter::Equivocation, "no-room"),
             Err(error) => {
-                ctx.counters.count("equivocation", "not-written");
+                ctx.counters.add(Counter::Equivocation, "not-written");
                 tracing::error!("{error}");
             }
         }

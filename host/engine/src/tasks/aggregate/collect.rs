@@ -20,6 +20,7 @@ use crate::context::AvsContext;
 use crate::logic::catch_panic;
 pub use crate::peers::bodies::Ack;
 use crate::rpc::requests::RequestCode;
+use crate::telemetry::counters::Counter;
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -226,12 +227,12 @@ impl Collector {
         let sender = envelope.node;
         let result = self.check(envelope, from).await;
         match &result {
-            Ok(ack) => self.ctx.counters.count("response", if ack.counted { "counted" } else { "parked" }),
+            Ok(ack) => self.ctx.counters.add(Counter::Response, if ack.counted { "counted" } else { "parked" }),
             Err(rejection) => {
                 if let Rejection::Plugin { code, .. } = rejection {
-                    self.ctx.counters.count_foreign("response-refused", code);
+                    self.ctx.counters.add_foreign(Counter::ResponseRefused, code);
                 } else {
-                    self.ctx.counters.count("response-refused", rejection.code());
+                    self.ctx.counters.add(Counter::ResponseRefused, rejection.code());
                 }
                 if rejection.blames_sender() {
                     self.record_invalid(task, sender);

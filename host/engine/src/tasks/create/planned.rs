@@ -23,6 +23,7 @@ use crate::rpc::requests::RequestError;
 use crate::tasks::errors::{StepError, SubmitError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event};
 use crate::tasks::sources::slots::needs_no_plan;
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 
@@ -47,14 +48,14 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
     let mut plan_state = PlanState::default();
-    let mut failures = Failures::new("plan-failure", "failed to track the transaction that creates the task");
+    let mut failures = Failures::new(Counter::PlanFailure, "failed to track the transaction that creates the task");
     loop {
         heads.mark_unchanged();
         if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned()) {
             let result = advance_plan(&outbox, &plan, &mut plan_state).await;
             failures.record(&ctx.counters, ctx.now(), &result);
             if result.is_err() {
-                ctx.counters.count("plan", "failed");
+                ctx.counters.add(Counter::Plan, "failed");
             }
         }
         // Nothing changes before the next block, but the endpoint may report that block late.
@@ -96,7 +97,7 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
         let closed = ctx.spawn(async move {
             close_job.await?;
             if !receipt.success {
-                job_ctx.counters.count("plan", "reverted");
+                job_ctx.counters.add(Counter::Plan, "reverted");
                 tracing::warn!(tx = %receipt.tx, "the transaction that creates a task reverted");
             }
             Ok(())

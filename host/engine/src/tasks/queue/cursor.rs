@@ -20,6 +20,7 @@ use crate::context::blocks::{final_number, is_idle_check_due};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, first_open};
 use crate::tasks::sources::feeds::feeds;
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
 /// Minimum number of blocks by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
@@ -93,7 +94,7 @@ async fn give_up_pruned(ctx: &AvsContext, first: u64, last: u64, last_final: u64
     let now = ctx.chain.heads().borrow().timestamp;
     let is_given_up = ctx.ledger.read(|state| ctx.events.pruned.give_up(state, found, unchecked, now));
     if is_given_up {
-        ctx.counters.count("event-dropped", "pruned-logs");
+        ctx.counters.add(Counter::EventDropped, "pruned-logs");
         tracing::warn!(first, last, "blocks with pruned logs given up: their unanswered questions must be asked again");
     }
     Ok(is_given_up)
@@ -136,7 +137,7 @@ async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) ->
     if !is_lost {
         return Some(StopReason::Missed(Box::new(event.clone()), why));
     }
-    ctx.counters.count("question", "deadline");
+    ctx.counters.add(Counter::Question, "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
     None
 }
@@ -175,7 +176,7 @@ pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
 pub(crate) async fn run(queue: Arc<Queue>) {
     let ctx = &queue.ctx;
     let mut delay = ctx.timeouts.scan_interval();
-    let mut failures = Failures::new("cursor-failure", "failed to advance the cursor");
+    let mut failures = Failures::new(Counter::CursorFailure, "failed to advance the cursor");
     // The head at which the last attempt found nothing more to do.
     let mut idle_at = None;
     loop {

@@ -24,6 +24,7 @@ use crate::tasks::create::{Firing, RECENT_STATE_BLOCKS, TaskCreator, TriggerErro
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
 use crate::tasks::sources::feeds::plan_event;
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 use crate::util::since::Since;
 
@@ -67,8 +68,8 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         next_pass: Duration::ZERO,
         next_probe: Duration::ZERO,
         next_accusation: Duration::ZERO,
-        closing_failures: Failures::new("closing-failure", "failed to check whether a question is closed"),
-        update_failures: Failures::new("queue-failure", "questions not updated"),
+        closing_failures: Failures::new(Counter::ClosingFailure, "failed to check whether a question is closed"),
+        update_failures: Failures::new(Counter::QueueFailure, "questions not updated"),
     };
     loop {
         changes.borrow_and_update();
@@ -275,7 +276,7 @@ impl Retries {
             return;
         };
         match ctx.ledger.propose(&Command::RetryTask { task, created_at }).await {
-            Ok(_) => ctx.counters.count("attempt", "repeated"),
+            Ok(_) => ctx.counters.add(Counter::Attempt, "repeated"),
             Err(error) => tracing::debug!(task, "no further attempt yet: {error}"),
         }
     }
@@ -314,7 +315,7 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
         Err(error) => Err(TriggerError::not_now(error)),
     };
     match created {
-        Ok(_) => ctx.counters.count("attempt", "repeated"),
+        Ok(_) => ctx.counters.add(Counter::Attempt, "repeated"),
         Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => queue.schedule.lock().postpone(&id, ctx.now()),
         Err(error) => {
             if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {

@@ -15,6 +15,7 @@ use crate::signing::guard::SignedResponse;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
 use crate::telemetry::answers::Answers;
+use crate::telemetry::counters::Counter;
 
 /// Why a response was not delivered.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +75,7 @@ impl ResponseSender {
                     self.answers.delivered(task, Some(&why.to_string()));
                     let reached = !matches!(why, DeliveryError::Unreachable { .. });
                     self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
-                    ctx.counters.count("response-undelivered", "will-retry");
+                    ctx.counters.add(Counter::ResponseUndelivered, "will-retry");
                     tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
                     backoff.next_delay()
                 }

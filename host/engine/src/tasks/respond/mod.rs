@@ -37,6 +37,7 @@ use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
+use crate::telemetry::counters::Counter;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
@@ -215,7 +216,7 @@ impl Responder {
             NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
         };
         let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
-        ctx.counters.count("no-answer", if is_final { "given-up" } else { "will-retry" });
+        ctx.counters.add(Counter::NoAnswer, if is_final { "given-up" } else { "will-retry" });
         self.answers.missing(index, &text);
         if should_warn {
             tracing::warn!(task = index, "no response: {text}");

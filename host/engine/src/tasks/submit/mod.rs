@@ -36,6 +36,7 @@ use crate::tasks::submit::submission::{
     next, step_after_offer, step_after_revert,
 };
 use crate::telemetry::answers::Answers;
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
 pub(crate) struct Submitter {
@@ -90,7 +91,7 @@ struct Submission<'a> {
 impl Submission<'_> {
     async fn work(mut self, mut progress: watch::Receiver<Progress>) {
         let mut backoff = self.ctx.timeouts.backoff();
-        let mut failures = Failures::new("submission-failure", "task not ended yet").of_task(self.index);
+        let mut failures = Failures::new(Counter::SubmissionFailure, "task not ended yet").of_task(self.index);
         let mut heads = self.ctx.chain.heads();
         loop {
             heads.mark_unchanged();
@@ -126,7 +127,7 @@ impl Submission<'_> {
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
                 Ok(WakeUp::Retry) => backoff.next_delay(),
                 Err(_) => {
-                    self.ctx.counters.count("submission", "will-retry");
+                    self.ctx.counters.add(Counter::Submission, "will-retry");
                     backoff.next_delay()
                 }
             };

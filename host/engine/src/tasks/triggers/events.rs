@@ -26,7 +26,7 @@ use crate::tasks::sources::feeds::feed_of;
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::verify::backlog::Backlog;
-use crate::telemetry::counters::Counters;
+use crate::telemetry::counters::{Counter, Counters};
 use crate::telemetry::failures::Failures;
 
 /// Interval at which skipped blocks are requested again.
@@ -130,7 +130,7 @@ impl Events {
             pruned_wait: PrunedWait::default(),
             ignored: BTreeSet::new(),
             waiting: BTreeMap::new(),
-            failures: Failures::new("event-scan-failure", "events not read yet"),
+            failures: Failures::new(Counter::EventScanFailure, "events not read yet"),
             backoff,
         }
     }
@@ -232,7 +232,7 @@ impl Events {
             if last >= self.cursor {
                 Box::pin(cursor::establish(&self.queue)).await?;
                 self.last_pruned = Some(last);
-                ctx.counters.count("event-scan", "pruned-logs");
+                ctx.counters.add(Counter::EventScan, "pruned-logs");
                 tracing::warn!(first = from.block, last, "pruned logs skipped: add an endpoint that serves old logs");
             }
             self.repeat_from = last.saturating_add(1);
@@ -363,8 +363,8 @@ impl Events {
     }
 
     fn drop_event(&mut self, counters: &Counters, id: QuestionId, why: &TriggerError) {
-        counters.count("event-dropped", why.code());
-        counters.count("question", if is_rejection(why) { "rejected" } else { "deadline" });
+        counters.add(Counter::EventDropped, why.code());
+        counters.add(Counter::Question, if is_rejection(why) { "rejected" } else { "deadline" });
         tracing::warn!(block = id.position.block, tx = %id.tx, "event dropped: {why}");
         self.ignored.insert(id);
     }
@@ -377,7 +377,7 @@ impl Events {
     ) -> Option<Duration> {
         self.failures.record(&ctx.counters, ctx.now(), &scanned);
         scanned.unwrap_or_else(|_| {
-            ctx.counters.count("event-scan", "failed");
+            ctx.counters.add(Counter::EventScan, "failed");
             Some(self.backoff.next_delay())
         })
     }

@@ -18,6 +18,7 @@ use crate::tasks::sources::slots::{
 };
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::retry_delay;
+use crate::telemetry::counters::Counter;
 
 /// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
 /// leader uses a slot that early.
@@ -43,7 +44,7 @@ async fn free_blocks(ctx: &AvsContext, health: &Health, name: &str, horizon: u64
 }
 
 async fn free_slots_after(ctx: &AvsContext, after: u64) {
-    ctx.counters.count("timer", "used-early");
+    ctx.counters.add(Counter::Timer, "used-early");
     tracing::warn!("a former leader used timer slots before their start time; the timers will still fire");
     if let Err(error) = ctx.ledger.propose(&Command::FreeTimers { after }).await {
         tracing::debug!("timer slots not released yet: {error}");
@@ -175,7 +176,7 @@ impl Timers {
         };
         let Some(created) = created else { return next.min(RESULT_POLL_INTERVAL) };
         if let Err(error) = created {
-            ctx.counters.count("timer", error.code());
+            ctx.counters.add(Counter::Timer, error.code());
             if !is_substituted && slot.substitute_block().is_some() && may_lack_state(&error) {
                 tracing::warn!(
                     timer = slot.name,

@@ -7,13 +7,14 @@ use eigenshift_ledger::state::{Complaints, Phase};
 use eigenshift_types::{NodeId, TaskIndex};
 
 use crate::context::AvsContext;
+use crate::telemetry::counters::Counter;
 
 /// Maximum number of retries for a complaint that does not appear in the Raft log.
 const MAX_RETRIES: u32 = 20;
 
 /// Proposes a complaint about the current leader or an aggregator.
 pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
-    ctx.counters.count("complaint", "logged");
+    ctx.counters.add(Counter::Complaint, "logged");
     tracing::warn!(?task, "complaint: {evidence}");
     let ledger = ctx.ledger.clone();
     let own = ctx.identity.node;

@@ -25,6 +25,7 @@ use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::slots::{counts_blocks, schedule_of};
 use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::validate::complaints::complain;
+use crate::telemetry::counters::Counter;
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -212,7 +213,7 @@ impl ObservationService {
         let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
         let value = catch_panic(observer.observe(&question)).await;
-        self.ctx.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
+        self.ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
         self.ctx.refusals.note(&query.trigger, value.as_ref().err(), self.ctx.now());
         let to_request_error = |error| match error {
             CallError::Busy => RequestError::not_now(error),
@@ -246,7 +247,7 @@ impl ObservationService {
         if own.is_some()
             && observed.iter().flat_map(|observed| &observed.entries).all(|entry| entry.node != ctx.identity.node)
         {
-            ctx.counters.count("observation", "left-out");
+            ctx.counters.add(Counter::Observation, "left-out");
         }
         self.cache_member_keys();
         let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());

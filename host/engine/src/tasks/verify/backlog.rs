@@ -23,6 +23,7 @@ use crate::tasks::legacy::window_floor;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, first_open};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::{Audit, Deadline};
+use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
 /// This many of the oldest questions are watched individually. Later events are only counted.
@@ -149,8 +150,8 @@ impl ChainBacklog {
     async fn run(&self) {
         let ctx = &self.audit.ctx;
         let mut scan_state = ScanState::default();
-        let mut check_failures = Failures::new("backlog-failure", "questions not compared with the ledger");
-        let mut scan_failures = Failures::new("backlog-failure", "events not read");
+        let mut check_failures = Failures::new(Counter::BacklogFailure, "questions not compared with the ledger");
+        let mut scan_failures = Failures::new(Counter::BacklogFailure, "events not read");
         loop {
             ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
             if let Some(source) = self.chain_id.and_then(|chain_id| source_chain(ctx, chain_id)) {
@@ -201,7 +202,7 @@ impl ChainBacklog {
             let Some(current) = block(known.number).await? else { return Ok(()) };
             if current != known {
                 *anchor = Some(current);
-                ctx.counters.count("reorg", "cursor");
+                ctx.counters.add(Counter::Reorg, "cursor");
                 tracing::warn!(
                     "a reorg has replaced the final block {known}: questions in the new blocks up to this number get no task, and \
                      their users must ask again"

@@ -33,6 +33,7 @@ use crate::tasks::errors::StepError;
 use crate::tasks::signer::batch_signer::{BatchSigner, statement};
 use crate::tasks::submit::intent_for;
 use crate::tasks::submit::submission::expires_soon;
+use crate::telemetry::counters::Counter;
 use plan::{Candidate, Limits, due_batches};
 use round::{Round, RoundResult};
 
@@ -182,7 +183,7 @@ impl Batcher {
     }
 
     pub fn note_fallback(&self, why: Fallback) {
-        self.outbox.ctx.counters.count("batch", why.code());
+        self.outbox.ctx.counters.add(Counter::Batch, why.code());
         if self.fallback.lock().replace(why.clone()).is_none_or(|before| before.code() != why.code()) {
             tracing::warn!("answers go on chain alone: {why}");
         }
@@ -317,7 +318,7 @@ impl Batcher {
         match self.try_send(&mut answers).await {
             Ok(false) => {}
             Ok(true) => {
-                self.outbox.ctx.counters.count("batch", "sent");
+                self.outbox.ctx.counters.add(Counter::Batch, "sent");
                 *self.fallback.lock() = None;
                 for answer in answers {
                     // The worker may have been cancelled.
@@ -379,7 +380,7 @@ impl Batcher {
             let (signers, signature) = match round.run(&entries, digest).await {
                 RoundResult::Signed { signers, signature } => (signers, signature),
                 RoundResult::Without(tasks) => {
-                    ctx.counters.count("batch", "shrunk");
+                    ctx.counters.add(Counter::Batch, "shrunk");
                     answers.retain(|answer| !tasks.contains(&answer.task.spec.index));
                     continue;
                 }
