@@ -4,19 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_engine::Urls;
-use eigenshift_env::Env;
-use eigenshift_env::files::{file_error, file_io_error, read_text};
-use eigenshift_node::NodeError;
-use eigenshift_node::statement::Draft;
-use eigenshift_types::{Bytes, Join, NodeId, SignedJoin};
-use serde_json::{Value, json};
+use eigenshift_service::authorize::{add_signature, read_configured, write_draft};
+use eigenshift_types::Join;
 
 use crate::CliError;
 use crate::client::AvsArgs;
-use crate::config::{AvsConfig, NodeConfig};
-
-const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 #[derive(Args, Debug)]
 pub struct AuthorizeArgs {
@@ -30,106 +22,6 @@ pub struct AuthorizeArgs {
     bootstrap: bool,
     #[command(flatten)]
     avs: AvsArgs,
-}
-
-/// Why the command cannot write or sign a join authorization.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum AuthorizeError {
-    #[error("--signature: give 0x and 130 hexadecimal digits, as the wallet shows them")]
-    MalformedSignature,
-    #[error("with operator-key, the node needs no join authorization; write `operator` instead")]
-    HasOperatorKey,
-    #[error("a join authorization contains the node's URLs: give raft and http in [node] ports other than 0")]
-    EphemeralPort,
-}
-
-/// Name and type of each field that a wallet signs, and its JSON pointer in a [`Join`].
-const DOMAIN_FIELDS: [(&str, &str, &str); 4] = [
-    ("name", "string", "/name"),
-    ("version", "string", "/version"),
-    ("chainId", "uint256", "/service/chain_id"),
-    ("verifyingContract", "address", "/service/service_manager"),
-];
-const MESSAGE_FIELDS: [(&str, &str, &str); 10] = [
-    ("avs", "string", "/service/avs"),
-    ("clusterId", "bytes32", "/cluster_id"),
-    ("operator", "address", "/operator"),
-    ("raftUrl", "string", "/raft_url"),
-    ("httpUrl", "string", "/http_url"),
-    ("nodeKey", "bytes32", "/node_key"),
-    ("blockNumber", "uint64", "/block/number"),
-    ("blockHash", "bytes32", "/block/hash"),
-    ("issuer", "uint64", "/issuer"),
-    ("challenge", "bytes32", "/challenge"),
-];
-
-/// Returns the argument of `eth_signTypedData_v4`, with an additional `signature` field if a signature is given.
-fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
-    let sources = [json!(join), json!({ "name": "EigenShift", "version": "1" })];
-    let types = |fields: &[(&str, &str, &str)]| {
-        fields.iter().map(|(name, kind, _)| json!({ "name": name, "type": kind })).collect::<Value>()
-    };
-    let values = |fields: &[(&str, &str, &str)]| {
-        fields
-            .iter()
-            .map(|(name, _, pointer)| (*name, sources.iter().find_map(|source| source.pointer(pointer)).cloned()))
-            .collect::<Value>()
-    };
-    let parts = [
-        ("types", json!({ "EIP712Domain": types(&DOMAIN_FIELDS), "Join": types(&MESSAGE_FIELDS) })),
-        ("primaryType", json!("Join")),
-        ("domain", values(&DOMAIN_FIELDS)),
-        ("message", values(&MESSAGE_FIELDS)),
-    ];
-    parts.into_iter().chain(signature.map(|signature| ("signature", json!(signature)))).collect()
-}
-
-fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
-    let document: Value = serde_json::from_str(&read_text(path, MAX_FILE_BYTES)?).unwrap_or_default();
-    let domain = |name: &str| document.get("domain")?.get(name);
-    let message = |name: &str| document.get("message")?.get(name);
-    let join = json!({
-        "service": { "avs": message("avs"), "chain_id": domain("chainId"), "service_manager": domain("verifyingContract") },
-        "cluster_id": message("clusterId"),
-        "operator": message("operator"),
-        "raft_url": message("raftUrl"),
-        "http_url": message("httpUrl"),
-        "node_key": message("nodeKey"),
-        "block": { "number": message("blockNumber"), "hash": message("blockHash") },
-        "issuer": message("issuer"),
-        "challenge": message("challenge"),
-    });
-    let read = serde_json::from_value(json!([join, document.get("signature")]));
-    Ok(read
-        .map_err(|_| file_error(path, "`eigenshift operator authorize` did not write this file: name another one"))?)
-}
-
-fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliError> {
-    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature)))
-        .map_err(|error| file_io_error(path, &error))?)
-}
-
-fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, CliError> {
-    let operator = authorization.join.operator;
-    if authorization.join.service != avs.service() || Some(operator) != avs.operator {
-        let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator authorize`";
-        return Err(file_error(path, why).into());
-    }
-    if !authorization.is_authentic() {
-        return Err(file_error(
-            path,
-            format!("the signature is not that of {operator} for this file: sign it as typed data, with that account"),
-        )
-        .into());
-    }
-    Ok(authorization)
-}
-
-/// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed.
-pub fn read_configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
-    let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
-    let (join, signature) = read(path)?;
-    signature.map(|signature| verify_authorization(avs, path, SignedJoin { join, signature })).transpose()
 }
 
 pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
@@ -147,33 +39,6 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Writes a new, unsigned join authorization.
-pub async fn write_draft(
-    node: &NodeConfig,
-    avs: &AvsConfig,
-    path: &Path,
-    is_bootstrap: bool,
-) -> Result<Join, CliError> {
-    if path.exists() {
-        // A mistyped path must not overwrite a key file.
-        read(path)?;
-    }
-    let join = draft_join(node, avs, is_bootstrap).await?;
-    write(path, &join, None)?;
-    Ok(join)
-}
-
-/// Returns the message in an existing file, signed or not, unless it has other URLs than the node or is for the other way of starting.
-pub fn fitting(node: &NodeConfig, path: &Path, is_bootstrap: bool) -> Result<Option<Join>, CliError> {
-    if !path.exists() {
-        return Ok(None);
-    }
-    let (join, _) = read(path)?;
-    let urls = urls(node);
-    let fits = join.raft_url == urls.raft && join.http_url == urls.http && (join.issuer == NodeId(0)) == is_bootstrap;
-    Ok(fits.then_some(join))
-}
-
 /// Prints how to sign the file. `flags` are appended to the command that adds the signature.
 pub fn print_instructions(path: &Path, join: &Join, flags: &str) {
     let name = path.display();
@@ -186,42 +51,4 @@ pub fn print_instructions(path: &Path, join: &Join, flags: &str) {
     );
     println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
     println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
-}
-
-/// Verifies a wallet's signature, and adds it to the file.
-pub fn add_signature(avs: &AvsConfig, path: &Path, signature: &str) -> Result<SignedJoin, CliError> {
-    // Some devices return 0 or 1 for `v`, or a high `s`. The cluster's ledger (its replicated state machine) accepts only the
-    // normalized form.
-    let signature =
-        signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
-    let signature = signature.normalized_s().as_bytes().into();
-    let authorization = verify_authorization(avs, path, SignedJoin { join: read(path)?.0, signature })?;
-    write(path, &authorization.join, Some(&authorization.signature))?;
-    Ok(authorization)
-}
-
-fn urls(node: &NodeConfig) -> Urls {
-    let scheme = if node.insecure_dev { "http" } else { "https" };
-    Urls {
-        raft: node.raft_url.clone().unwrap_or_else(|| format!("{scheme}://{}", node.raft)),
-        http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
-    }
-}
-
-async fn draft_join(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
-    let operator = avs.operator.ok_or(AuthorizeError::HasOperatorKey)?;
-    let urls = urls(node);
-    if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
-        return Err(AuthorizeError::EphemeralPort.into());
-    }
-    let env = Env::real();
-    let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;
-    let members = (!is_bootstrap).then_some(avs.join.as_slice());
-    let join = Draft { data_dir: &node.data_dir, service: avs.service(), operator, urls, members }
-        .message(&env, &chain)
-        .await?;
-    if avs.cluster_id.is_some_and(|wanted| wanted != join.cluster_id) {
-        return Err(NodeError::OtherCluster(join.cluster_id).into());
-    }
-    Ok(join)
 }

@@ -8,13 +8,13 @@ use clap::Args;
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_env::Env;
 use eigenshift_env::files::{file_error, read_private};
+use eigenshift_service::config::{self, AvsConfig, Config, NodeConfig};
 use eigenshift_types::{AvsId, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use crate::CliError;
-use crate::config::{self, AvsConfig, Config, NodeConfig};
 
 /// Some operations reply only after the cluster has agreed, or after a transaction is sent.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);

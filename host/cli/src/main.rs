@@ -1,17 +1,16 @@
 //! The `eigenshift` command: run a node, send requests to it, develop plugins, and show a demo.
+//!
+//! This crate parses arguments, prompts and prints. The configured node is in `eigenshift-service`.
 
 /// Prints a line. The standard macro panics on a broken pipe, for example when the output is piped to `head`.
 macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
 
-mod applications;
 mod authorize;
 mod avs;
-mod channel;
 mod check;
 mod client;
-mod config;
 mod doctor;
 #[cfg(test)]
 #[path = "../tests/forms/mod.rs"]
@@ -20,17 +19,16 @@ mod help;
 mod join;
 mod keys;
 mod logs;
-mod lookalikes;
 mod members;
 mod operator;
 mod plugin;
+mod provided;
 mod questions;
 mod ready;
 mod recover;
 mod run;
 mod settings;
 mod shutdown;
-mod source_chains;
 mod status;
 mod systemd;
 mod task;
@@ -39,10 +37,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use eigenshift_devkit::{demo, dev};
+use eigenshift_devkit::{demo, dev, say};
 use eigenshift_env::confine::forbid_core_dumps;
 use eigenshift_env::memory::pin_mmap_threshold;
 use eigenshift_plugin::compile;
+use eigenshift_service::ServiceError;
+use eigenshift_service::config::edit::EditError;
+use eigenshift_service::join::{JoinError, one_line};
+use eigenshift_service::keys::KeyError;
+use eigenshift_service::operator::OperatorError;
 
 /// How long a stopped node waits for its runtime's threads. One may be stuck in a DNS lookup.
 const RUNTIME_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -123,7 +126,7 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Node(#[from] eigenshift_node::NodeError),
     #[error("{code}: {0}", code = .0.code())]
-    Key(#[from] keys::KeyError),
+    Key(#[from] KeyError),
     #[error(transparent)]
     Devkit(Box<eigenshift_devkit::Error>),
     /// The node refused a request, or sent an unexpected reply.
@@ -140,11 +143,9 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Change(#[from] settings::ChangeError),
     #[error(transparent)]
-    Authorize(#[from] authorize::AuthorizeError),
+    Service(#[from] ServiceError),
     #[error(transparent)]
-    Operator(#[from] operator::OperatorError),
-    #[error(transparent)]
-    NotYet(#[from] operator::NotYet),
+    Operator(#[from] OperatorError),
     #[error("{code}: {0}", code = .0.code())]
     Plugin(#[from] plugin::PluginError),
     #[error("{code}: {0}", code = .0.code())]
@@ -152,11 +153,11 @@ pub(crate) enum CliError {
     #[error("{code}: {0}", code = .0.code())]
     Source(#[from] eigenshift_release::SourceError),
     #[error("{code}: {0}", code = .0.code())]
-    Join(#[from] join::JoinError),
+    Join(#[from] JoinError),
     #[error("{code}: {0}", code = .0.code())]
     Descriptor(#[from] eigenshift_release::DescriptorError),
     #[error("{code}: {0}", code = .0.code())]
-    Edit(#[from] config::edit::EditError),
+    Edit(#[from] EditError),
     /// Holds one line for each configuration error.
     #[error("{}", .0.join("\neigenshift: "))]
     InvalidConfig(Vec<String>),
@@ -206,6 +207,7 @@ fn main() -> ExitCode {
 
 async fn command() -> ExitCode {
     let cli = Cli::parse();
+    eigenshift_service::logs::redirect_warnings(logs::warn);
     let is_node = matches!(cli.command, Command::Run(_));
     // Their errors can quote a member, or a contract that a descriptor names.
     let quotes_others =
@@ -237,21 +239,12 @@ async fn command() -> ExitCode {
             if is_node {
                 logs::print_error(&format!("eigenshift: {error}"));
             } else if quotes_others {
-                eprintln!("eigenshift: {}", join::one_line(&error.to_string()));
+                eprintln!("eigenshift: {}", one_line(&error.to_string()));
             } else {
                 eprintln!("eigenshift: {error}");
             }
             systemd::set_status(&error.to_string());
             ExitCode::FAILURE
         }
-    }
-}
-
-/// Prints a line. A running node logs it instead, for example while registering its operator, because standard output could block.
-fn say(text: &str) {
-    if logs::is_installed() {
-        tracing::info!("{text}");
-    } else {
-        eigenshift_devkit::say(text);
     }
 }

@@ -4,18 +4,16 @@ use clap::Subcommand;
 use eigenshift_api::admin::ApproveRequest;
 use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, mistyped_addresses};
-use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, deadline_key, keys};
-use eigenshift_engine::status::{AvsStatus, MemberStatus, ProposedSettings};
-use eigenshift_ledger::Settings;
+use eigenshift_engine::settings::{Proposal, SettingsError, deadline_key, keys};
+use eigenshift_engine::status::{AvsStatus, ProposedSettings};
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
+use eigenshift_ledger::{Rules, Settings};
+use eigenshift_service::config::{ClusterConfig, ClusterError, contradiction};
+use eigenshift_service::releases::{members_on_release_0_1, members_without_ledger_version};
 use eigenshift_types::B256;
 
 use crate::CliError;
 use crate::client::AvsArgs;
-use crate::config::{ClusterConfig, ClusterError, contradiction};
-
-/// The prefix of each earlier release's version, and the newest ledger version that it supports.
-const EARLIER_RELEASES: [(&str, u32); 2] = [("0.1.", 2), ("0.2.", 3)];
 
 #[derive(Subcommand, Debug)]
 pub enum SettingsCommand {
@@ -98,7 +96,7 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             .await?
             .ledger_version;
             let newest = *LEDGER_VERSIONS.end();
-            if proposed < newest {
+            if !Rules::of(proposed).is_newest() {
                 println!(
                     "\nthe newest ledger version is {newest}: when the cluster has version {proposed}, run \
                      `eigenshift cluster upgrade` again"
@@ -123,7 +121,7 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
 /// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` if the ledger version is below 4: those versions have no
 /// deadline, and earlier releases do not know the key.
 fn all_keys(current: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
-    let deadline = current.deadline_ms.filter(|_| current.settings.ledger_version >= 4).map(deadline_key);
+    let deadline = current.deadline_ms.filter(|_| current.settings.rules().has_question_queue()).map(deadline_key);
     keys(&current.settings).into_iter().chain(deadline).collect()
 }
 
@@ -133,7 +131,7 @@ fn format_section(current: &Proposal) -> String {
     let mut lines = vec!["[avs.cluster]".to_owned()];
     lines.extend(all_keys(current).iter().map(|(key, value)| format!("{key} = {value}")));
     let version = current.settings.ledger_version;
-    if version < *LEDGER_VERSIONS.end() {
+    if !current.settings.rules().is_newest() {
         lines.push(format!("ledger-version = {version}    # delete this line unless nodes of an earlier release join"));
     }
     lines.join("\n")
@@ -201,32 +199,9 @@ fn proposed_ledger_version(status: &AvsStatus) -> Option<u32> {
     status.proposed_settings.iter().any(|proposed| proposed.digest == digest).then_some(version)
 }
 
-/// Lists the members whose release does not support a ledger version, if there are any.
-pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
-    let is_too_old = |release: &str| {
-        EARLIER_RELEASES.iter().any(|&(prefix, newest)| release.starts_with(prefix) && newest < version)
-    };
-    join_node_ids(members.iter().filter(|member| member.release.as_deref().is_some_and(is_too_old)))
-}
-
-/// Lists the members that run release 0.1, if there are any.
-pub fn members_on_release_0_1(status: &AvsStatus) -> Option<String> {
-    join_node_ids(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
-}
-
-/// Lists the members that run release 0.1 or 0.2, if there are any.
-pub fn members_before_release_0_3(status: &AvsStatus) -> Option<String> {
-    let is_earlier = |release: &str| EARLIER_RELEASES.iter().any(|(prefix, _)| release.starts_with(*prefix));
-    join_node_ids(status.members.iter().filter(|member| member.release.as_deref().is_some_and(is_earlier)))
-}
-
-fn join_node_ids<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
-    members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
-}
-
 fn with_next_ledger_version(current: &Settings) -> Result<Settings, ChangeError> {
     let version = current.ledger_version;
-    if version >= *LEDGER_VERSIONS.end() {
+    if current.rules().is_newest() {
         return Err(ChangeError::NewestVersion(version));
     }
     Ok(Settings { ledger_version: version + 1, ..current.clone() })

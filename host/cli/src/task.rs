@@ -24,13 +24,13 @@ use eigenshift_engine::Triggered;
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
+use eigenshift_service::config::AvsConfig;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, TaskIndex};
 
 use self::error::ResultFileError;
 use self::file::FileArgs;
 use crate::client::{AdminClient, AvsArgs, NodeClient};
-use crate::config::AvsConfig;
 use crate::questions::{self, QuestionCommand};
 use crate::{CliError, say};
 

@@ -1,4 +1,4 @@
-//! Write `docs/reference/configuration.md` from the doc comments in `host/cli/src/config.rs` and `config/cluster.rs`.
+//! Write `docs/reference/configuration.md` from the doc comments in `host/service/src/config.rs` and its modules.
 //!
 //! A key's comment has its meaning, then a line `Default: ...` or `Required.`, then a line ``Example: `key = value` ``.
 //! The comment of a section's struct begins with the section: `` `[node]`: listeners and ... ``.
@@ -11,15 +11,15 @@ use syn::{Attribute, Field, Fields, GenericArgument, Item, ItemStruct, PathArgum
 
 use super::rust::{Source, cell, doc, kebab};
 
-pub const SOURCE: &str = "host/cli/src/config.rs";
+pub const SOURCE: &str = "host/service/src/config.rs";
 /// The source file that defines the section `[avs.cluster]`.
-const CLUSTER: &str = "host/cli/src/config/cluster.rs";
+const CLUSTER: &str = "host/service/src/config/cluster.rs";
 /// The source file that defines the section `[applications]`.
-const APPLICATIONS: &str = "host/cli/src/config/applications.rs";
+const APPLICATIONS: &str = "host/service/src/config/applications.rs";
 
 const HEAD: &str = "\
 `eigenshift run` reads one TOML file: `eigenshift.toml` in the current folder, or the file that `--config` names. An unknown key
-is an error. [Run a node](../run-a-node.md) shows a whole file. `eigenshift config check` finds the errors in yours, and in the files
+is an error. [`eigenshift avs join`](../operators/join.md) writes the file. `eigenshift config check` finds the errors in yours, and in the files
 that it names.
 
 | Value | How to write it |

@@ -6,11 +6,11 @@ use std::path::Path;
 use eigenshift_api::logs::Page;
 use eigenshift_env::files::read_bounded;
 use eigenshift_plugin::manifest::ConfigValue;
+use eigenshift_service::config::Config;
 use eigenshift_types::B256;
 use serde_json::Value;
 
 use crate::client::NodeClient;
-use crate::config::Config;
 
 /// Routes of the public HTTP API whose replies the report includes, for the node and for each AVS.
 const NODE_ROUTES: [&str; 2] = ["/readyz", "/eigen/node"];
@@ -90,7 +90,7 @@ mod tests {
         let rpc = "rpc = \"http://127.0.0.1:1/key-of-the-endpoint\"\nconfig = { token = \"token-of-a-service\" }";
         let (before, after) = example.split_once("rpc = ").unwrap();
         let (_, after) = after.split_once('\n').unwrap();
-        let config = crate::config::parse(&format!("{before}{rpc}\n{after}")).unwrap();
+        let config: Config = eigenshift_config::toml::from_str(&format!("{before}{rpc}\n{after}")).unwrap();
         let report = collect(Path::new("/no/such/file"), config, "BAD   disk: full").await;
         for part in ["== findings\nBAD   disk: full", "127.0.0.1:1", "token", "not shown", env!("CARGO_PKG_VERSION")] {
             assert!(report.contains(part), "{part}: {report}");

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use eigenshift_config::{FromText, InvalidText, ValueError, listener_url, number_parser, parse_address};
+use eigenshift_service::config::{AddressException, ExceptionError};
+use eigenshift_service::join::ReviewOptions;
 use eigenshift_types::{Address, B256};
 
 use crate::client::NodeArgs;
-use crate::config::edit::ProvidedArgs;
-use crate::config::provided::{AddressException, ExceptionError};
+use crate::provided::ProvidedArgs;
 
 #[derive(Args, Debug)]
 pub struct JoinArgs {
@@ -87,6 +88,19 @@ pub struct JoinArgs {
     pub(super) file: NodeArgs,
     #[command(flatten)]
     pub(super) node: NodeFlags,
+}
+
+impl JoinArgs {
+    pub(super) fn review_options(&self) -> ReviewOptions {
+        let addresses = self.channel_addresses.iter().filter_map(|text| AddressException::from_text(text).ok());
+        ReviewOptions {
+            addresses: addresses.collect(),
+            credentials: self.channel_credentials.clone(),
+            has_own_members: !self.member.is_empty(),
+            bootstrap: self.bootstrap,
+            outbound_only: self.node.outbound_only,
+        }
+    }
 }
 
 /// The keys of `[node]`, for a node that has no AVS yet.

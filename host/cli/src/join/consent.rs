@@ -4,11 +4,10 @@ use std::fmt::Display;
 use std::io::{BufRead, IsTerminal, Read};
 
 use eigenshift_release::descriptor::Descriptor;
+use eigenshift_service::join::{JoinError, Review, one_line};
 use eigenshift_types::{B256, RegistryKind, sha256};
 
 use super::args::JoinArgs;
-use super::error::{JoinError, one_line};
-use super::review::Review;
 
 const MAX_REPLY_BYTES: u64 = 64;
 

@@ -9,12 +9,11 @@ use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
 use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_DESCRIPTOR_BYTES, MAX_MEMBER_URLS};
 use eigenshift_release::{Client, Source};
+use eigenshift_service::join::{JoinError, first_status};
 use eigenshift_types::{AvsId, B256, Registry};
 use tokio::task::block_in_place;
 
 use super::args::http_url;
-use super::error::JoinError;
-use super::review::first_status;
 use crate::CliError;
 use crate::client::AvsArgs;
 

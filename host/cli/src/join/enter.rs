@@ -10,17 +10,19 @@ use eigenshift_env::files::file_io_error;
 use eigenshift_node::{AvsEntry, Phase};
 use eigenshift_plugin::manifest::Receiver;
 use eigenshift_release::descriptor::printable;
+use eigenshift_service::config::{self, AvsConfig, NodeConfig};
+use eigenshift_service::join::JoinError;
+use eigenshift_service::operator::{Operator, sorted};
+use eigenshift_service::{authorize, keys};
 use eigenshift_types::{AvsId, RegistryKind};
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
 use super::args::JoinArgs;
-use super::error::JoinError;
 use super::files::{self, NodeUser};
+use crate::authorize::print_instructions;
 use crate::client::{AdminClient, ClientError};
-use crate::config::{self, AvsConfig, NodeConfig};
-use crate::operator::{Operator, sorted};
-use crate::{CliError, authorize, avs, keys};
+use crate::{CliError, avs, say};
 
 /// Interval between checks whether another command has added the signature.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,6 +68,7 @@ impl Joining<'_> {
             println!("Registering for the quorums {quorums:?}.");
         }
         let operator = Operator::connect(self.env, self.avs.clone(), keys, self.node, sorted(quorums)).await?;
+        let operator = Operator { progress: say, ..operator };
         operator.register("").await?;
         println!("The operator is registered.");
         let sender = operator.sender()?.address();
@@ -112,11 +115,7 @@ impl Joining<'_> {
         if block_in_place(|| authorize::read_configured(self.avs))?.is_some() {
             return Ok(());
         }
-        authorize::print_instructions(
-            path,
-            &join,
-            &format!(" --config {} --avs {}", self.config.display(), self.avs.id),
-        );
+        print_instructions(path, &join, &format!(" --config {} --avs {}", self.config.display(), self.avs.id));
         println!("Waiting for the signature: paste it here, or run that command in another terminal.");
         let mut lines = input_lines();
         // The other command does not write atomically, so an unreadable file is no error here.

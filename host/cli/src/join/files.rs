@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use eigenshift_env::files::{FileError, file_io_error};
+use eigenshift_service::config::AvsConfig;
+use eigenshift_service::config::edit::{Document, EditError, path_value};
+use eigenshift_service::join::JoinError;
+use eigenshift_service::keys::{open_sender, open_signing_key};
 use eigenshift_types::{AvsId, Bundle, RegistryKind};
 use toml_edit::Value;
 
 use super::args::JoinArgs;
-use super::error::JoinError;
-use crate::config::AvsConfig;
-use crate::config::edit::{Document, EditError, path_value};
 use crate::{CliError, keys};
 
 pub(super) const AUTHORIZATION: &str = "join.json";
@@ -125,10 +126,10 @@ impl Folder {
 /// Fails if a key that a flag names cannot be opened.
 pub(super) fn check_named_keys(args: &JoinArgs, avs: &AvsConfig) -> Result<(), CliError> {
     if args.bls_key.is_some() {
-        keys::open_signing_key(avs)?;
+        open_signing_key(avs)?;
     }
     if args.sender_key.is_some() {
-        keys::open_sender(avs)?;
+        open_sender(avs)?;
     }
     Ok(())
 }

@@ -9,9 +9,7 @@ mod args;
 mod consent;
 mod describe;
 mod enter;
-mod error;
 mod files;
-mod review;
 mod section;
 
 use std::path::Path;
@@ -20,17 +18,18 @@ use eigenshift_config::toml::from_str_strict;
 use eigenshift_env::Env;
 use eigenshift_release::descriptor::{Descriptor, DescriptorError, MAX_DESCRIPTOR_BYTES};
 use eigenshift_release::{Client, Source, SourceError};
+use eigenshift_service::config::edit::{self, Document};
+use eigenshift_service::config::{self, ClusterConfig};
+use eigenshift_service::join::{JoinError, check_needs, review};
 use serde::Deserialize;
 use tokio::task::block_in_place;
 
 pub use self::args::JoinArgs;
 pub use self::describe::{DescribeArgs, describe};
-pub(crate) use self::error::{JoinError, one_line};
 use self::files::{Folder, NodeUser};
 use self::section::Section;
 use crate::CliError;
-use crate::config::edit::{self, Document};
-use crate::config::{self, ClusterConfig};
+use crate::check::plugin_host;
 
 /// Reads a descriptor from a file or URL that the user typed.
 pub(crate) async fn read_descriptor(source: &str) -> Result<Descriptor, CliError> {
@@ -75,7 +74,7 @@ pub async fn run(args: JoinArgs) -> Result<(), CliError> {
         if args.print {
             return Ok(());
         }
-        block_in_place(|| edit::provide(&path, id, &args.provided, &[]))?;
+        block_in_place(|| edit::provide(&path, id, &args.provided.inputs(), &[]))?;
     }
     enter::run(&env, &args, &path, id, quorums(&args, &descriptor)).await
 }
@@ -90,7 +89,7 @@ async fn configure(
     let base = if args.print { Path::new(".") } else { document.path().parent().unwrap_or(Path::new(".")) };
     let folder = Folder::new(base, &descriptor.id, args.print);
     let mut section = block_in_place(|| Section::new(args, descriptor, &folder))?;
-    let review = review::run(env, args, descriptor, &section.parse()?).await?;
+    let review = review(env, &args.review_options(), descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
     review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
     let missing = section.parse()?.missing_chains(&review.manifest);
@@ -109,7 +108,7 @@ async fn configure(
     }
     section.complete(args, descriptor, &review)?;
     let avs = section.parse()?;
-    block_in_place(|| review::check_needs(env, &avs, &review.bundle))?;
+    block_in_place(|| check_needs(env, &avs, &review.bundle, plugin_host))?;
     block_in_place(|| files::check_named_keys(args, &avs))?;
     let mut user = None;
     if !args.print {
@@ -147,7 +146,9 @@ mod tests {
     #[test]
     fn the_descriptors_in_the_manual_are_valid() {
         let digest = format!("sha256:{}", "9f3c".repeat(16));
-        for page in [include_str!("../../../../docs/ship-a-plugin.md"), include_str!("../../../../docs/new-avs.md")] {
+        for page in
+            [include_str!("../../../../docs/teams/quickstart.md"), include_str!("../../../../docs/teams/launch.md")]
+        {
             let blocks = page.split("```").filter_map(|block| block.strip_prefix("toml\n"));
             let descriptors: Vec<&str> = blocks.filter(|block| block.contains("format = ")).collect();
             assert!(!descriptors.is_empty());

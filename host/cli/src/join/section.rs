@@ -6,17 +6,17 @@ use std::net::SocketAddr;
 use eigenshift_config::toml::from_str;
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
 use eigenshift_release::descriptor::{Descriptor, printable};
+use eigenshift_service::check;
+use eigenshift_service::config::edit::{Document, path_value, section_text};
+use eigenshift_service::config::{AvsConfig, NodeConfig};
+use eigenshift_service::join::{JoinError, Review};
 use eigenshift_types::Address;
 use serde::Deserialize;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, Value, value};
 
 use super::args::{JoinArgs, NodeFlags};
-use super::error::JoinError;
 use super::files::{self, Folder};
-use super::review::Review;
-use crate::config::edit::{Document, path_value, section_text};
-use crate::config::{AvsConfig, NodeConfig};
-use crate::{CliError, check};
+use crate::CliError;
 
 fn list<T: ToString>(values: impl IntoIterator<Item = T>) -> Item {
     value(values.into_iter().map(|text| text.to_string()).collect::<Array>())
@@ -96,7 +96,7 @@ impl Section {
             }
         }
         table.insert("grants", value(Array::new()));
-        args.provided.apply(&mut table)?;
+        args.provided.inputs().apply(&mut table)?;
         if !args.chain_rpc.is_empty() {
             table.insert("chain", Item::ArrayOfTables(source_chains(&args.chain_rpc)?));
         }
@@ -257,9 +257,9 @@ fn transactions(
 #[cfg(test)]
 mod tests {
     use eigenshift_plugin::Manifest;
+    use eigenshift_service::config::{ChainConfig, TransactionConfig};
 
     use super::*;
-    use crate::config::{ChainConfig, TransactionConfig};
 
     fn granted(rules: &str, contracts: &[Address], is_registry: bool) -> Result<Vec<TransactionRule>, JoinError> {
         let text = format!("name = \"a\"\nversion = \"1\"\nworld = \"0.1\"\n{rules}");

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use eigenshift_env::Env;
+use eigenshift_service::config::client_name;
 use eigenshift_types::{AvsId, sha256};
 use zeroize::Zeroizing;
 
-use crate::config::client_name;
 use crate::say;
 
 /// Tells a key from its hash, and lets secret scanners recognize it.
@@ -44,7 +44,9 @@ mod tests {
         let section = section(&args, "esk_s3cr3t");
         assert!(!section.contains("s3cr3t"));
         let example = include_str!("../../../../examples/price-oracle/operator-1.toml");
-        let config = crate::config::parse(&format!("{example}\n[applications]\nlisten = \"127.0.0.1:0\"\n{section}"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{example}\n[applications]\nlisten = \"127.0.0.1:0\"\n{section}")).unwrap();
+        let config = eigenshift_service::config::read(file.path());
         assert_eq!(config.unwrap().applications.unwrap().clients[0].key_sha256, sha256(b"esk_s3cr3t"));
     }
 }

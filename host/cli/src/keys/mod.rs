@@ -1,15 +1,12 @@
-//! `eigenshift keys`: generate, import and inspect key files. The other commands open their key files through this module.
+//! `eigenshift keys`: generate, import and inspect key files.
 //!
-//! - `api` generates the API keys of applications.
-//! - `open` opens key files, `password` obtains their passwords, `signing` holds an opened signing key, and `error` defines the errors and their codes.
+//! `api` generates the API keys of applications, and `password` obtains passwords.
 
 mod api;
-mod error;
-mod open;
 mod password;
-mod signing;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Args, Subcommand, ValueEnum};
 use eigenshift_bls::keystore::{self, AccountKeystore, Kdf, Keystore, KeystoreError};
@@ -17,17 +14,12 @@ use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_env::Env;
 use eigenshift_env::files::{create_private, file_error, file_io_error};
+use eigenshift_node::OperatorKeys;
+use eigenshift_service::keys::{self, Content, KeyError, account, keystore_error};
 use zeroize::Zeroizing;
 
-pub use error::KeyError;
-pub(crate) use open::{
-    account, open_example_keys, open_operator_account, open_operator_keys, open_sender, open_signing_key,
-};
-pub use password::{Password, PasswordArgs};
-pub(crate) use signing::SigningKey;
-
-use self::open::{Content, keystore_error};
-use crate::say;
+pub use self::password::PasswordArgs;
+use crate::{CliError, say};
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
@@ -150,7 +142,7 @@ fn format_public_key(text: &str) -> String {
 }
 
 /// Runs a command. Blocks: it may prompt, and encryption takes about a second.
-pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
+pub fn run(command: KeysCommand) -> Result<(), CliError> {
     let env = Env::real();
     match command {
         KeysCommand::New { to, plain } => {
@@ -176,10 +168,17 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
 }
 
 /// Generates a BLS key over `curve`, or else an account's key, into a new file. Encrypts it if there is a password file. Blocks.
-pub(crate) fn create(file: &Path, curve: Option<Curve>, password_file: Option<&Path>) -> Result<(), crate::CliError> {
+pub(crate) fn create(file: &Path, curve: Option<Curve>, password_file: Option<&Path>) -> Result<(), CliError> {
     let key_type = curve.map_or(KeyType::Ecdsa, KeyType::from);
     let password = PasswordArgs { password_file: password_file.map(Path::to_owned) };
     run(KeysCommand::New { to: NewFile { key_type, file: file.to_owned(), password }, plain: password_file.is_none() })
+}
+
+/// Opens an operator's keys for `eigenshift devnet`. Passwords come from the environment variable or from a prompt.
+pub(crate) fn open_example_keys(operator: &Path, bls_key: &Path) -> Result<OperatorKeys, CliError> {
+    let args = PasswordArgs::default();
+    let wallet = account(operator, args.source())?;
+    Ok(OperatorKeys { wallet, bls: Arc::new(keys::bls(bls_key, Curve::Bn254, args.source())?) })
 }
 
 /// Fails if the file exists. Writing would fail too, but only after the prompts.
@@ -192,7 +191,7 @@ fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     let Some(path) = from else {
         let no_terminal_error = KeyError::NoTerminal { what: "the key", instead: "its file with --from" };
         let input = password::prompt("Secret key, 64 hexadecimal digits or a decimal number", no_terminal_error)?;
-        return open::parse_plain_secret(Path::new("the key"), &input);
+        return keys::parse_plain_secret(Path::new("the key"), &input);
     };
     // Detect a secret key that was passed in place of a path: a "no such file" error would print the key.
     if !path.exists()
@@ -203,7 +202,7 @@ fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
         let why = "name a file, or leave --from out and type the key; your shell's history may have the key now";
         return Err(file_error(Path::new("--from"), why).into());
     }
-    match open::read(path)? {
+    match keys::read(path)? {
         Content::Plain(secret) => Ok(secret),
         Content::Encrypted(_) => Err(KeyError::Encrypted(path.to_owned())),
     }
@@ -225,7 +224,7 @@ fn write(path: &Path, key: &Key, text: &str) -> Result<(), KeyError> {
 }
 
 fn show(path: &Path, password: &PasswordArgs) -> Result<(), KeyError> {
-    let json = match open::read(path)? {
+    let json = match keys::read(path)? {
         Content::Encrypted(json) => json,
         Content::Plain(secret) => {
             if KeyType::value_variants().iter().all(|key_type| Key::from_bytes(*key_type, &secret).is_none()) {
@@ -243,7 +242,7 @@ fn show(path: &Path, password: &PasswordArgs) -> Result<(), KeyError> {
     let (key_type, public) = match AccountKeystore::parse(&json) {
         Ok(AccountKeystore { address: Some(address), .. }) => (KeyType::Ecdsa, format!("address  {address}")),
         // Foundry leaves the address out.
-        Ok(_) => (KeyType::Ecdsa, format_address(&account(path, Password::Command(password))?)),
+        Ok(_) => (KeyType::Ecdsa, format_address(&account(path, password.source())?)),
         Err(KeystoreError::NotAccount) => {
             let file = Keystore::parse(&json).map_err(|error| keystore_error(path, error))?;
             (file.curve.into(), format_public_key(file.public_key.as_deref().unwrap_or("not in the file")))

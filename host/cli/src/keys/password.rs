@@ -1,22 +1,15 @@
-//! Where the password of a key file comes from.
+//! Obtains passwords from `--password-file`, the environment or the terminal.
 
 use std::env::VarError;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_env::files::{file_error, not_utf8, read_private};
+use eigenshift_env::files::file_error;
+use eigenshift_service::keys::KeyError;
+use eigenshift_service::keys::password::{self, MAX_PASSWORD_BYTES, Password, VARIABLE};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
-
-use super::KeyError;
-use crate::logs;
-
-/// The environment variable from which CLI commands read a key file's password.
-pub(super) const VARIABLE: &str = "EIGENSHIFT_PASSWORD";
-
-/// The longest line that a terminal can deliver.
-const MAX_PASSWORD_BYTES: usize = 4095;
 
 /// Password options of a command that opens a key file.
 #[derive(Args, Clone, Debug, Default)]
@@ -26,54 +19,15 @@ pub struct PasswordArgs {
     pub(super) password_file: Option<PathBuf>,
 }
 
-/// Where the password of an existing key file comes from.
-#[derive(Clone, Copy, Debug)]
-pub enum Password<'a> {
-    /// The password file, if the configuration sets one. `key` is the configuration key for it.
-    Configured {
-        key: &'static str,
-        file: Option<&'a Path>,
-    },
-    Command(&'a PasswordArgs),
-}
-
-impl Password<'_> {
-    /// Whether a password file is specified. That makes sense only for an encrypted key.
-    pub(super) fn is_specified(&self) -> bool {
-        match self {
-            Self::Configured { file, .. } => file.is_some(),
-            Self::Command(args) => args.password_file.is_some(),
-        }
-    }
-
-    /// Returns the password of the key file `path`.
-    pub(super) fn get(&self, path: &Path) -> Result<Zeroizing<String>, KeyError> {
-        match self {
-            Self::Configured { file: Some(file), .. } => read(file),
-            Self::Configured { key, file: None } => Err(KeyError::NoPassword { path: path.to_owned(), key }),
-            Self::Command(args) => {
-                args.given().unwrap_or_else(|| prompt_password(&format!("Password of {}", path.display())))
-            }
-        }
-    }
-}
-
 impl PasswordArgs {
-    /// Returns the password from `--password-file` or the environment variable, if one is given.
-    fn given(&self) -> Option<Result<Zeroizing<String>, KeyError>> {
-        if let Some(file) = &self.password_file {
-            return Some(read(file));
-        }
-        match std::env::var(VARIABLE) {
-            Ok(password) => Some(Ok(Zeroizing::new(password))),
-            Err(VarError::NotPresent) => None,
-            Err(VarError::NotUnicode(_)) => Some(Err(KeyError::Variable)),
-        }
+    /// Returns where the password of an existing key file comes from.
+    pub fn source(&self) -> Password<'_> {
+        Password::Interactive { file: self.password_file.as_deref(), ask }
     }
 
     /// Returns the password for a new key file. Prompts twice, because the input is hidden.
     pub(super) fn choose(&self) -> Result<Zeroizing<String>, KeyError> {
-        if let Some(given) = self.given() {
+        if let Some(given) = self.password_file.as_deref().map(password::read).or_else(from_variable) {
             return given.map(|given| Zeroizing::new(given.trim_start_matches('\u{feff}').to_owned()));
         }
         let password = prompt_password("New password")?;
@@ -85,20 +39,16 @@ impl PasswordArgs {
     }
 }
 
-/// Reads a password file, without the line break that editors add at the end.
-///
-/// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
-fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
-    let bytes = read_private(path, MAX_PASSWORD_BYTES as u64)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| file_error(path, not_utf8(&bytes)))?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.contains('\n') {
-        let path = path.display();
-        logs::warn(&format!(
-            "{path}: line 2 and all further lines are part of the password; other tools may ignore them"
-        ));
+fn from_variable() -> Option<Result<Zeroizing<String>, KeyError>> {
+    match std::env::var(VARIABLE) {
+        Ok(password) => Some(Ok(Zeroizing::new(password))),
+        Err(VarError::NotPresent) => None,
+        Err(VarError::NotUnicode(_)) => Some(Err(KeyError::Variable)),
     }
-    Ok(Zeroizing::new(password.to_owned()))
+}
+
+fn ask(key: &Path) -> Result<Zeroizing<String>, KeyError> {
+    from_variable().unwrap_or_else(|| prompt_password(&format!("Password of {}", key.display())))
 }
 
 fn prompt_password(question: &str) -> Result<Zeroizing<String>, KeyError> {

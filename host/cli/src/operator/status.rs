@@ -2,57 +2,70 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::development::Key;
+use eigenshift_service::operator::{Operator, is_foreign_socket};
+use eigenshift_service::{ServiceError, keys};
 use eigenshift_types::{Amount, RegistryKind, TableRegistry};
 
-use super::Operator;
-use super::steps::is_foreign_socket;
-use crate::{CliError, keys, say};
+use crate::{CliError, say};
 
-pub(super) fn yes_no(value: bool) -> &'static str {
+fn yes_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
-impl Operator {
-    /// Shows the operator's registration with an operator set, and its entry in the newest operator table.
-    async fn show_operator_set(&self, set: TableRegistry) -> Result<(), CliError> {
-        let contracts = self.set_contracts(set).await?;
-        let registration_status = contracts.registration_status(&self.chain, self.wallet.address()).await?;
-        say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
-        let key = if self.avs.registry_kind.is_ecdsa() { "signing key" } else { "BLS key" };
-        say(&format!("{key} registered  {}", yes_no(registration_status.key.is_some())));
-        for part in &registration_status.allocations {
-            // A magnitude of 1e18 is 100%.
-            let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
-            let pending = match part.pending {
-                0 => String::new(),
-                pending => format!(", {:+} % from block {}", percent(pending), part.effect_block),
-            };
-            say(&format!("allocated of {}  {} %{pending}", part.strategy, percent(part.magnitude.into())));
-        }
-        say(&format!("member of operator set {}  {}", set.id, yes_no(registration_status.is_member)));
-        let weights: Vec<String> = registration_status.weights.iter().map(ToString::to_string).collect();
-        say(&format!("weight in the next operator table  {}", weights.join(", ")));
-        let Some(table) = &registration_status.table else {
-            say("note: the AVS's chain has no operator table yet; EigenLayer transports one each week");
-            say("If yours is late, try `eigenshift operator update-table`.");
-            return Ok(());
-        };
-        let now = self.chain.head().await?.timestamp;
-        let hours = now.saturating_sub(table.time.into()) / 3600;
-        let state = match (table.is_disabled, table.is_stale(now)) {
-            (true, _) => "disabled by EigenLayer",
-            (false, true) => {
-                "too old: no certificate counts until a new one arrives; try `eigenshift operator update-table`"
-            }
-            (false, false) => "valid",
-        };
-        say(&format!("newest operator table  {hours} hours old, {state}"));
+async fn show_stake_registry(operator: &Operator) -> Result<(), CliError> {
+    let status = operator.stake_status().await?;
+    say(&format!("registered with the AVS  {}", yes_no(status.is_registered)));
+    say(&format!("registered signing key  {}", status.key.map_or("none".to_owned(), |key| key.to_string())));
+    say(&format!("weight  {} of {}, minimum {}", status.weight, status.total_weight, status.minimum_weight));
+    say(&format!("threshold weight  {}", status.threshold_weight));
+    if status.is_registered && status.weight != status.current_weight {
         say(&format!(
-            "operator in that table  {}",
-            registration_status.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
+            "note: the operator's shares are worth {} now; that counts once somebody calls the registry's updateOperators",
+            status.current_weight
         ));
-        Ok(())
     }
+    Ok(())
+}
+
+/// Shows the operator's registration with an operator set, and its entry in the newest operator table.
+async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<(), CliError> {
+    let contracts = operator.set_contracts(set).await?;
+    let registration_status = contracts.registration_status(&operator.chain, operator.wallet.address()).await?;
+    say(&format!("operator of EigenLayer  {}", yes_no(registration_status.is_operator)));
+    let key = if operator.avs.registry_kind.is_ecdsa() { "signing key" } else { "BLS key" };
+    say(&format!("{key} registered  {}", yes_no(registration_status.key.is_some())));
+    for part in &registration_status.allocations {
+        // A magnitude of 1e18 is 100%.
+        let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
+        let pending = match part.pending {
+            0 => String::new(),
+            pending => format!(", {:+} % from block {}", percent(pending), part.effect_block),
+        };
+        say(&format!("allocated of {}  {} %{pending}", part.strategy, percent(part.magnitude.into())));
+    }
+    say(&format!("member of operator set {}  {}", set.id, yes_no(registration_status.is_member)));
+    let weights: Vec<String> = registration_status.weights.iter().map(ToString::to_string).collect();
+    say(&format!("weight in the next operator table  {}", weights.join(", ")));
+    let Some(table) = &registration_status.table else {
+        say("note: the AVS's chain has no operator table yet; EigenLayer transports one each week");
+        say("If yours is late, try `eigenshift operator update-table`.");
+        return Ok(());
+    };
+    let now = operator.chain.head().await?.timestamp;
+    let hours = now.saturating_sub(table.time.into()) / 3600;
+    let state = match (table.is_disabled, table.is_stale(now)) {
+        (true, _) => "disabled by EigenLayer",
+        (false, true) => {
+            "too old: no certificate counts until a new one arrives; try `eigenshift operator update-table`"
+        }
+        (false, false) => "valid",
+    };
+    say(&format!("newest operator table  {hours} hours old, {state}"));
+    say(&format!(
+        "operator in that table  {}",
+        registration_status.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
+    ));
+    Ok(())
 }
 
 pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
@@ -95,17 +108,17 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
         }
     }
     if operator.avs.registry_kind == RegistryKind::EcdsaStakeRegistry {
-        operator.show_stake_registry().await?;
+        show_stake_registry(operator).await?;
     }
     if let Some(set) = operator.avs.registry().tables() {
-        operator.show_operator_set(set).await?;
+        show_operator_set(operator, set).await?;
     }
     let mut missing = Vec::new();
     match operator.next_step("").await {
         Ok(Some((what, _))) => missing.push(format!("to do: {what}, with `eigenshift operator register`")),
         Ok(None) => {}
-        Err(CliError::NotYet(why)) => missing.push(format!("waiting: {why}")),
-        Err(error) => return Err(error),
+        Err(ServiceError::NotYet(why)) => missing.push(format!("waiting: {why}")),
+        Err(error) => return Err(error.into()),
     }
     let shortfalls = match separate_sender {
         Ok(sender) => operator.shortfalls(sender.unwrap_or(account)).await?,

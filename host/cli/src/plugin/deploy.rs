@@ -12,6 +12,8 @@ use eigenshift_plugin::files::NoRelease;
 use eigenshift_plugin::manifest::Trigger;
 use eigenshift_plugin::{Import, Manifest};
 use eigenshift_release::{Publication, Release, ReleaseError, Shadow, Source, SourceError, Standing};
+use eigenshift_service::config::edit;
+use eigenshift_service::releases;
 use eigenshift_types::{AvsId, B256};
 use tokio::task::block_in_place;
 
@@ -23,8 +25,8 @@ use super::release::{PublisherArgs, ShadowArgs, open_key};
 use super::rollout::{self, WaitArgs};
 use crate::CliError;
 use crate::client::{AvsArgs, NodeClient};
-use crate::config::edit::{self, ProvidedArgs};
 use crate::keys::PasswordArgs;
+use crate::provided::ProvidedArgs;
 
 #[derive(Args, Debug)]
 pub struct DeployArgs {
@@ -109,17 +111,16 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 
 /// Names the members that are too old for a manifest, and the ledger version that it needs.
 fn print_needed_upgrades(manifest: &Manifest, status: &AvsStatus) {
-    if let Some(old) = crate::settings::members_on_release_0_1(status).filter(|_| manifest.observe.is_some()) {
+    if let Some(old) = releases::members_on_release_0_1(status).filter(|_| manifest.observe.is_some()) {
         println!(
             "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
         );
     }
-    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), crate::settings::members_before_release_0_3(status))
-    {
+    if let (Some(what), Some(old)) = (new_in_release_0_3(manifest), releases::members_before_release_0_3(status)) {
         println!("releases before 0.3 refuse a plugin with {what}; ask the operators to upgrade node {old}");
     }
     let has_chain_events = manifest.triggers.iter().any(|trigger| matches!(trigger, Trigger::ChainEvent { .. }));
-    if has_chain_events && status.settings.as_ref().is_some_and(|settings| settings.ledger_version < 4) {
+    if has_chain_events && status.settings.as_ref().is_some_and(|settings| !settings.rules().allows_source_chains()) {
         println!(
             "events of other chains need ledger version 4, so this version waits for `eigenshift cluster upgrade`"
         );
@@ -192,7 +193,7 @@ pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {
     let (node, avs) = args.avs.connect()?;
     // Read the token first, so that a user who cannot approve changes nothing.
     let admin = node.admin()?;
-    if block_in_place(|| edit::provide(&args.avs.node.config, &avs, &args.provided, &args.grant))? {
+    if block_in_place(|| edit::provide(&args.avs.node.config, &avs, &args.provided.inputs(), &args.grant))? {
         println!("updated the configuration of {avs}");
     }
     let digest = args.digest;

@@ -8,6 +8,7 @@ use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_config::{number_parser, parse_address};
 use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
 use eigenshift_release::{Release, Shadow, Source};
+use eigenshift_service::keys::{self, KeyError};
 use eigenshift_types::{Address, AvsId, Service};
 use tokio::task::block_in_place;
 
@@ -15,7 +16,7 @@ use super::PluginError;
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::{Members, Replies};
 use super::text::show;
-use crate::keys::{self, KeyError, Password, PasswordArgs};
+use crate::keys::PasswordArgs;
 use crate::{CliError, join, logs};
 
 /// How many members must report the sequence, if the descriptor lists as many. A single malicious member could otherwise obtain a
@@ -89,7 +90,7 @@ impl ShadowArgs {
 
 /// Opens a publisher's key, and warns if everybody has it.
 pub(super) fn open_key(path: &Path, password: &PasswordArgs, service: &Service) -> Result<Wallet, KeyError> {
-    let wallet = block_in_place(|| keys::account(path, Password::Command(password)))?;
+    let wallet = block_in_place(|| keys::account(path, password.source()))?;
     for key in known_keys(service.chain_id, [Key::Publisher(wallet.address())]) {
         logs::warn(&key.to_string());
     }

@@ -9,13 +9,13 @@ use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_engine::results::{FORMAT, ResultCertificate, TaskResult};
 use eigenshift_env::Env;
 use eigenshift_env::files::read_text;
+use eigenshift_service::join::one_line;
 use eigenshift_types::{B256, BlockRef, Bytes, ResponseKey, SigningDomain, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use super::error::ResultFileError;
 use super::messages;
 use super::terms::{MetThreshold, Terms};
-use crate::join::one_line;
 use crate::say;
 
 const MAX_FILE_BYTES: u64 = 32 << 20;

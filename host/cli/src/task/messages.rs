@@ -7,12 +7,12 @@ use eigenshift_devkit::author;
 use eigenshift_engine::results::{ResultCertificate, TaskResult};
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Manifest, TenantOptions, files};
+use eigenshift_service::join::one_line;
 use eigenshift_types::logic::{PeerResponse, ProcessError, Task};
 use eigenshift_types::{AvsId, Bytes, OperatorId, Service};
 use tokio::task::block_in_place;
 
 use super::error::ResultFileError;
-use crate::join::one_line;
 
 fn unusable(error: impl Display) -> ResultFileError {
     ResultFileError::Plugin(one_line(&error.to_string()))

@@ -12,8 +12,8 @@ use serde_json::Value;
 /// Cargo may have to wait for another cargo's lock, or download packages that no build has needed.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A crate may depend only on those before it; `docs/architecture.md` has the same list.
-const ORDER: [&str; 18] = [
+/// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
+const ORDER: [&str; 20] = [
     "types",
     "config",
     "env",
@@ -29,7 +29,9 @@ const ORDER: [&str; 18] = [
     "node",
     "sim",
     "release",
+    "service",
     "build",
+    "eigenlayer",
     "devkit",
     "cli",
 ];
@@ -66,10 +68,6 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
                 continue;
             }
             let Some(path) = dependency["path"].as_str() else { continue };
-            // `eigenshift demo --eigenlayer` deploys the contracts as the tests do.
-            if ORDER[own] == "devkit" && Path::new(path) == root().join("testing/eigenlayer") {
-                continue;
-            }
             let needed =
                 position_of(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
             assert!(needed < own, "{name} depends on {}, which comes after it", ORDER[needed]);
@@ -79,9 +77,9 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
     assert_eq!(found.len(), ORDER.len(), "crates of the order that do not exist");
     assert!(edges >= ORDER.len(), "the dependencies were not seen: {edges}");
 
-    let architecture = std::fs::read_to_string(root().join("docs/architecture.md")).unwrap();
+    let architecture = std::fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let rows = architecture.lines().filter_map(|line| line.strip_prefix("| `host/")?.split('`').next());
-    assert_eq!(rows.collect::<Vec<_>>(), ORDER, "the crates in docs/architecture.md");
+    assert_eq!(rows.collect::<Vec<_>>(), ORDER, "the crates in docs/internals/architecture.md");
 }
 
 #[test]

@@ -1,0 +1,69 @@
+//! Checks an AVS's chain: its endpoints, the operator's registration and stake, and the sender.
+
+use eigenshift_chain::Chain;
+use eigenshift_types::{Address, Amount};
+
+use super::finding::Finding::{self, Failed, Note, Passed, Warning};
+use super::finding::Report;
+use super::machine::check_clock;
+use crate::ServiceError;
+use crate::operator::Operator;
+
+pub(super) async fn check_endpoints(operator: &Operator, report: &mut Report) {
+    let Operator { env, avs, chain, .. } = operator;
+    let label = |what: &str| format!("{} {what}", avs.id);
+    let head = chain.head().await;
+    report.add(
+        &label("chain"),
+        match &head {
+            Ok(head) => Passed(format!("the endpoint is at block {}", head.block.number)),
+            Err(error) => Failed(format!("{error}; check `rpc`")),
+        },
+    );
+    chain.compare_endpoints().await;
+    let endpoints = chain.endpoints();
+    for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
+        let healthy = || Passed("healthy".to_owned());
+        report.add(&label(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Failed));
+    }
+    let Ok(head) = head else { return };
+    report.add(&label("clock"), check_clock(env.clock.unix_ms() / 1000, head.timestamp));
+    let start_block = avs.cluster.as_ref().and_then(|cluster| cluster.start_block);
+    if let Some(start) = start_block.filter(|start| *start > head.block.number) {
+        report
+            .add(&label("start-block"), Note(format!("events create no tasks until the chain reaches block {start}")));
+    }
+}
+
+/// `cluster_quorums` is empty if the cluster's settings are unknown.
+pub(super) async fn check_registration(operator: &Operator, cluster_quorums: &[u8], report: &mut Report) {
+    let label = |what: &str| format!("{} {what}", operator.avs.id);
+    let registration = match operator.missing_step().await {
+        Ok(None) => Passed("the operator is registered".to_owned()),
+        Ok(Some(what)) => Failed(format!("the next step is to {what}: run `eigenshift operator register`")),
+        Err(error) => Failed(error.to_string()),
+    };
+    let is_registered = matches!(registration, Passed(_));
+    report.add(&label("registration"), registration);
+    if is_registered {
+        let stake = match operator.stake_shortfall(cluster_quorums).await {
+            Ok(None) => Passed("the operator has stake".to_owned()),
+            Ok(Some(shortfall)) => Failed(shortfall.to_string()),
+            Err(error) => Failed(error.to_string()),
+        };
+        report.add(&label("stake"), stake);
+    }
+}
+
+pub(super) async fn check_sender(operator: &Operator, sender: Address) -> Result<Vec<Finding>, ServiceError> {
+    if !operator.sends_transactions() {
+        return Ok(vec![Passed("this node submits no results, so it needs no ether for them".to_owned())]);
+    }
+    let mut findings = vec![match operator.balance_shortfall(sender).await? {
+        Some(shortfall) => Failed(shortfall.to_string()),
+        None => Passed(format!("{sender} has {}", Amount(operator.chain.balance(sender).await?))),
+    }];
+    // A contract may reserve only functions that the plugin never calls.
+    findings.extend(operator.refusals_of(sender).await?.iter().map(|refusal| Warning(refusal.to_string())));
+    Ok(findings)
+}

@@ -1,0 +1,171 @@
+//! Checks an AVS's cluster: whether its members reach this node, and whether its settings are safe.
+
+use eigenshift_engine::http::{HttpClient, PostError};
+use eigenshift_engine::status::{AvsStatus, MemberStatus};
+use eigenshift_env::Env;
+use eigenshift_ledger::Rules;
+use eigenshift_ledger::command::HealthIssue;
+use eigenshift_ledger::settings::LEDGER_VERSIONS;
+use eigenshift_types::Address;
+
+use super::REPLY_TIMEOUT;
+use super::finding::Finding::{self, Failed, Note, Passed};
+use crate::config::{self, AvsConfig, NodeConfig};
+use crate::releases;
+
+/// Suggests a remedy for a health issue that another member reports about this node. Returns an empty string if the issue's description
+/// already states the cause.
+fn remedy(member: &MemberStatus, is_running: bool) -> &'static str {
+    let is_unreachable = member.down || member.obstacles.values().any(|why| *why == HealthIssue::Unreachable);
+    match (is_running, is_unreachable) {
+        (false, _) => "; start it with `eigenshift run`",
+        (true, true) if member.is_outbound_only() => "; let it connect to the raft-url of each voter",
+        (true, true) => "; make raft-url and http-url reachable for all members",
+        (true, false) => "",
+    }
+}
+
+/// Whether the configuration is that of a bootstrap node before its first start. No member can reply to such a node yet.
+pub(super) fn may_bootstrap(avs: &AvsConfig, node: &NodeConfig) -> bool {
+    avs.cluster.is_some()
+        && avs.cluster_id.is_none()
+        && !node.outbound_only
+        && !config::has_run(&node.data_dir, &avs.id)
+}
+
+/// Asks the node at `url` for the cluster's status.
+pub(super) async fn fetch_status(env: &Env, url: &str, avs: &AvsConfig) -> Result<AvsStatus, PostError> {
+    HttpClient::new(env).get(url, &format!("/v1/avs/{}/status", avs.id), REPLY_TIMEOUT).await
+}
+
+/// Judges the reply of a member in `join`.
+pub(super) fn check_peer(
+    url: &str,
+    reply: &Result<AvsStatus, PostError>,
+    account: Address,
+    is_running: bool,
+) -> Finding {
+    match reply {
+        Err(error @ PostError::Refused { .. }) => {
+            Failed(format!("{url} in `join` refused the request: {error}; check the URL"))
+        }
+        Err(error) => Failed(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
+        Ok(status) => match status.members.iter().find(|member| member.operator == account) {
+            Some(member) => match &member.trouble {
+                Some(trouble) => {
+                    Failed(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running)))
+                }
+                None => Passed(format!("{url} reaches this node")),
+            },
+            None if is_running => Failed(format!("{url} does not know this node: its log says why it has not joined")),
+            None => Passed(format!("{url} responds; this node has not joined yet")),
+        },
+    }
+}
+
+/// Replaces the findings about the members in `join`, if the node [may bootstrap](may_bootstrap) and none of them has a cluster.
+pub(super) fn bootstrap_note(avs: &AvsConfig) -> Finding {
+    Note(format!(
+        "no member in `join` has a cluster. If this is the first node, start it with `eigenshift run --bootstrap {}`; otherwise check \
+         the URLs and the firewalls",
+        avs.id
+    ))
+}
+
+/// If the cluster's ledger version (the version of its state machine's rules) is not the newest, returns a warning that lists the
+/// attacks an upgrade would prevent.
+pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Option<String> {
+    let newest = *LEDGER_VERSIONS.end();
+    if Rules::of(version).is_newest() {
+        return None;
+    }
+    let outdated_nodes = releases::members_without_ledger_version(members, newest);
+    let outdated_nodes = outdated_nodes.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
+    Some(format!(
+        "the cluster has ledger version {version}, on which one malicious member can fail or expire a task, use up an \
+         event or a contract's task number with an invalid task, or log a certificate with a false payload. Version \
+         {newest} prevents that. All members need release 0.3 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, \
+         once for each version"
+    ))
+}
+
+/// Returns a warning if the cluster has too few voters because too many of its members are outbound-only.
+pub(super) fn too_few_voters_warning(members: &[MemberStatus]) -> Option<String> {
+    let all = members.len();
+    let reachable = members.iter().filter(|member| !member.is_outbound_only()).count();
+    (reachable < all.min(3)).then(|| {
+        format!(
+            "only {reachable} of {all} members can vote, because the others are outbound-only. The cluster stops when one voter \
+             fails: have at least three operators open their ports"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use eigenshift_types::NodeId;
+    use eigenshift_types::join::OUTBOUND_HTTP_URL;
+
+    use super::*;
+
+    #[test]
+    fn doctor_suggests_other_urls_only_for_a_running_unreachable_node() {
+        for (down, issue, is_running, advice) in [
+            (true, None, true, "; make raft-url and http-url reachable for all members"),
+            (false, Some(HealthIssue::Unreachable), true, "; make raft-url and http-url reachable for all members"),
+            (false, Some(HealthIssue::NoBundle), true, ""),
+            // It is only slow.
+            (false, None, true, ""),
+            (true, None, false, "; start it with `eigenshift run`"),
+        ] {
+            let issues: BTreeMap<NodeId, HealthIssue> = issue.map(|why| (NodeId(2), why)).into_iter().collect();
+            let member = serde_json::json!({
+                "node": NodeId(1), "operator": Address::ZERO, "http_url": "", "voter": true, "down": down, "fit": false,
+                "obstacles": issues,
+            });
+            let member = serde_json::from_str(&member.to_string()).unwrap();
+            assert_eq!(remedy(&member, is_running), advice, "{member:?}");
+        }
+    }
+
+    #[test]
+    fn an_old_ledger_version_is_reported_with_its_risks_and_the_members_that_must_upgrade() {
+        let member = |(node, release): (u64, &str)| -> MemberStatus {
+            let member = serde_json::json!({
+                "node": node, "operator": Address::ZERO, "http_url": "", "voter": true, "down": false, "fit": true,
+                "obstacles": {}, "release": release,
+            });
+            serde_json::from_str(&member.to_string()).unwrap()
+        };
+        let members = [(1, "0.3.0"), (2, "0.20.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
+        assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
+        for version in [2, 3] {
+            let warning = old_ledger_warning(version, &members).unwrap();
+            for part in ["fail or expire a task", "(upgrade node 4, 7)", "`eigenshift cluster upgrade`"] {
+                assert!(warning.contains(part), "{part}: {warning}");
+            }
+        }
+        assert!(!old_ledger_warning(3, &members[..2]).unwrap().contains("upgrade node"));
+        assert_eq!(releases::members_without_ledger_version(&members, 3).as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn a_cluster_with_outbound_only_members_and_fewer_than_three_others_gets_a_warning() {
+        let member = |url: &str| -> MemberStatus {
+            let member = serde_json::json!({
+                "node": 1, "operator": Address::ZERO, "http_url": url, "voter": false, "down": false, "fit": false,
+                "obstacles": {},
+            });
+            serde_json::from_str(&member.to_string()).unwrap()
+        };
+        let warning = |reachable: usize, outbound_only: usize| {
+            too_few_voters_warning(
+                &[vec![member("http://node:1"); reachable], vec![member(OUTBOUND_HTTP_URL); outbound_only]].concat(),
+            )
+        };
+        assert_eq!([warning(3, 4), warning(2, 0)], [None, None]);
+        assert!(warning(2, 5).unwrap().starts_with("only 2 of 7 members can vote"));
+    }
+}

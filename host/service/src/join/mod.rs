@@ -1,0 +1,7 @@
+//! The checks before an operator joins an AVS from its descriptor.
+
+mod error;
+mod review;
+
+pub use error::{JoinError, one_line};
+pub use review::{Review, ReviewOptions, check_needs, first_status, review};

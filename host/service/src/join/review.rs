@@ -1,0 +1,224 @@
+//! Checks a descriptor against the chain, its release and a member of the cluster. Writes nothing.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use eigenshift_chain::development::{Key, known_keys};
+use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_env::Env;
+use eigenshift_plugin::egress::{Host, Policy, Target, filter};
+use eigenshift_plugin::{Manifest, files};
+use eigenshift_release::descriptor::{Descriptor, printable};
+use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Source, SourceError, Unavailable};
+use eigenshift_types::{Address, AvsId, B256, Bundle, ClusterId};
+use tokio::task::block_in_place;
+
+use super::error::{JoinError, one_line};
+use crate::check::NewHost;
+use crate::config::AvsConfig;
+use crate::config::provided::{self, AddressException};
+use crate::{ServiceError, logs};
+
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The operator's choices that affect a review.
+#[derive(Debug, Default)]
+pub struct ReviewOptions {
+    /// The private addresses that hosts in the descriptor may have.
+    pub addresses: Vec<AddressException>,
+    /// File with the credentials for the team's OCI registry.
+    pub credentials: Option<PathBuf>,
+    /// Whether the section's `join` has the operator's own URLs instead of the descriptor's.
+    pub has_own_members: bool,
+    pub bootstrap: bool,
+    pub outbound_only: bool,
+}
+
+/// What the checks found.
+pub struct Review {
+    /// The version to install: the active one if the channel has it, otherwise the pinned one.
+    pub bundle: Bundle,
+    pub manifest: Manifest,
+    /// If the pinned release is gone, the active one takes its place.
+    pub pinned_digest: B256,
+    pub pinned_manifest: Manifest,
+    /// The cluster's id and its active bundle, as a member reports them. `None` with `--bootstrap`.
+    pub cluster: Option<(ClusterId, B256)>,
+}
+
+/// Checks a descriptor against the chain, its release and a member of the cluster. Writes nothing.
+///
+/// `avs` is the new section, still without the plugin's permissions.
+#[eigenshift_env::boxed(?Send)]
+pub async fn review(
+    env: &Env,
+    options: &ReviewOptions,
+    descriptor: &Descriptor,
+    avs: &AvsConfig,
+) -> Result<Review, ServiceError> {
+    let publishers = descriptor.publishers.iter().copied().map(Key::Publisher);
+    if let Some(key) = known_keys(descriptor.chain_id, publishers).first() {
+        return Err(JoinError::KnownPublisher(key.to_string()).into());
+    }
+    let addresses = provided::address_policy(&options.addresses);
+    if !options.has_own_members {
+        check_member_addresses(env, &descriptor.join, &addresses).await?;
+    }
+    check_contracts(env, avs).await?;
+
+    let credentials = options.credentials.clone().map_or(Credentials::Anonymous, Credentials::File);
+    let client = Client::new(env, ClientOptions { addresses, credentials, ..ClientOptions::for_command(None)? })?;
+    let mut pin_error = None;
+    let (bundle, manifest) = match (fetch(&client, &descriptor.plugin, descriptor).await, &descriptor.channel) {
+        (Err(ServiceError::Source(error)), Some(channel)) if is_gone(&error) && !options.bootstrap => {
+            logs::warn("the pinned release is gone, so the channel must have the cluster's active version");
+            pin_error = Some(error);
+            fetch(&client, channel, descriptor).await?
+        }
+        (pinned, _) => pinned?,
+    };
+    let pinned_digest = bundle.digest();
+    let mut review = Review { bundle, pinned_manifest: manifest.clone(), manifest, pinned_digest, cluster: None };
+
+    let reply = first_status(env, &avs.join, &avs.id).await;
+    if options.bootstrap {
+        if descriptor.cluster_id.is_some() || reply.is_ok() {
+            return Err(JoinError::ClusterExists(avs.id.clone()).into());
+        }
+        return Ok(review);
+    }
+    let (url, status) = reply?;
+    if let Some(key) = difference(&status, avs) {
+        return Err(JoinError::OtherCluster { url, key }.into());
+    }
+    if options.outbound_only
+        && status.settings.as_ref().is_some_and(|settings| !settings.rules().allows_outbound_only())
+    {
+        return Err(JoinError::Flags(
+            "--outbound-only needs a cluster with ledger version 4: give the node URLs".to_owned(),
+        )
+        .into());
+    }
+    let active = status.bundles.active;
+    // Otherwise the channel's server alone could choose any release that a publisher has ever signed.
+    if let Some(error) = pin_error.filter(|_| active != pinned_digest) {
+        return Err(error.into());
+    }
+    review.cluster = Some((status.cluster_id, active));
+    // The member's word only selects among releases that a publisher signed.
+    if let Some(channel) = descriptor.channel.as_ref().filter(|_| active != pinned_digest) {
+        match fetch(&client, channel, descriptor).await {
+            Ok((bundle, manifest)) if bundle.digest() == active => review = Review { bundle, manifest, ..review },
+            Ok(_) => {}
+            Err(error) => logs::warn(&format!("the channel has no usable release: {}", one_line(&error.to_string()))),
+        }
+    }
+    Ok(review)
+}
+
+/// Whether a pinned release was replaced or deleted.
+const fn is_gone(error: &SourceError) -> bool {
+    matches!(
+        error,
+        SourceError::Invalid(InvalidSource::Digest { .. }) | SourceError::Unavailable(Unavailable::NotFound(_))
+    )
+}
+
+/// Fetches a release, and checks its service, its signer and its form.
+async fn fetch(client: &Client, source: &Source, descriptor: &Descriptor) -> Result<(Bundle, Manifest), ServiceError> {
+    let release = client.pull(source).await?.release;
+    block_in_place(|| {
+        release.verify(&descriptor.service(), &descriptor.publishers)?;
+        if let Some(why) = files::structural_error(release.bundle.component()) {
+            return Err(JoinError::Release(why.to_owned()).into());
+        }
+        let manifest = Manifest::parse(release.bundle.manifest());
+        Ok((release.bundle, manifest.map_err(|why| JoinError::Release(printable(&why.to_string())))?))
+    })
+}
+
+async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<(), JoinError> {
+    let failed = |flag| move |error| JoinError::Endpoint { flag, error };
+    let chain = avs.connect(&avs.rpc, Some(avs.chain_id), env).await.map_err(failed("--rpc"))?;
+    let (source, source_flag) = match &avs.source_rpc {
+        Some(rpc) => (avs.connect(rpc, None, env).await.map_err(failed("--source-rpc"))?, "--source-rpc"),
+        None => (chain.clone(), "--rpc"),
+    };
+    for other in &avs.chains {
+        avs.connect(&other.rpc, Some(other.id), env).await.map_err(failed("--chain-rpc"))?;
+    }
+    if !source.has_code(avs.registry).await.map_err(failed(source_flag))? {
+        return Err(JoinError::NoContract { key: "registry", address: avs.registry });
+    }
+    if let Some(address) = avs.verifier
+        && !chain.has_code(address).await.map_err(failed("--rpc"))?
+    {
+        return Err(JoinError::NoContract { key: "verifier", address });
+    }
+    // An AVS whose results stay off chain needs no contract there.
+    if !chain.has_code(avs.service_manager).await.map_err(failed("--rpc"))? {
+        logs::warn(&format!("there is no contract at `service-manager` ({})", avs.service_manager));
+    }
+    Ok(())
+}
+
+/// Keeps a descriptor from directing requests into the operator's network.
+async fn check_member_addresses(env: &Env, urls: &[String], policy: &Policy) -> Result<(), JoinError> {
+    for url in urls {
+        let refused = || JoinError::PrivateMember(printable(url));
+        let (target, _) = Target::of(url).map_err(|_| refused())?;
+        let addresses: Vec<IpAddr> = match &target.host {
+            Host::Address(address) => vec![*address],
+            // A name without addresses is a member that is down.
+            Host::Name(name) => {
+                env.net.resolve(name, target.port).await.unwrap_or_default().iter().map(SocketAddr::ip).collect()
+            }
+        };
+        // The node may dial any of them.
+        if addresses.iter().any(|address| filter(&target, &[*address], policy).is_err()) {
+            return Err(refused());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the URL and the public status of the first member that replies.
+pub async fn first_status(env: &Env, urls: &[String], avs: &AvsId) -> Result<(String, AvsStatus), JoinError> {
+    let http = HttpClient::new(env);
+    let mut why = "the descriptor names none".to_owned();
+    for url in urls {
+        match http.get(url, &format!("/v1/avs/{avs}/status"), MEMBER_TIMEOUT).await {
+            Ok(status) => return Ok((url.clone(), status)),
+            Err(error) => why = printable(&error.to_string()),
+        }
+    }
+    Err(JoinError::NoMember(why))
+}
+
+/// Returns the first key in which a member's cluster differs from the section.
+fn difference(status: &AvsStatus, avs: &AvsConfig) -> Option<&'static str> {
+    let set = |accounts: &[Address]| accounts.iter().copied().collect::<BTreeSet<_>>();
+    let settings = status.settings.as_ref();
+    let agreements = [
+        ("id", status.service.avs == avs.id),
+        ("chain-id", status.service.chain_id == avs.chain_id),
+        ("service-manager", status.service.service_manager == avs.service_manager),
+        ("cluster-id", avs.cluster_id.is_none_or(|id| id == status.cluster_id)),
+        ("registry", settings.is_some_and(|settings| settings.registry == avs.registry())),
+        ("curve", settings.is_some_and(|settings| settings.curve == avs.curve)),
+        ("publishers", settings.is_some_and(|settings| set(&settings.publishers) == set(&avs.publishers()))),
+    ];
+    agreements.into_iter().find(|(_, agrees)| !agrees).map(|(key, _)| key)
+}
+
+/// Fails if a node would not load the bundle with this section. Compiles and runs nothing. Blocks.
+pub fn check_needs(env: &Env, avs: &AvsConfig, bundle: &Bundle, new_host: NewHost) -> Result<(), ServiceError> {
+    let needs = |why: &dyn std::fmt::Display| JoinError::Needs(printable(&why.to_string()));
+    let host = new_host(env).map_err(|why| JoinError::Program(why.to_string()))?;
+    let tenant = host.tenant_with(provided::options(avs, provided::secrets(&avs.secrets)?)?);
+    host.check_manifest(&tenant, bundle.manifest(), &provided::grants(avs)).map_err(|why| needs(&why))?;
+    Ok(())
+}

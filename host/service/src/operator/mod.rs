@@ -1,0 +1,110 @@
+//! Registers an operator with EigenLayer and with its AVS.
+//!
+//! `steps` finds the next transaction. `send` sends it, or describes it for the operator's wallet, and `safe` writes it
+//! to a file for a Safe multisig. `readiness` finds what a registered operator still lacks. `stake_registry` has what
+//! is special to an `ECDSAStakeRegistry`. `error` says why a step is not possible.
+
+mod error;
+mod readiness;
+mod safe;
+mod send;
+mod stake_registry;
+mod steps;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use eigenshift_chain::{EthereumChain, Signer};
+use eigenshift_env::Env;
+use eigenshift_types::Address;
+
+pub use self::error::{NotYet, OperatorError};
+pub use self::readiness::Shortfall;
+pub use self::steps::{PUBLISH, is_foreign_socket};
+use crate::config::{AvsConfig, NodeConfig};
+use crate::keys::{self, SigningKey};
+use crate::{Progress, ServiceError};
+
+/// What to do with a transaction. By default it is sent, if this machine has the account's key.
+#[derive(Debug, Default)]
+pub struct Delivery {
+    /// Only describe the transaction.
+    pub dry_run: bool,
+    /// Write the transaction to this file for Safe's Transaction Builder.
+    pub safe: Option<PathBuf>,
+}
+
+pub(crate) fn log_progress(text: &str) {
+    tracing::info!("{text}");
+}
+
+/// Sorts and deduplicates quorum numbers, as the contracts require.
+pub fn sorted(mut quorums: Vec<u8>) -> Vec<u8> {
+    quorums.sort_unstable();
+    quorums.dedup();
+    quorums
+}
+
+/// An operator and its AVS, as the configuration describes them.
+pub struct Operator {
+    pub env: Env,
+    /// The AVS's chain.
+    pub chain: EthereumChain,
+    /// The chain on which the operator registers. Usually the same as `chain`.
+    pub source: EthereumChain,
+    pub avs: AvsConfig,
+    pub wallet: Arc<dyn Signer>,
+    pub key: SigningKey,
+    /// Whether a registration may replace another key in a stake registry.
+    pub replace_key: bool,
+    /// URL that the operator publishes in the AVS's registry.
+    pub url: String,
+    pub quorums: Vec<u8>,
+    /// Receives each step, and the instructions for an external wallet. [`Operator::connect`] sends them to the log.
+    pub progress: Progress,
+}
+
+impl Operator {
+    /// Connects to the endpoints in an AVS's configuration.
+    pub async fn connect(
+        env: &Env,
+        avs: AvsConfig,
+        (wallet, key): (Arc<dyn Signer>, SigningKey),
+        node: &NodeConfig,
+        quorums: Vec<u8>,
+    ) -> Result<Self, ServiceError> {
+        let chain = avs.connect(&avs.rpc, Some(avs.chain_id), env).await?;
+        let source = match &avs.source_rpc {
+            Some(rpc) => avs.connect(rpc, None, env).await?,
+            None => chain.clone(),
+        };
+        let url = node.urls().http;
+        Ok(Self {
+            env: env.clone(),
+            chain,
+            source,
+            avs,
+            wallet,
+            key,
+            replace_key: false,
+            url,
+            quorums,
+            progress: log_progress,
+        })
+    }
+
+    /// Returns the account that sends the AVS's transactions.
+    pub fn sender(&self) -> Result<Arc<dyn Signer>, ServiceError> {
+        let sender = tokio::task::block_in_place(|| keys::open_sender(&self.avs))?;
+        Ok(sender.ok_or(OperatorError::NoSender)?)
+    }
+
+    /// Delivers the transaction that names the sender, if `contract` accepts only named senders and does not know this one.
+    pub async fn name_sender_if_needed(&self, contract: Address) -> Result<(), ServiceError> {
+        let step = match self.name_sender_request(contract).await {
+            Ok(None) | Err(ServiceError::Operator(OperatorError::NoOperatorOf(_))) => return Ok(()),
+            step => step?,
+        };
+        self.deliver(("name the sender", ""), &self.chain, step, &Delivery::default()).await
+    }
+}

@@ -1,0 +1,212 @@
+//! Starts a node from its configuration file.
+//!
+//! `files` reads what an AVS's section names, and `avs` turns the section into the AVS's options.
+
+mod avs;
+mod files;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use eigenshift_chain::Endpoints;
+use eigenshift_consensus::Timing;
+use eigenshift_engine::{AvsHandle, Timeouts};
+use eigenshift_env::Env;
+use eigenshift_node::{Logs, Node, NodeError, NodeOptions, PluginHost, Snapshots};
+use eigenshift_plugin::Compiler;
+use eigenshift_types::AvsId;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+pub(crate) use self::avs::own_hosts;
+use self::avs::{ConfigSource, SharedContext, avs_setup, invalid};
+pub(crate) use self::files::AvsFiles;
+use crate::applications::{self, Reloader};
+use crate::config::{self, AvsConfig, Config, NodeConfig, has_run};
+use crate::{ServiceError, channel};
+
+fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOptions {
+    let timing = Timing::default();
+    let timeouts = Timeouts::default();
+    let election = config.election.map_or(timing.election_min, |span| span.0);
+    NodeOptions {
+        data_dir: config.data_dir.clone(),
+        raft: config.raft,
+        http: config.http,
+        admin: config.admin,
+        raft_url: config.raft_url.clone(),
+        http_url: config.http_url.clone(),
+        insecure_dev: config.insecure_dev,
+        plugins: PluginHost::Own(compiler),
+        snapshots: Snapshots::default(),
+        timing: Timing {
+            heartbeat: config.heartbeat.map_or(timing.heartbeat, |span| span.0),
+            election_min: election,
+            election_max: election * 2,
+        },
+        timeouts: Timeouts {
+            down_after: config.down_after.map_or(timeouts.down_after, |span| span.0),
+            replace_after: config.replace_after.map_or(timeouts.replace_after, |span| span.0),
+            ..timeouts
+        },
+        logs,
+    }
+}
+
+/// Threads that read configurations and store the releases of channels, and how many reads may wait for them.
+const READER_THREADS: usize = 1;
+const READER_QUEUE_CAPACITY: usize = 16;
+
+/// Whether an AVS failed to start. Paused and removed AVSs do not count. Nor does one that lost its membership: the node must keep
+/// running so that the operator can remove it and add it again.
+fn has_failed(start_results: &Result<AvsHandle, NodeError>) -> bool {
+    !matches!(
+        start_results,
+        Ok(_)
+            | Err(NodeError::Paused
+                | NodeError::Left
+                | NodeError::Removed { .. }
+                | NodeError::LogLost { .. }
+                | NodeError::Stopping)
+    )
+}
+
+/// Each AVS's section, with the files that it names.
+type Sections = Vec<(AvsConfig, Result<AvsFiles, ServiceError>)>;
+
+/// Starts all AVSs at the same time. Returns the first AVS's error if all of them failed.
+async fn start_all(node: Node, avss: Sections, shared: SharedContext) -> Option<NodeError> {
+    let mut starts = Vec::new();
+    for (avs, files) in avss {
+        let id = avs.id.clone();
+        let node = node.clone();
+        let shared = shared.clone();
+        let setup = async move { avs_setup(&avs, files.map_err(invalid)?, &shared).await };
+        starts.push(async move { node.add_setup_with(&id, setup).await });
+    }
+    let results = join_all(starts).await;
+    if results.iter().all(has_failed) { results.into_iter().next()?.err() } else { None }
+}
+
+/// A valid configuration, from which a node can start. See the [example](crate#example).
+pub struct Startup {
+    path: PathBuf,
+    config: Config,
+    bootstrap: Vec<AvsId>,
+}
+
+impl Startup {
+    /// Reads and validates a configuration file. Blocks.
+    pub fn read(path: &Path) -> Result<Self, ServiceError> {
+        Ok(Self { path: path.to_owned(), config: config::read(path)?, bootstrap: Vec::new() })
+    }
+
+    /// Bootstraps the clusters of these AVSs instead of joining them. Do this once, on one node.
+    pub fn bootstrap(self, avss: Vec<AvsId>) -> Result<Self, ServiceError> {
+        if let Some(unknown) = avss.iter().find(|id| self.config.avss.iter().all(|avs| avs.id != **id)) {
+            return Err(ServiceError::UnknownAvs(unknown.clone()));
+        }
+        if let Some(known) = avss.iter().find(|id| has_run(&self.config.node.data_dir, id)) {
+            return Err(NodeError::ClusterExists(known.clone(), "this node's data directory".to_owned()).into());
+        }
+        Ok(Self { bootstrap: avss, ..self })
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Reads each AVS's keys, plugin and secrets. Fails only if no AVS has usable files, and creates no data directory.
+    /// It logs warnings, so install the log first. Blocks: decrypting the keys takes seconds.
+    pub fn open_files(self) -> Result<Opened, ServiceError> {
+        for why in config::tolerated_errors(&self.path) {
+            tracing::warn!("continuing despite a configuration error: {why}");
+        }
+        let data_dir = &self.config.node.data_dir;
+        let mut avss: Sections =
+            self.config.avss.iter().map(|avs| (avs.clone(), AvsFiles::read_to_start(avs, data_dir))).collect();
+        for (avs, files) in &avss {
+            for key in crate::check::known_keys(avs, files.as_ref().ok()) {
+                tracing::warn!("{}: {key}", avs.id);
+            }
+        }
+        if avss.iter().all(|(_, files)| files.is_err())
+            && let Some((_, Err(why))) = avss.pop()
+        {
+            return Err(why);
+        }
+        Ok(Opened { startup: self, avss })
+    }
+}
+
+/// A configuration whose keys are decrypted.
+pub struct Opened {
+    startup: Startup,
+    avss: Sections,
+}
+
+/// A node that listens. To stop it, drop `serving`, then call [`Node::retire`] and [`Node::shutdown`].
+#[must_use = "no AVS starts unless `serving` is awaited"]
+#[non_exhaustive]
+pub struct Running {
+    pub node: Node,
+    /// Starts the AVSs, and follows their channels. Completes only if all of them fail to start, or with
+    /// [`ServiceError::Fatal`].
+    pub serving: BoxFuture<'static, ServiceError>,
+    /// `None` without `[applications]`.
+    pub reloader: Option<Reloader>,
+}
+
+impl Opened {
+    /// Opens the data directory and the listeners. The admin listener serves each AVS's lines from `logs`.
+    #[eigenshift_env::boxed]
+    pub async fn start(self, compiler: Compiler, logs: Logs) -> Result<Running, ServiceError> {
+        let Self { startup: Startup { path, config, bootstrap }, avss } = self;
+        let env = Env::real();
+        let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
+        let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
+        let clients = match &config.applications {
+            Some(section) => match applications::serve(&node, section).await {
+                Ok(clients) => Some(clients),
+                Err(error) => {
+                    // Otherwise the node would keep its ports and its directory.
+                    node.shutdown().await;
+                    return Err(error);
+                }
+            },
+            None => None,
+        };
+        let (starts, started) = mpsc::unbounded_channel();
+        let followers =
+            channel::follow_all(node.clone(), env.clone(), files.clone(), config.node.data_dir.clone(), started);
+        let shared = SharedContext {
+            endpoints: Endpoints::default(),
+            env,
+            http_url: node.http_url().to_owned(),
+            own_hosts: own_hosts(node.raft_url(), node.http_url()),
+            data_dir: config.node.data_dir,
+            bootstrap: Arc::new(Mutex::new(bootstrap.into_iter().collect())),
+            registering: Arc::default(),
+            starts,
+        };
+        let source = ConfigSource { path: path.clone(), files: files.clone(), shared: shared.clone() };
+        node.configured_by(Arc::new(source));
+        let admin = node.admin_addr().map_or("none".to_owned(), |address| address.to_string());
+        tracing::info!(raft = node.raft_url(), http = node.http_url(), admin, "listening");
+        let starting = start_all(node.clone(), avss, shared);
+        let mut fatal = node.fatal();
+        let fatal = async move { fatal.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()) };
+        let serving = async move {
+            tokio::select! {
+                Some(why) = starting => ServiceError::Node(why),
+                // Never completes, because the node's source holds a sender.
+                () = followers => ServiceError::Node(NodeError::Stopping),
+                why = fatal => ServiceError::Fatal(why.unwrap_or_default()),
+            }
+        };
+        let reloader = clients.map(|clients| Reloader { path, files, clients });
+        Ok(Running { node, serving: serving.boxed(), reloader })
+    }
+}
