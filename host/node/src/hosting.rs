@@ -16,6 +16,7 @@ use std::time::Duration;
 use eigenshift_api::avss::{AvsEntry, AvsState};
 use eigenshift_api::error::ErrorBody;
 use eigenshift_engine::{AvsHandle, BlsKey};
+use eigenshift_env::Backoff;
 use eigenshift_types::AvsId;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
@@ -58,8 +59,8 @@ pub(crate) struct Slot {
 /// The most recent automatic restart of a failed AVS.
 #[derive(Clone, Copy)]
 struct Retry {
-    /// The backoff that preceded the restart.
-    after: Duration,
+    /// Gives the delay before the next restart.
+    backoff: Backoff,
     /// When it happened (monotonic).
     at: Duration,
 }
@@ -291,7 +292,8 @@ impl Inner {
         let Some(source) = self.source.get().cloned().filter(|_| why.is_transient()) else { return };
         let clock = Arc::clone(&self.env.clock);
         let recent = slot.last_retry.lock().filter(|last| clock.monotonic() < last.at + MAX_RESTART_BACKOFF * 2);
-        let after = recent.map_or(MIN_RESTART_BACKOFF, |last| (last.after * 2).min(MAX_RESTART_BACKOFF));
+        let mut backoff = recent.map_or(Backoff::new(MIN_RESTART_BACKOFF, MAX_RESTART_BACKOFF), |last| last.backoff);
+        let after = backoff.next_delay();
         tracing::info!("restarting in {} s", after.as_secs());
         let node: Weak<Self> = Arc::downgrade(self);
         let slot = Arc::clone(slot);
@@ -304,7 +306,7 @@ impl Inner {
             let Some(node) = node.upgrade() else { return };
             let Ok((current, operation)) = node.lock_inactive(&slot.avs) else { return };
             if Arc::ptr_eq(&current, &slot) && matches!(node.avss.state(&slot.avs), Some(AvsState::Failed(_))) {
-                *slot.last_retry.lock() = Some(Retry { after, at: clock.monotonic() });
+                *slot.last_retry.lock() = Some(Retry { backoff, at: clock.monotonic() });
                 let avs = slot.avs.clone();
                 drop(node.restart(slot, operation, Box::pin(async move { source.setup(&avs).await })));
             }

@@ -9,7 +9,7 @@ use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joine
 use eigenshift_engine::avs::statement::{ProvenJoin, check_age};
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::{LedgerClient, Urls};
-use eigenshift_env::Env;
+use eigenshift_env::{Backoff, Env};
 use eigenshift_ledger::command::{Bootstrap, Publication};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
@@ -213,7 +213,7 @@ impl Applicant<'_> {
             return Err(NodeError::NoCluster(self.service.avs.clone()));
         }
         let http = HttpClient::new(self.env);
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let attempt = B256::from(self.env.random_32());
         let mut refusals = 0;
         self.statement(false)?;
@@ -235,8 +235,7 @@ impl Applicant<'_> {
             if let Some(refusal) = refusal.filter(|_| refusals >= MAX_REJECTED_ROUNDS) {
                 return Err(refusal);
             }
-            self.env.clock.sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            self.env.clock.sleep(backoff.next_delay()).await;
         }
     }
 

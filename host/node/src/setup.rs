@@ -75,7 +75,7 @@ impl Deadline {
     #[must_use]
     pub fn millis(self, settings: &Settings) -> u64 {
         let uses_default_deadline =
-            settings.ledger_version >= 4 && settings.expiry == Settings::new(settings.registry).expiry;
+            settings.rules().has_question_queue() && settings.expiry == Settings::new(settings.registry).expiry;
         match self {
             Self::Default if uses_default_deadline => DEFAULT_DEADLINE_MS,
             Self::Default | Self::Expiry => 0,
