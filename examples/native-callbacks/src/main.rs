@@ -1,20 +1,20 @@
 //! An AVS with native Rust callbacks: three operators in one process count the words of a text.
 
 use std::error::Error;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Signer, Wallet};
 use eigenshift_env::Env;
-use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::Policy;
-use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
+use eigenshift_node::local::{deploy_registry, register_operators, setup};
 use eigenshift_node::native::{
     NativeAvs, OperatorRaftConfig, Rejection, SignedTaskResponse, TaskConsensusCallbacks, TaskConsensusManager,
     new_avs_consensus_engine,
 };
-use eigenshift_node::{Curve, OperatorKeys};
+use eigenshift_node::{Curve, OperatorKeys, Settings};
 use eigenshift_types::{Address, B256, Outcome, ResponseKey, Service, TaskIndex, keccak256};
 use futures::{FutureExt, StreamExt};
 use serde::{Deserialize, Serialize};
@@ -134,18 +134,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     register_operators(&by_owner, registry, &operators).await?;
 
     let service = Service { avs: "word-counter".parse()?, chain_id: chain.chain_id(), service_manager: registry };
-    let mut settings = Settings::new(registry);
+    let mut settings = Settings::recommended(registry);
     settings.confirmations = Some(1);
     settings.rotation.policy = Policy::Sticky;
     let manager = |number: usize, keys: &OperatorKeys| -> Manager {
-        let options = loopback(&folder.path().join(format!("operator-{number}")));
-        let config = OperatorRaftConfig {
-            raft: options.raft,
-            http: options.http,
-            storage: options.data_dir,
-            timing: options.timing,
-            timeouts: options.timeouts,
-        };
+        // On separate machines, listen on fixed ports, and advertise a hostname with the manager's `with_urls`.
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let config = OperatorRaftConfig::new(any_port, any_port, folder.path().join(format!("operator-{number}")));
         let avs = NativeAvs { service: service.clone(), settings: settings.clone() };
         new_avs_consensus_engine(
             env.clone(),
@@ -184,30 +179,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
         if count.words != text.split_whitespace().count() as u64 {
             return Err("the certified count is wrong".into());
         }
-        // The cluster accepts the report only from the task's aggregator. All three operators report, so one report
-        // succeeds.
+        // The cluster accepts the report only from the task's aggregator. All operators try until that one succeeds.
         let tx = submit(&env, chain.as_ref(), &owner, certified.certificate.digest).await?;
-        let reports = [
-            first.report_submitted(index, tx).await,
-            second.report_submitted(index, tx).await,
-            third.report_submitted(index, tx).await,
-        ];
-        println!("transaction {tx}, reported by {} operator", reports.iter().filter(|report| report.is_ok()).count());
+        wait_for(&env, "the transaction is reported", async || {
+            first.report_submitted(index, tx).await.is_ok()
+                || second.report_submitted(index, tx).await.is_ok()
+                || third.report_submitted(index, tx).await.is_ok()
+        })
+        .await?;
+        println!("transaction {tx} is reported");
         wait_for(&env, "the task is confirmed", async || {
             matches!(avs.task(index).and_then(|task| task.outcome), Some(Outcome::Finalized { .. }))
         })
         .await?;
         println!("task {index} is confirmed");
+        // With the policy `Sticky`, the aggregator changes only after a failure, or when an operator asks for it.
+        third.trigger_election().await?;
     }
-    // With the policy `Sticky`, the leader changes only after a failure or when an operator calls for an election.
-    let (_, before) = first.is_leader().await?;
-    third.trigger_election().await?;
-    wait_for(
-        &env,
-        "another operator leads",
-        async || matches!(first.is_leader().await, Ok((_, Some(url))) if Some(&url) != before.as_ref()),
-    )
-    .await?;
     let (leads, leader) = first.is_leader().await?;
     println!("operator 1 is leader: {leads}; the leader is at {}", leader.unwrap_or_default());
     for manager in &managers {

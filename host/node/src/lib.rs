@@ -11,10 +11,9 @@
 //! use std::time::Duration;
 //!
 //! use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions};
-//! use eigenshift_ledger::Settings;
 //! use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
 //! use eigenshift_node::native::{NativeAvs, OperatorRaftConfig, SignedTaskResponse, TaskConsensusCallbacks, new_avs_consensus_engine};
-//! use eigenshift_node::{Curve, NodeOptions, OperatorKeys};
+//! use eigenshift_node::{Curve, NodeOptions, OperatorKeys, Settings};
 //! use eigenshift_types::{ResponseKey, Service, keccak256};
 //! use futures::{FutureExt, StreamExt};
 //!
@@ -55,7 +54,7 @@
 //! let config = OperatorRaftConfig { raft, http, storage: data_dir, timing, timeouts };
 //! let service = Service { avs: "squares".parse()?, chain_id: chain.chain_id(), service_manager: registry };
 //! // Tasks read the newest block, because the operator has only just registered.
-//! let avs = NativeAvs { service, settings: Settings { reference_lag: 0, ..Settings::new(registry) } };
+//! let avs = NativeAvs { service, settings: Settings { reference_lag: 0, ..Settings::recommended(registry) } };
 //! let manager = new_avs_consensus_engine(env.clone(), callbacks, config, avs, keys.clone(), Arc::clone(&chain));
 //! manager.initialize_raft_rpc_server(true, operator).await?;
 //!
@@ -97,7 +96,7 @@
 //!   through its own chain endpoint.
 //!
 //! # Not here
-//! The configuration file and the commands (`eigenshift`).
+//! The configuration file (`eigenshift-service`) and the commands (`eigenshift`).
 #![warn(missing_docs)]
 
 pub mod applications;
@@ -129,6 +128,7 @@ pub use eigenshift_api::avss::{AvsEntry, Phase};
 pub use eigenshift_api::hosting::{RecoverRequest, Recovering};
 pub use eigenshift_bls::{Curve, Scheme};
 pub use eigenshift_engine::{BlsKey, BlsSigner};
+pub use eigenshift_ledger::Settings;
 pub use error::NodeError;
 pub use local::OperatorKeys;
 pub use node::{AvsOptions, Entrance, JoinMode, Logic, Node, NodeOptions, Snapshots, TransactionOptions};

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eigenshift_chain::Chain;
+use eigenshift_config::listener_url;
 use eigenshift_consensus::Timing;
 use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{AvsHandle, Callbacks, RequestError, Timeouts, Triggered};
@@ -35,12 +36,21 @@ pub struct OperatorRaftConfig {
     pub timeouts: Timeouts,
 }
 
+impl OperatorRaftConfig {
+    /// Returns a configuration with the timing and the timeouts of the `eigenshift` program.
+    #[must_use]
+    pub fn new(raft: SocketAddr, http: SocketAddr, storage: impl Into<PathBuf>) -> Self {
+        Self { raft, http, storage: storage.into(), timing: Timing::default(), timeouts: Timeouts::default() }
+    }
+}
+
 /// The AVS that the callbacks are for.
 #[derive(Clone, Debug)]
 pub struct NativeAvs {
     /// Name, chain and service manager.
     pub service: Service,
     /// The cluster's initial settings. Only the settings of the bootstrap node are used.
+    /// [`Settings::recommended`] has the defaults of the `eigenshift` program.
     pub settings: Settings,
 }
 
@@ -109,6 +119,8 @@ pub struct TaskConsensusManager<T, K, S> {
     keys: OperatorKeys,
     chain: Arc<dyn Chain>,
     bridge: Arc<Bridge<T, K, S>>,
+    raft_url: Option<String>,
+    http_url: Option<String>,
     running: Mutex<Option<RunningNode>>,
 }
 
@@ -122,7 +134,17 @@ pub fn new_avs_consensus_engine<T: Payload, K: Payload, S: SignedResponse<Respon
     chain: Arc<dyn Chain>,
 ) -> TaskConsensusManager<T, K, S> {
     let bridge = Arc::new(Bridge::new(callbacks));
-    TaskConsensusManager { env, config, avs, keys, chain, bridge, running: Mutex::new(None) }
+    TaskConsensusManager {
+        env,
+        config,
+        avs,
+        keys,
+        chain,
+        bridge,
+        raft_url: None,
+        http_url: None,
+        running: Mutex::new(None),
+    }
 }
 
 impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManager<T, K, S> {
@@ -131,6 +153,15 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
     pub fn with_observe_callbacks<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
         self.bridge.observer.get_or_init(|| Box::new(callbacks));
         self
+    }
+
+    /// Advertises these URLs instead of the listeners' addresses, for example `https://node.example.org:7100` and
+    /// `http://node.example.org:8100`. A node needs them behind NAT, or if it listens on `0.0.0.0`.
+    ///
+    /// They apply from the next start, which fails with [`NodeError::Configuration`] if one of them is invalid.
+    #[must_use]
+    pub fn with_urls(self, raft_url: impl Into<String>, http_url: impl Into<String>) -> Self {
+        Self { raft_url: Some(raft_url.into()), http_url: Some(http_url.into()), ..self }
     }
 
     /// The previous name of [`Self::with_observe_callbacks`].
@@ -184,6 +215,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         let options = NodeOptions {
             raft: self.config.raft,
             http: self.config.http,
+            raft_url: checked_url(self.raft_url.as_deref(), "https")?,
+            http_url: checked_url(self.http_url.as_deref(), "http")?,
             timing: self.config.timing,
             timeouts: self.config.timeouts,
             ..loopback(&self.config.storage)
@@ -230,7 +263,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         Ok((handle.leads(), url))
     }
 
-    /// Asks the leader to transfer leadership to the next operator. Without a leader, this node starts an election.
+    /// Passes the rotating role to the next operator: leadership, or in the mode `assignment` the aggregation of new
+    /// tasks. Without a leader, this node starts an election.
     pub async fn trigger_election(&self) -> Result<(), ManagerError> {
         let handle = self.handle().await?;
         let leader = handle.group().leadership().borrow().leader;
@@ -302,6 +336,11 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
             node.shutdown().await;
         }
     }
+}
+
+fn checked_url(url: Option<&str>, scheme: &str) -> Result<Option<String>, NodeError> {
+    let checked = url.map(|url| listener_url(url, &[scheme])).transpose();
+    checked.map_err(|why| NodeError::Configuration(format!("with_urls: {why}")))
 }
 
 /// Finds the certificates in the ledger and returns each one once.

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use eigenshift_node::NodeOptions;
 use eigenshift_node::native::{
     ManagerError, NativeAvs, ObserveCallbacks, OperatorRaftConfig, Rejection, SignedTaskResponse,
     TaskConsensusCallbacks, TaskConsensusManager, median, new_avs_consensus_engine,
 };
+use eigenshift_node::{NodeError, NodeOptions};
 use eigenshift_testing::cluster::logic::key;
 use eigenshift_testing::cluster::{Cluster, Plan, until_free, within};
 use eigenshift_types::keccak256;
@@ -108,4 +108,27 @@ async fn native_callbacks_certify_the_median_of_what_their_operators_observe() {
     };
     assert_eq!(within("the result", answering).await, Some(530));
     futures::future::join_all(managers.iter().map(TaskConsensusManager::shutdown)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_native_node_advertises_its_hostname_and_refuses_an_invalid_url() {
+    let cluster = Cluster::prepare(&Plan::of(1)).await;
+    let operator = &cluster.operators[0];
+    let account = operator.keys.wallet.address();
+    // These stand in for forwarded ports. A sole member needs no reply from them.
+    let forwarded = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [raft, http] = forwarded.each_ref().map(|listener| listener.local_addr().unwrap().port());
+    let raft = format!("https://localhost:{raft}");
+    let http = format!("http://localhost:{http}");
+    let manager = manager(&cluster, 0, cluster.node_options(0, &operator.directory), callbacks());
+
+    let manager = manager.with_urls(&raft, format!("{http}/path"));
+    let refused = within("the refusal", manager.initialize_raft_rpc_server(true, account)).await;
+    assert!(matches!(refused, Err(ManagerError::Node(NodeError::Configuration(_)))), "{refused:?}");
+
+    let manager = manager.with_urls(&raft, &http);
+    within("the bootstrap", manager.initialize_raft_rpc_server(true, account)).await.unwrap();
+    let join = manager.avs().await.unwrap().read(|state| state.members.values().next().unwrap().join.join.clone());
+    assert_eq!((join.raft_url, join.http_url), (raft, http));
+    within("the node's end", manager.shutdown()).await;
 }
