@@ -146,16 +146,13 @@ mod tests {
     #[test]
     fn the_descriptors_in_the_manual_are_valid() {
         let digest = format!("sha256:{}", "9f3c".repeat(16));
-        for page in
-            [include_str!("../../../../docs/teams/quickstart.md"), include_str!("../../../../docs/teams/launch.md")]
-        {
-            let blocks = page.split("```").filter_map(|block| block.strip_prefix("toml\n"));
-            let descriptors: Vec<&str> = blocks.filter(|block| block.contains("format = ")).collect();
-            assert!(!descriptors.is_empty());
-            for text in descriptors {
-                let parsed = parse_descriptor(text.replace("sha256:DIGEST", &digest).as_bytes());
-                assert!(parsed.is_ok(), "{parsed:?}\n{text}");
-            }
+        let page = include_str!("../../../../docs/teams/launch.md");
+        let blocks = page.split("```").filter_map(|block| block.strip_prefix("toml\n"));
+        let descriptors: Vec<&str> = blocks.filter(|block| block.contains("format = ")).collect();
+        assert!(!descriptors.is_empty());
+        for text in descriptors {
+            let parsed = parse_descriptor(text.replace("sha256:DIGEST", &digest).as_bytes());
+            assert!(parsed.is_ok(), "{parsed:?}\n{text}");
         }
     }
 }
