@@ -1,4 +1,4 @@
-//! Check that each cell of the security model's tables names a test, and that the test exists.
+//! Check that each cell of the threat model's tables names a test, and that the test exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use eigenshift_testing::docs::markdown;
 use eigenshift_testing::setup::sources;
 
-const PAGE: &str = "docs/security.md";
+const PAGE: &str = "docs/reference/threat-model.md";
 /// Prefixes of the header rows that mark a table of guarantees.
 const HEADERS: [&str; 2] = ["| A malicious", "| Who "];
 
