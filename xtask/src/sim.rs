@@ -13,7 +13,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::parallel;
 use crate::suite::{self, Suite};
 
-mod planted;
+pub mod planted;
 mod refresh;
 
 pub use planted::{check_patches, find as find_planted};

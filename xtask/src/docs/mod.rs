@@ -1,8 +1,8 @@
 //! The documentation: pages made from the sources, and checks of all pages.
 //!
-//! - `configuration`, `errors` with `message`, `manifest`, `interfaces`, `routes`: a page of `docs/reference` each.
+//! - `configuration`, `errors` with `message`, `manifest`, `interfaces`, `routes`, `planted`: a reference page each.
 //! - `links`: checks that all references in Markdown files resolve. `rust` reads the host's sources.
-//! - `guarantees`: checks that each test cited by the security model exists.
+//! - `guarantees`: checks that each test cited by the threat model exists.
 
 mod configuration;
 mod errors;
@@ -11,6 +11,7 @@ mod interfaces;
 mod links;
 mod manifest;
 mod message;
+mod planted;
 mod routes;
 mod rust;
 
@@ -35,15 +36,16 @@ const MDBOOK: Tool = Tool {
 type Page = fn(&Path) -> Result<String>;
 
 /// The pages that are made from files of the repository.
-const PAGES: [(&str, Page); 5] = [
+const PAGES: [(&str, Page); 6] = [
     ("docs/reference/avs-toml.md", manifest::page),
     ("docs/reference/wit.md", interfaces::page),
     ("docs/reference/errors.md", errors::page),
     ("docs/reference/configuration.md", configuration::page),
     ("docs/reference/routes.md", routes::page),
+    ("docs/reference/planted-bugs.md", planted::page),
 ];
 
-/// Regenerates all pages of `docs/reference`.
+/// Rewrites the generated pages of `docs/reference`.
 pub fn write(workspace: &Workspace) -> Result<()> {
     routes::write_documents(workspace)?;
     for (path, page) in PAGES {
@@ -101,6 +103,10 @@ pub fn book(workspace: &Workspace) -> Result<()> {
     let mdbook_log =
         workspace::run_quietly(workspace.child(mdbook, &workspace.root).args(["build", "docs"]), "mdbook build docs")?;
     ensure!(!mdbook_log.contains("WARN") && !mdbook_log.contains("ERROR"), "mdbook warns:\n{mdbook_log}");
+    // `docs/diagrams.js` loads this file.
+    let modules = packages::npm(workspace, &workspace.root.join("xtask/book"), "book", "Mermaid (draws diagrams)")?;
+    let mermaid = modules.join("node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js");
+    std::fs::copy(mermaid, workspace.root.join("target/book/mermaid.js")).context("cannot add Mermaid to the book")?;
     println!("docs: the book is in target/book");
     Ok(())
 }

@@ -27,11 +27,11 @@ const DEBUG_BUILD_ARGS: [&str; 5] = ["test", "--workspace", "--no-run", "--test"
 /// Prefix of a patch's optional second line, which names a scenario that finds the bug faster than random seeds.
 const SCENARIO_PREFIX: &str = "Scenario: ";
 
-struct Bug {
-    name: String,
+pub struct Bug {
+    pub name: String,
     /// A description of the bug.
-    what: String,
-    scenario: Option<String>,
+    pub what: String,
+    pub scenario: Option<String>,
     patch: PathBuf,
 }
 
@@ -46,8 +46,8 @@ impl Bug {
     }
 }
 
-fn bugs(workspace: &Workspace) -> Result<Vec<Bug>> {
-    let folder = workspace.root.join("host/sim/planted");
+pub fn bugs(root: &Path) -> Result<Vec<Bug>> {
+    let folder = root.join("host/sim/planted");
     let entries = folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "patch"));
@@ -64,7 +64,7 @@ fn apply(workspace: &Workspace, bugs: &[Bug], option: &str) -> Result<String> {
 
 /// Fails if a patch no longer applies, or could apply in more than one place.
 pub fn check_patches(workspace: &Workspace) -> Result<()> {
-    let bugs = bugs(workspace)?;
+    let bugs = bugs(&workspace.root)?;
     let mut stale: Vec<&str> = Vec::new();
     for bug in &bugs {
         if !refresh::is_current(&workspace.root, &bug.patch).with_context(|| bug.name.clone())? {
@@ -82,7 +82,7 @@ pub fn check_patches(workspace: &Workspace) -> Result<()> {
 pub fn refresh_patches(workspace: &Workspace) -> Result<()> {
     let mut rewritten = 0;
     let mut manual: Vec<String> = Vec::new();
-    for bug in bugs(workspace)? {
+    for bug in bugs(&workspace.root)? {
         match refresh::rewrite(&workspace.root, &bug.patch) {
             Ok(places) if places.is_empty() => {}
             Ok(places) => {
@@ -193,7 +193,7 @@ const MAX_SEEDS: u64 = 12;
 
 /// The `found` stage of `cargo xtask test`: finds each planted bug with its scenario, or with one of the first seeds.
 pub fn find(workspace: &Workspace) -> Result<()> {
-    let bugs = bugs(workspace)?;
+    let bugs = bugs(&workspace.root)?;
     let program = build_copy(workspace, &bugs, &DEBUG_BUILD_ARGS)?;
     let options = Options::default();
     // If the copy failed without a bug, the other failures would mean nothing.
@@ -227,7 +227,7 @@ pub fn find(workspace: &Workspace) -> Result<()> {
 
 /// Plants the named bugs, or all, and counts how many seeds it takes to find each. Fails if one is not found.
 pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
-    let bugs = bugs(workspace)?;
+    let bugs = bugs(&workspace.root)?;
     if options.build_only {
         check_patches(workspace)?;
         build_copy(workspace, &bugs, &DEBUG_BUILD_ARGS)?;
