@@ -2,13 +2,13 @@
 
 pub mod lints;
 pub mod projects;
+mod quickstarts;
 pub mod templates;
 
 use std::ffi::OsString;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use eigenshift_testing::docs::markdown;
-use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
@@ -16,15 +16,15 @@ use crate::suite::Suite;
 
 /// The pages whose commands are all run.
 const PAGES: [&str; 9] = [
-    "examples/plugin-rust/README.md",
-    "examples/plugin-rust-onchain/README.md",
-    "examples/plugin-js/README.md",
-    "examples/plugin-python/README.md",
-    "examples/plugin-go/README.md",
-    "examples/plugin-observe/README.md",
-    "examples/plugin-onchain-observe/README.md",
-    "docs/state-secrets-http.md",
-    "docs/existing-logic.md",
+    "plugins/templates/incredible-squaring/rust/README.md",
+    "plugins/templates/onchain-squares/README.md",
+    "plugins/templates/incredible-squaring/typescript/README.md",
+    "plugins/templates/incredible-squaring/python/README.md",
+    "plugins/templates/incredible-squaring/go/README.md",
+    "plugins/templates/median-weather/README.md",
+    "plugins/templates/onchain-weather/README.md",
+    "docs/teams/write-a-plugin.md",
+    "docs/teams/existing-code.md",
 ];
 
 /// Shell code for what a reader of the operator guides does besides running the commands: keeping a chain and nodes running in separate
@@ -79,34 +79,6 @@ export EIGENSHIFT_PASSWORD=secret
 /// Registers the operator again. It was registered before the guides began, and has left the AVS by their end.
 const REGISTER_AGAIN: &str = "eigenshift operator register | grep 'done in transaction'";
 
-/// Setup for the page about contracts: it needs two programs, and the operator must register before it gets stake.
-const JSON: &str = r#"
-jq() { python3 -c 'import json, sys; print(json.load(open(sys.argv[3]) if sys.argv[3:] else sys.stdin)[sys.argv[2][1:]])' "$@"; }
-"#;
-const REGISTER: &str = r#"
-(umask 077 && echo 59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d > operator.key)
-eigenshift keys new bls operator.bls --plain
-cat > eigenshift.toml <<END
-[node]
-data-dir = "data"
-raft = "127.0.0.1:7100"
-http = "127.0.0.1:8100"
-[[avs]]
-id = "my-avs"
-rpc = "$ETH_RPC_URL"
-chain-id = 31337
-service-manager = "$avs"
-registry = "$registry"
-component = "plugin.wasm"
-manifest = "avs.toml"
-grants = []
-operator-key = "operator.key"
-bls-key = "operator.bls"
-join = ["http://127.0.0.1:8200"]
-END
-eigenshift operator register
-"#;
-
 /// Makes a plugin overflow its stack. Unlike a panic, that trap does not report its own source location.
 const CRASH: &str = r#"
 eigenshift plugin new my-avs --lang rust
@@ -125,7 +97,7 @@ cat output.log
 grep -q "plugin-trap.*, at src/lib.rs:[0-9]" output.log
 "#;
 
-/// Puts the secret for the plugin of the secrets guide into a separate file.
+/// Puts the secret for the plugin of the tutorial into a separate file.
 const SECRET: &str = r#"
 sed -i '/^\[secrets\]/d; /^api-key/d' tasks.toml
 echo "from a file" > key
@@ -157,51 +129,37 @@ pub fn operators(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
     let _ports = eigenshift_testing::process::default_ports();
     operate(workspace)?;
-    deploy(workspace)
+    quickstarts::follow(workspace)
 }
 
 /// Runs the pages for plugin authors.
 fn write_plugins(workspace: &Workspace) -> Result<()> {
     for page in PAGES {
-        let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
-        let script = script(&text);
+        let script = script(&read(workspace, page)?);
         ensure!(!script.is_empty(), "{page} has no commands");
-        println!("following {page}");
-        let more = if page == "docs/state-secrets-http.md" { SECRET } else { "" };
+        let more = if page == "docs/teams/write-a-plugin.md" { SECRET } else { "" };
         run_script(workspace, &format!("the commands of {page}"), &format!("{script}{more}"))?;
     }
     run_script(workspace, "the line of a crash", CRASH)
 }
 
-/// Runs the page about contracts.
-fn deploy(workspace: &Workspace) -> Result<()> {
-    const PAGE: &str = "docs/deploy-the-contracts.md";
-    println!("following {PAGE}");
-    let commands =
-        script(&std::fs::read_to_string(workspace.root.join(PAGE)).with_context(|| format!("cannot read {PAGE}"))?);
-    let (before, stake) = commands.rsplit_once("cast send").context("the page gives no stake")?;
-    let cast = format!("cast() {{ '{}' \"$@\"; }}", chain_tools::install(workspace)?.cast.display());
-    let check = r#"[ "$(cast call $registry "isRegistered(address)(bool)" $operator)" = true ]"#;
-    let script = format!("{TERMINALS}\n{CHAIN}\n{cast}\n{JSON}\n{before}\n{REGISTER}\ncast send{stake}\n{check}");
-    run_script(workspace, "the commands of that page", &script)
+/// Reads a page, and reports that its commands are next.
+fn read(workspace: &Workspace, page: &str) -> Result<String> {
+    println!("following {page}");
+    std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))
 }
 
 /// Runs the pages for operators: first four nodes in a clone of the repository, then a single node in a separate folder.
 fn operate(workspace: &Workspace) -> Result<()> {
-    let read = |page: &str| {
-        let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
-        println!("following {page}");
-        Ok::<_, anyhow::Error>(text)
-    };
-    let example = read("examples/price-oracle/README.md")?;
+    let example = read(workspace, "examples/price-oracle/README.md")?;
     let commands =
         script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{clean}");
     run_script(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
-    let run = read("docs/run-a-node.md")?;
-    let register = read("docs/register-an-operator.md")?;
+    let run = read(workspace, "docs/operators/operate.md")?;
+    let register = read(workspace, "docs/operators/join.md")?;
     let run = script(section(&run, "## Configure", "## Watch it")?);
     let register = script(section(&register, "## Keys", "## With EigenLayer's middleware")?);
     run_script(

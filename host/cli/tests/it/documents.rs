@@ -1,7 +1,7 @@
 //! Compares the documentation with the binary: the commands exist, the binary accepts the configurations, and the
 //! reference is complete.
 //!
-//! `cargo xtask test walkthroughs` runs the walkthroughs of `examples/plugin-*`. `cargo xtask test docs` checks links.
+//! `cargo xtask test walkthroughs` runs the walkthroughs of `plugins/templates`. `cargo xtask test docs` checks links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,7 +23,6 @@ const OTHERS: &[&str] = &[
     ".venv/bin/",
     "apt install ./eigenshift_",
     "auth=$(printf ",
-    "avs=$(cast ",
     "bash .ci/run",
     "cargo add ",
     "cargo build ",
@@ -34,8 +33,6 @@ const OTHERS: &[&str] = &[
     "cast ",
     "cd my-avs",
     "cd squares",
-    "cd weather",
-    "code=$(jq ",
     "cp -r eigenshift/wit/deps weather/wit",
     "cp -rL eigenshift/examples/http-bridge squares",
     "cp eigenshift/plugins/target/components/http-bridge.wasm squares/plugin.wasm",
@@ -43,19 +40,14 @@ const OTHERS: &[&str] = &[
     "docker ",
     "export ANVIL=",
     "export EIGENSHIFT_EIGENLAYER=",
-    "export ETH_RPC_URL=",
     "go test ",
-    "key=0x",
     "kill $!",
-    "mdbook build docs",
     "mv registry.json.new ",
     "openssl req ",
-    "operator=0x",
     "pip download ",
     "printf ",
     "python3 make-ecb.py",
     "python3 service.py",
-    "registry=$(cast ",
     "rm -r tests",
     "set -e; umask ",
     "systemctl ",
@@ -103,6 +95,9 @@ fn commands() -> (Commands, Commands) {
         true
     };
     for (path, text) in documents() {
+        // `cargo xtask test operators` runs every line of these pages.
+        let is_run = path.ends_with("quickstart.md");
+        let text = text.replace("\\\n", " ");
         let blocks = markdown::blocks(&text);
         for line in blocks.iter().filter(|block| block.info == "sh").flat_map(|block| &block.lines) {
             let command = line.split(" #").next().unwrap().trim();
@@ -110,7 +105,7 @@ fn commands() -> (Commands, Commands) {
             // arguments of anvil.
             let inner = command.strip_prefix("\"$(").and_then(|rest| rest.split_once(")\""));
             let command = inner.map_or(command, |(inner, _)| inner);
-            let known = command.is_empty() || OTHERS.iter().any(|other| command.starts_with(other));
+            let known = is_run || command.is_empty() || OTHERS.iter().any(|other| command.starts_with(other));
             assert!(add(command) || known, "{}: unknown command {command:?}", path.display());
         }
         for (_, span) in markdown::spans(&text) {
@@ -162,41 +157,14 @@ fn every_command_in_the_documents_exists() {
 
 #[test]
 fn every_counter_is_explained() {
-    let page = std::fs::read_to_string(root().join("docs/when-something-fails.md")).unwrap();
-    let mut folders = vec![root().join("host/engine/src")];
-    let mut events = BTreeSet::new();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                folders.push(path);
-                continue;
-            }
-            let text = std::fs::read_to_string(path).unwrap();
-            let names = text.split(".count(\"").skip(1).filter_map(|rest| rest.split('"').next());
-            events.extend(names.map(str::to_owned));
-        }
-    }
+    let page = std::fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
+    let source = std::fs::read_to_string(root().join("host/engine/src/telemetry/counters.rs")).unwrap();
+    let (_, rest) = source.split_once("\ncounters! {").unwrap();
+    let (table, _) = rest.split_once("\n}").unwrap();
+    let mut events: Vec<&str> = table.split('"').skip(1).step_by(2).collect();
     assert!(events.len() > 25, "the counters were not seen: {events:?}");
     events.retain(|event| !page.contains(&format!("`{event}`")));
-    assert!(events.is_empty(), "docs/when-something-fails.md does not explain {events:?}");
-}
-
-#[test]
-fn the_first_steps_of_the_guide_are_steps_that_are_run() {
-    let commands = |path: &str| -> Vec<String> {
-        let text = std::fs::read_to_string(root().join(path)).unwrap();
-        let blocks = markdown::blocks(&text);
-        let lines = blocks.iter().filter(|block| block.info == "sh").flat_map(|block| &block.lines);
-        lines.map(|line| line.split(" #").next().unwrap().trim().to_owned()).collect()
-    };
-    // `cargo xtask test walkthroughs` runs this README.
-    let run = commands("examples/plugin-rust/README.md");
-    let guide = commands("docs/write-a-plugin.md");
-    assert!(guide.len() >= 5, "the guide's commands were not seen: {guide:?}");
-    for command in guide.into_iter().take(5) {
-        assert!(run.contains(&command), "{command} is in no walkthrough that is run");
-    }
+    assert!(events.is_empty(), "docs/reference/metrics.md does not explain {events:?}");
 }
 
 #[test]
