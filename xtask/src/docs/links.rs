@@ -10,7 +10,10 @@ use eigenshift_testing::docs::markdown;
 const FOLDERS: [&str; 8] = ["contracts/", "docs/", "examples/", "host/", "plugins/", "sdk-guest/", "wit/", "xtask/"];
 
 /// READMEs that `eigenshift plugin new` copies into new projects. Their paths are paths in the new project.
-const TEMPLATES: &str = "examples/plugin-";
+const TEMPLATES: &str = "plugins/templates/";
+
+const BOOK: &str = "docs/book.toml";
+const SUMMARY: &str = "docs/SUMMARY.md";
 
 /// Checks every relative link, heading anchor and path of all Markdown files below `root`.
 pub fn check(root: &Path) -> Result<()> {
@@ -21,7 +24,9 @@ pub fn check(root: &Path) -> Result<()> {
             std::fs::read_to_string(root.join(&path)).with_context(|| format!("cannot read {}", path.display()))?;
         texts.insert(path, text);
     }
-    let mut problems = Vec::new();
+    let book = std::fs::read_to_string(root.join(BOOK)).with_context(|| format!("cannot read {BOOK}"))?;
+    let mut problems = unlisted_pages(&texts);
+    problems.extend(dead_redirects(root, &texts, &book));
     for (path, text) in &texts {
         for (line, target) in markdown::links(text) {
             if let Some(why) = dead_link(root, &texts, path, &target) {
@@ -43,6 +48,28 @@ pub fn check(root: &Path) -> Result<()> {
     ensure!(problems.is_empty(), "the documentation has broken references:\n  {}", problems.join("\n  "));
     println!("docs: every link of {} Markdown files leads somewhere", texts.len());
     Ok(())
+}
+
+/// Reports the pages, in any folder of the manual, that the book would leave out.
+fn unlisted_pages(texts: &BTreeMap<PathBuf, String>) -> Vec<String> {
+    let summary = Path::new(SUMMARY);
+    let links = markdown::links(texts.get(summary).map_or("", String::as_str));
+    let listed: Vec<PathBuf> = links.iter().filter_map(|(_, target)| resolve(summary, target)).collect();
+    texts
+        .keys()
+        .filter(|path| path.starts_with("docs") && path.as_path() != summary && !listed.contains(path))
+        .map(|path| format!("{SUMMARY} does not list {}", path.display()))
+        .collect()
+}
+
+/// Reports the lines `"/OLD.html" = "NEW.html"` of the book's configuration whose target does not exist.
+fn dead_redirects(root: &Path, texts: &BTreeMap<PathBuf, String>, book: &str) -> Vec<String> {
+    let problem = |line: &str| {
+        let (old, new) = line.strip_prefix("\"/")?.strip_suffix('"')?.split_once("\" = \"")?;
+        let why = dead_link(root, texts, &Path::new("docs").join(old), &new.replace(".html", ".md"))?;
+        Some(format!("{BOOK}: the redirect of {old} is dead: {why}"))
+    };
+    book.lines().filter_map(problem).collect()
 }
 
 /// Returns the problem with a quoted source excerpt, if any. A code block whose first line is `// FILE` is such an excerpt: its other lines
@@ -122,6 +149,17 @@ mod tests {
         assert!(dead("docs/a.md", "#no-heading").is_some());
         assert!(dead("README.md", "docs/nothing.md").is_some());
         assert!(dead("docs/a.md", "../README.md").is_some_and(|why| why.contains("the book")));
+    }
+
+    #[test]
+    fn pages_in_subfolders_must_be_listed_and_redirects_must_reach_a_page() {
+        let mut texts = texts();
+        texts.insert(SUMMARY.into(), "[A](a.md)".to_owned());
+        texts.insert("docs/teams/b.md".into(), String::new());
+        assert_eq!(unlisted_pages(&texts), ["docs/SUMMARY.md does not list docs/teams/b.md"]);
+        let root = eigenshift_testing::root();
+        assert!(dead_redirects(&root, &texts, r#""/b.html" = "teams/b.html""#).is_empty());
+        assert_eq!(dead_redirects(&root, &texts, r#""/b.html" = "teams/c.html""#).len(), 1);
     }
 
     #[test]
