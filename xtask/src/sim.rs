@@ -56,7 +56,7 @@ pub struct Options {
     /// Give every seed bursts of questions and long outages [default: every fourth seed]
     #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary"])]
     outages: bool,
-    /// Run a scenario of docs/simulation.md, instead of injecting faults
+    /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
     /// Plant bugs into a copy of the sources, and check that the simulator finds them

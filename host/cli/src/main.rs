@@ -143,7 +143,7 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Change(#[from] settings::ChangeError),
     #[error(transparent)]
-    Service(#[from] ServiceError),
+    Service(Box<ServiceError>),
     #[error(transparent)]
     Operator(#[from] OperatorError),
     #[error("{code}: {0}", code = .0.code())]
@@ -175,6 +175,12 @@ pub(crate) enum CliError {
 impl From<eigenshift_devkit::Error> for CliError {
     fn from(error: eigenshift_devkit::Error) -> Self {
         Self::Devkit(Box::new(error))
+    }
+}
+
+impl From<ServiceError> for CliError {
+    fn from(error: ServiceError) -> Self {
+        Self::Service(Box::new(error))
     }
 }
 

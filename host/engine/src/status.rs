@@ -15,7 +15,7 @@ use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, Epoch, NodeId, OperatorId, OperatorSet, Outcome, Quorums,
-    Service, TaskIndex, U256, schemas,
+    Service, TaskIndex, U256,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -27,6 +27,20 @@ use crate::telemetry::counters::outcome_name;
 use crate::telemetry::times::{TaskTimes, millis};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, ProposedStatus, Readiness};
+
+/// Names of earlier releases. These types now derive their own schemas.
+#[doc(hidden)]
+pub mod schemas {
+    pub use eigenshift_bls::Curve;
+    pub use eigenshift_chain::{EndpointStatus, source::SourceStatus};
+    pub use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, RotationSettings, Settings, TrialSettings};
+    pub use eigenshift_ledger::{command::HealthIssue, queue::Closing};
+    pub use eigenshift_types::{Amount, BlockRef, Certificate, Outcome, Quorums, Service, schemas::*};
+
+    pub use super::{ReadyStake, SpendingStatus};
+    pub use crate::logic::versions::Asks;
+    pub use crate::telemetry::times::TaskTimes;
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberStatus {

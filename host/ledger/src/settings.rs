@@ -146,7 +146,7 @@ const MAX_TRIAL_TASKS: u32 = 1024;
 /// The ledger version of new clusters, unless their settings select an older version.
 pub const LEDGER_VERSION: u32 = 4;
 
-/// The ledger versions that this software supports. `docs/compatibility.md` says what each one adds.
+/// The ledger versions that this software supports. `docs/reference/compatibility.md` says what each one adds.
 pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;
 
 /// The supported fuel schedule: the instruction costs of wasmtime 48, and at most 65,536 host calls of every kind per plugin call.

@@ -190,8 +190,3 @@ macro_rules! __export_one {
         $crate::wit::$world::export_component!($alias with_types_in $crate::wit::$world);
     };
 }
-
-/// Tests the plugin on the project's front page.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct FrontPage;

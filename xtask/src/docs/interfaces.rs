@@ -26,7 +26,7 @@ The interface between the host and a plugin is written in WIT, the interface lan
 in `wit/`. A released version never changes.
 
 A plugin exports `task-lifecycle`, and those of the optional interfaces that it implements.
-[What each export may use](../protocol.md#what-each-export-may-use) says which imports work in which function.
+[What each export may use](../internals/protocol.md#what-each-export-may-use) says which imports work in which function.
 ";
 
 /// Writes the page.

@@ -20,7 +20,7 @@ const LISTENERS: [(&str, &str); 3] = [
 const HEAD: &str = "\
 # Routes
 
-Every route of a node's HTTP listeners. [HTTP API](../http-api.md) explains how to use them, and [Error codes](errors.md) explains each
+Every route of a node's HTTP listeners. [HTTP API](http-api.md) explains how to use them, and [Error codes](errors.md) explains each
 code. The listeners' OpenAPI documents define the types of the bodies.
 ";
 

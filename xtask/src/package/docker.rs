@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(config["rootfs"], json!({ "type": "layers", "diff_ids": diff_ids }));
 
         let shipped = |name: &str| fs::read_to_string(eigenshift_testing::root().join(name)).unwrap();
-        assert!(shipped("docs/run-a-node.md").contains(&format!("docker run --rm {NAME} ")));
+        assert!(shipped("docs/operators/operate.md").contains(&format!("docker run --rm {NAME} ")));
         assert!(shipped("packaging/compose.yaml").replace("VERSION", VERSION).contains(&format!("image: {NAME}\n")));
 
         let again = folder.join("again.tar");

@@ -98,6 +98,11 @@ fn rules() -> impl Iterator<Item = (&'static str, Promise)> {
 
 /// The most specific rule decides. A module that leads to a covered item is stable.
 fn promise(path: &str) -> Option<Promise> {
+    // No function took or returned these OpenAPI stand-ins. Their names now re-export the real types from other crates,
+    // which cargo-semver-checks cannot follow.
+    if is_within(path, "eigenshift_engine::status::schemas") {
+        return None;
+    }
     let rule = rules().filter(|(rule, _)| is_within(path, rule)).max_by_key(|(rule, _)| rule.len());
     rule.map(|(_, promise)| promise)
         .or_else(|| rules().any(|(rule, _)| is_within(rule, path)).then_some(Promise::Stable))

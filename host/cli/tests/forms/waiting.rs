@@ -15,6 +15,13 @@ use crate::client::{AdminClient, NodeClient};
 use crate::task::{TaskCommand, created, payloads, request, wait, within};
 use crate::{Cli, Command};
 
+/// The example's configuration, with another address for one listener.
+fn example_with(listener: &str, address: impl std::fmt::Display) -> String {
+    let example = include_str!("../../../../examples/price-oracle/operator-1.toml");
+    let line = example.lines().find(|line| line.starts_with(&format!("{listener} ="))).unwrap();
+    example.replacen(line, &format!("{listener} = \"{address}\""), 1)
+}
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn task(index: u8, outcome: &Outcome) -> Value {
@@ -30,7 +37,7 @@ fn node(mut list: impl FnMut(&str) -> Vec<Value> + Send + 'static) -> (NodeClien
     let address = serve(200, move |request| list(request).into());
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("eigenshift.toml");
-    std::fs::write(&path, super::with(&format!("http = \"{address}\""))).unwrap();
+    std::fs::write(&path, example_with("http", address)).unwrap();
     (NodeClient::new(&path).unwrap(), "price-oracle".parse().unwrap())
 }
 
@@ -123,7 +130,7 @@ fn admin(address: SocketAddr) -> AdminClient {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("eigenshift.toml");
     let data = folder.path().join("data/operator-1");
-    std::fs::write(&path, super::with(&format!("admin = \"{address}\""))).unwrap();
+    std::fs::write(&path, example_with("admin", address)).unwrap();
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("admin.token"), "token").unwrap();
     AdminClient::new(&path).unwrap()

@@ -281,7 +281,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     assert!(about("member-release", "release", &old_version) > 0);
 
     readers.deploy_again().await;
-    let page = std::fs::read_to_string(root().join("docs/change-a-cluster.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/operators/upgrade.md")).unwrap();
     let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
     assert_eq!(blocks.flat_map(|block| block.lines).collect::<BTreeSet<_>>(), readers.done);
 }

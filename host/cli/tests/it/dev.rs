@@ -360,7 +360,7 @@ fn long_an_event_that_cannot_be_observed_fails_the_run_once_with_the_operators_r
 
 /// Returns the words of the first command in the manual's page on source chains that begins with this text.
 fn documented(start: &str) -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs/several-chains.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/teams/triggers.md")).unwrap();
     let line = page.lines().find(|line| line.starts_with(start)).unwrap();
     let components = components();
     let locate = |word: &str| word.replace("plugins/target/components", components.to_str().unwrap());

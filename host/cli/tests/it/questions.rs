@@ -260,7 +260,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         workspace.set(number, "cluster-id", id.clone());
         operators.insert(number, workspace.start(number));
     }
-    let page = std::fs::read_to_string(root().join("docs/lost-majority.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/operators/troubleshoot.md")).unwrap();
     let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
     assert_eq!(blocks.flat_map(|block| block.lines).map(String::from).collect::<BTreeSet<_>>(), done);
 

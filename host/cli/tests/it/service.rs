@@ -154,14 +154,14 @@ fn the_unit_has_a_watchdog_and_outlives_a_compiler_that_runs_out_of_memory() {
 
 #[test]
 fn no_shipped_configuration_takes_the_port_of_node_exporter() {
-    for name in ["packaging/eigenshift.toml", "docs/run-a-node.md", "docs/new-avs.md", "docs/move-an-avs.md"] {
+    for name in ["packaging/eigenshift.toml", "docs/operators/operate.md", "docs/teams/launch.md"] {
         assert!(!shipped(name).contains(":9100\""), "{name}");
     }
 }
 
 #[test]
 fn the_manual_says_how_to_sign_with_a_ledger_and_with_a_trezor() {
-    let page = shipped("docs/keys.md");
+    let page = shipped("docs/operators/join.md");
     for term in ["Blind signing", "--trezor", "--browser"] {
         assert!(page.contains(term), "{term}");
     }

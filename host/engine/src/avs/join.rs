@@ -1,7 +1,7 @@
 //! How an operator becomes a member of the cluster.
 //!
 //! The operator asks any member for a challenge, signs it together with its node's details, and sends the message back. The member verifies
-//! the message; the leader verifies it again and commits it. See `docs/protocol.md`, "Membership".
+//! the message; the leader verifies it again and commits it. See `docs/internals/protocol.md`, "Membership".
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! The operator signs the usual join message in a wallet, up to a week in advance. The node key in the message then signs a
 //! challenge and a recent block. Only the operator's message is committed to the ledger (the Raft state machine), so members of release 0.1
-//! can apply the join. See `docs/protocol.md`, "Membership".
+//! can apply the join. See `docs/internals/protocol.md`, "Membership".
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::AvsContext;
 use crate::logic::versions::{BundleStore, LoadFailure};
-use crate::peers::approvals::{self};
+use crate::peers::approvals::{self, Approval};
 use crate::peers::messages;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::telemetry::counters::Counter;

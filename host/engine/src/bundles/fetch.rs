@@ -1,6 +1,6 @@
 //! Downloads plugin bundles from other members in parts, and serves such parts to other members.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use eigenshift_consensus::Refusal;
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
 use eigenshift_types::{B256, Bytes, NodeId};

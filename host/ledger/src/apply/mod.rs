@@ -1,4 +1,4 @@
-//! The rules of the ledger: who may propose a command, and when it is accepted. `docs/protocol.md`, "Commands", lists them.
+//! The rules of the ledger: who may propose a command, and when it is accepted. `docs/internals/protocol.md`, "Commands", lists them.
 //!
 //! Each entry first updates the index, term and leader in the state. A command must then pass these checks, in order: it decodes, its
 //! author is a member, its signature is valid, its id is new, the author is authorized, and the command's preconditions hold.

@@ -86,7 +86,7 @@ pub(crate) struct Program {
     pub sources: Option<Arc<dyn Sources>>,
 }
 
-/// Which imports a callback may use. `docs/protocol.md` has the table of callbacks.
+/// Which imports a callback may use. `docs/internals/protocol.md` has the table of callbacks.
 pub(crate) enum AllowedImports {
     /// No imports, not even `log`.
     Nothing,

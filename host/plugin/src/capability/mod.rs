@@ -1,7 +1,7 @@
 //! Decide what a plugin may reach outside its sandbox.
 //!
 //! A plugin can use an import only if its manifest lists it, the operator grants it, and the running callback may use it
-//! (`docs/protocol.md` has the table).
+//! (`docs/internals/protocol.md` has the table).
 //!
 //! - A component may import an interface that its manifest does not list, because the JavaScript and Python toolchains
 //!   add all imports of a world, used or not. The host loads such a component, and every call to that interface returns

@@ -132,10 +132,10 @@ impl Language {
 
     const fn gitignore(self) -> &'static str {
         match self {
-            Self::Rust => "/target\n/plugin.wasm\n",
-            Self::Js => "/build\n/node_modules\n/types\n/plugin.wasm\n",
-            Self::Python => "/.venv\n/types\n__pycache__\n/plugin.wasm\n",
-            Self::Go => "/plugin.wasm\n",
+            Self::Rust => "/target\n/plugin.wasm\n*.key\n*.avs/\n",
+            Self::Js => "/build\n/node_modules\n/types\n/plugin.wasm\n*.key\n*.avs/\n",
+            Self::Python => "/.venv\n/types\n__pycache__\n/plugin.wasm\n*.key\n*.avs/\n",
+            Self::Go => "/plugin.wasm\n*.key\n*.avs/\n",
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::{B256, TaskIndex, frame};
-use redb::WriteTransaction;
+use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
