@@ -145,15 +145,22 @@ async fn request_during(cluster: &Arc<Cluster>, health: Health) {
 /// Operators use nonces that are one too high, because their endpoints have missed a reorg.
 async fn nonce_left_open(cluster: Arc<Cluster>) {
     request_during(&cluster, Health::Ahead).await;
-    let mut gaps = 0;
-    for operator in &cluster.operators {
-        gaps += u32::from(operator.endpoint.has_gap(operator.keys.wallet.address()).await.unwrap_or_default());
-    }
-    if gaps == 0 {
+    let gaps = async || {
+        let mut gaps = 0;
+        for operator in &cluster.operators {
+            gaps += u32::from(operator.endpoint.has_gap(operator.keys.wallet.address()).await.unwrap_or_default());
+        }
+        gaps
+    };
+    if gaps().await == 0 {
         untested("a transaction waits for an earlier nonce");
     }
     set_endpoints(&cluster, Health::Healthy);
     recover(&cluster).await;
+    // The task ends either way, because another member takes over from a blocked account.
+    if gaps().await > 0 {
+        fail("an operator fills its nonce gap", format_args!("a transaction still waits for an earlier nonce"));
+    }
 }
 
 /// The endpoints know the newest blocks, but not yet the events in them.
