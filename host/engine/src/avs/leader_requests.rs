@@ -211,7 +211,7 @@ impl AvsHandle {
             return self.joins.admit_statement(proven).await;
         }
         let joined = self.ask_leader::<messages::JoinStatement>(leader, &proven).await?;
-        self.joins.admitted.put(proven.attempt, joined.node);
+        self.joins.admitted.put((proven.attempt, joined.node), ());
         Ok(joined)
     }
 

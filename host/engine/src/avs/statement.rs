@@ -39,7 +39,7 @@ impl ProvenJoin {
 }
 
 /// The join attempts that succeeded through this node: each attempt's id, and the node id that it received.
-pub(super) type Admitted = Cache<B256, NodeId, MAX_REPEATABLE>;
+pub(super) type Admitted = Cache<(B256, NodeId), (), MAX_REPEATABLE>;
 
 /// Checks that the block in a join authorization is canonical, and at most seven days old.
 #[eigenshift_env::boxed]
@@ -75,7 +75,7 @@ impl Joins {
             state.members.iter().find(|(_, member)| member.join == proven.statement).map(|(node, _)| *node)
         };
         let node = self.ctx.ledger.read(member)?;
-        let is_same_attempt = self.admitted.get(&proven.attempt) == Some(node);
+        let is_same_attempt = self.admitted.contains(&(proven.attempt, node));
         is_same_attempt.then(|| self.joined(node))
     }
 
@@ -113,7 +113,7 @@ impl Joins {
             joins
                 .commit_member(proven.statement, approvals)
                 .await
-                .inspect(|joined| joins.admitted.put(proven.attempt, joined.node))
+                .inspect(|joined| joins.admitted.put((proven.attempt, joined.node), ()))
         });
         admitting.await.ok().flatten().unwrap_or_else(|| Err(JoinError::not_now("the leader is stopping")))
     }

@@ -65,6 +65,7 @@ pub struct Timeouts {
     pub idle_turn: Duration,
     /// Members stop following a leader whose leadership transfer is overdue by this long. The delays before members accuse (request a
     /// replacement for) or suspend a leader that stalls tasks are multiples of this value.
+    /// Retries of questions, and the accusation of a leader that neglects them, have fixed delays.
     pub overdue: Duration,
 }
 
