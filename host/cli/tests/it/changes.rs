@@ -1,4 +1,4 @@
-//! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and process tasks throughout.
+//! The page *Upgrade and change a cluster*, with four processes that begin as an earlier release and process tasks throughout.
 
 mod ecdsa;
 mod go;
