@@ -201,6 +201,23 @@ pub enum Command {
         /// Signatures over [`Claim::Replaceable`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
+    /// Replaces a question's task. Needs approvals of [`Claim::Attempt`].
+    Attempt {
+        attempt: Box<Attempt>,
+        approvals: Vec<(NodeId, NodeSignature)>,
+    },
+}
+
+/// A question's next attempt, under today's bundle, operator table and settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The `created_at` of [`State::former_attempt`]. With `activations`, it keeps approvals from being replayed.
+    pub previous: u64,
+    pub activations: u64,
+    pub create: CreateTask,
+    pub batch_size: u32,
+    /// Requires the former task's index, request, quorums, operator set and table.
+    pub keeps_certificates: bool,
 }
 
 impl Command {
@@ -280,7 +297,6 @@ impl Command {
             | Self::StateDigest { .. } => 2,
             Self::EndTask(_)
             | Self::RetryTask { .. }
-            | Self::UpdateQueue { .. }
             | Self::Abandon(_)
             | Self::SettingsWithDeadline { .. }
             | Self::BundleWaiting { .. }
@@ -299,6 +315,8 @@ impl Command {
                 ..
             }
             | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
+            Self::UpdateQueue { update, .. } => update.since(),
+            Self::Attempt { .. } => 5,
         }
     }
 }
@@ -664,6 +682,8 @@ pub enum Claim<'a> {
     Answered(TaskId),
     /// The voter's own chain endpoint and plugin do not derive the task from a canonical event, so another task may take its index.
     Replaceable(TaskId),
+    /// The voter derives this task itself, and sees why the former attempt cannot simply be repeated.
+    Attempt(&'a Attempt),
 }
 
 impl Claim<'_> {

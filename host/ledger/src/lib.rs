@@ -8,6 +8,7 @@
 //! - [`command`]: all commands, and the signed form in which they are stored in the Raft log.
 //! - [`state`]: the state and its parts; [`rotation`]: which operator leads or aggregates next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
+//! - [`durable`]: what lets a question outlive its attempts.
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - `entry`: log entries and the reasons to halt; `cache`: verified operator sets and certificates. [`machine`] exports both.
@@ -45,6 +46,7 @@
 pub mod apply;
 mod cache;
 pub mod command;
+pub mod durable;
 mod entry;
 pub mod machine;
 pub mod queue;

@@ -11,8 +11,9 @@ use alloy_primitives::{B256, keccak256};
 use eigenshift_types::{BlockRef, EventLog, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
 
+use crate::durable::{Durable, FormerAttempt, is_default};
 use crate::settings::{Expiry, Settings};
-use crate::state::{State, Task, TriggerId};
+use crate::state::{State, Task, TaskId, TriggerId};
 
 /// The default for [`Queue::deadline_ms`]: one day. It applies to a new cluster that sets neither `deadline` nor `expiry`.
 pub const DEFAULT_DEADLINE_MS: u64 = 86_400_000;
@@ -112,6 +113,9 @@ pub struct Waiting {
     pub reason: String,
     /// Voters whose operators voted to abandon the question.
     pub abandoned_by: BTreeSet<NodeId>,
+    /// The last attempt of a reopened question whose task was evicted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<FormerAttempt>,
 }
 
 /// Why a question ends without a result from this cluster. `apply` stores the `Display` text in the state, so it must not change.
@@ -193,6 +197,8 @@ pub struct Queue {
     /// The most recently closed questions. `closings` counts all of them.
     pub closed: VecDeque<Closed>,
     pub closings: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub durable: Durable,
 }
 
 impl Queue {
@@ -206,11 +212,24 @@ impl Queue {
         self.cursor.is_some_and(|cursor| id.position < cursor)
     }
 
+    /// Whether an event that does not wait has had its task, or needs none under the active bundle.
+    fn is_handled(&self, id: &QuestionId) -> bool {
+        let Durable { sweep, history, declined, .. } = &self.durable;
+        let marks = if self.has_passed(id) { history } else { &self.marks };
+        sweep.or(self.cursor).is_some_and(|checked| id.position < checked)
+            || marks.contains(&id.mark())
+            || declined.get(id).is_some_and(|declined| declined.why == Closing::Rejected)
+    }
+
     /// The waiting question that a task's next attempt would answer. `None` if the task has no failed attempt, or the task will not be
     /// retried.
     #[must_use]
     pub fn waiting_for(&self, task: &Task) -> Option<&Waiting> {
-        self.waiting.get(&QuestionId::of_task(task)?).filter(|waiting| waiting.task == Some(task.spec.index))
+        let waiting = match QuestionId::of_task(task) {
+            Some(id) => self.waiting.get(&id),
+            None => self.durable.retries.get(&task.trigger),
+        };
+        waiting.filter(|waiting| waiting.task == Some(task.spec.index))
     }
 }
 
@@ -228,6 +247,37 @@ pub enum QueueChange {
     },
     /// Moves the cursor.
     Advance(Position),
+    /// Moves the sweep that began when [`State::activations`] got this value.
+    Sweep {
+        activations: u64,
+        to: Position,
+    },
+    /// Moves the floor over blocks whose deadline has passed.
+    Floor(Position),
+    /// Like `Close`, for a verdict of the bundle that was active at this value of [`State::activations`].
+    Decline {
+        activations: u64,
+        id: QuestionId,
+        why: Closing,
+        time: u64,
+        reason: String,
+    },
+    /// Gives up the slot or request whose last attempt was this task.
+    CloseRetry {
+        task: TaskId,
+        why: Closing,
+    },
+}
+
+impl QueueChange {
+    /// The first ledger version that has this change.
+    #[must_use]
+    pub const fn since(&self) -> u32 {
+        match self {
+            Self::Defer { .. } | Self::Close { .. } | Self::Advance(_) => 4,
+            Self::Sweep { .. } | Self::Floor(_) | Self::Decline { .. } | Self::CloseRetry { .. } => 5,
+        }
+    }
 }
 
 /// Changes that each voter verifies against its own chain endpoint. A change that no longer applies is skipped.
@@ -236,6 +286,21 @@ pub struct QueueUpdate {
     /// [`Queue::releases`] as the voters saw it. If it has changed since, the cursor does not advance.
     pub releases: u64,
     pub changes: Vec<QueueChange>,
+}
+
+impl QueueUpdate {
+    /// The first ledger version that has all of these changes.
+    pub(crate) const fn since(&self) -> u32 {
+        let mut since = 4;
+        let mut rest = self.changes.as_slice();
+        while let [change, others @ ..] = rest {
+            if change.since() > since {
+                since = change.since();
+            }
+            rest = others;
+        }
+        since
+    }
 }
 
 /// How far the cluster has processed an event.
@@ -286,7 +351,7 @@ impl State {
         let is_taken = match self.queue.waiting.get(id) {
             Some(waiting) if waiting.task.is_none() && !self.plans.contains_key(&trigger) => return Intake::Deferred,
             Some(_) => true,
-            None => self.queue.has_passed(id) || self.queue.marks.contains(&id.mark()) || self.is_used(&trigger),
+            None => self.queue.is_handled(id) || self.is_used(&trigger),
         };
         if is_taken { Intake::Taken } else { Intake::New }
     }

@@ -70,6 +70,22 @@ rules! {
         /// A wrong clock, a failing signer and similar causes are health issues of their own.
         has_detailed_health_issues,
     }
+    since 5 {
+        /// A full queue pauses intake and evicts nothing, and a question's next attempt may bind another bundle or table.
+        has_durable_questions,
+        /// An activation reopens the declined questions, and starts a sweep of the events behind the cursor.
+        sweeps_on_activation,
+        /// Timer slots and the requests of applications get further attempts, like events.
+        retries_slots_and_requests,
+        /// A new member signs every task whose first attempt began after its own account's last departure.
+        tracks_departures,
+        /// The cluster's task indexes may have [`CLUSTER_INDEX_FLAG`](crate::state::CLUSTER_INDEX_FLAG).
+        splits_task_indexes,
+        /// The signing guard locks an answer across bundles, tables and keys.
+        locks_answers,
+        /// Failures of every callback count toward a rollback, but only during the trial, and they expire.
+        bounds_automatic_rollback,
+    }
 }
 
 impl Rules {

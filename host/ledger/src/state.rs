@@ -10,6 +10,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{ComplaintKind, HealthIssue, Intent, PlanTask, Publication};
+use crate::durable::{Departures, is_default};
 use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::rules::{Rules, majority};
@@ -83,6 +84,7 @@ pub struct Member {
     pub join: SignedJoin,
     /// The node signs only tasks created after this log index, because a previous node of its operator may have signed earlier ones. This
     /// is normally the log index of the join. In a successor cluster, it is the value that [`State::last_departure`] had at the join.
+    /// From version 5, it is the last [departure](Departures) of the operator's account.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
@@ -281,7 +283,7 @@ pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
 ///   invalid or its question is retried.
 /// - `ended` holds the indices of the closed tasks: at most `retention`, and one more for each waiting question.
 /// - `unsettled` holds the indices of the unsettled tasks.
-/// - `sets` holds the operator set of every retained task.
+/// - `sets` holds the operator set of every retained task. From version 5, a waiting task may lose its set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// Index of the last applied entry.
@@ -363,7 +365,13 @@ pub struct State {
     /// `triggers` before it is over. Empty before version 4.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub newest_slots: VecDeque<TriggerId>,
+    /// Empty before version 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub departures: Departures,
 }
+
+/// Marks the indexes that the cluster assigns while a contract assigns the others.
+pub const CLUSTER_INDEX_FLAG: TaskIndex = 1 << 31;
 
 /// How far an index may be above `next_index` if the cluster assigns the index.
 pub const MAX_INDEX_STEP: TaskIndex = 1024;
@@ -513,7 +521,17 @@ impl State {
     pub fn free_index(&self, wanted: TaskIndex) -> TaskIndex {
         let near = self.next_index..self.next_index.saturating_add(MAX_INDEX_STEP / 2);
         let from = if near.contains(&wanted) { wanted } else { self.next_index };
-        (from..TaskIndex::MAX).find(|index| !self.tasks.contains_key(index)).unwrap_or(TaskIndex::MAX)
+        let is_free = |index: &TaskIndex| {
+            !self.tasks.contains_key(index) && !self.tasks.contains_key(&(index | CLUSTER_INDEX_FLAG))
+        };
+        (from..TaskIndex::MAX).find(is_free).unwrap_or(TaskIndex::MAX)
+    }
+
+    /// An index without [`CLUSTER_INDEX_FLAG`], for comparison with `next_index` and `index_floor`.
+    #[must_use]
+    pub fn unflagged(&self, index: TaskIndex) -> TaskIndex {
+        let is_split = self.rules().splits_task_indexes() && self.next_index < CLUSTER_INDEX_FLAG;
+        if is_split { index & !CLUSTER_INDEX_FLAG } else { index }
     }
 
     /// Returns the task that a new task with this index and trigger would replace, if the voters must approve that.
@@ -535,12 +553,15 @@ impl State {
     /// [`State::is_used_at`].
     #[must_use]
     pub fn is_used(&self, trigger: &TriggerId) -> bool {
-        self.plans.contains_key(trigger) || self.triggers.contains(trigger) || self.newest_slots.contains(trigger)
+        self.plans.contains_key(trigger)
+            || self.triggers.contains(trigger)
+            || self.newest_slots.contains(trigger)
+            || self.queue.durable.retries.contains_key(trigger)
     }
 
     /// All triggers for which [`State::is_used`] is true. A trigger may occur twice.
     pub fn used_triggers(&self) -> impl Iterator<Item = &TriggerId> {
-        self.triggers.iter().chain(self.plans.keys()).chain(&self.newest_slots)
+        self.triggers.iter().chain(self.plans.keys()).chain(&self.newest_slots).chain(self.queue.durable.retries.keys())
     }
 }
 

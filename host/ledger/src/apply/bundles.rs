@@ -184,6 +184,7 @@ pub(super) fn activate(
     state.proposals.clear();
     state.no_answers.clear();
     state.trial = BundleTrial::default();
+    super::sweep::start(state);
     forget_unused(state);
     Ok(ACCEPTED)
 }

@@ -5,6 +5,7 @@ use eigenshift_types::{NodeId, NodeSignature, OperatorId, SignedJoin};
 
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
 use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
+use crate::durable::Departures;
 use crate::entry::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
@@ -156,7 +157,12 @@ pub(super) fn add(
     }
     let node = NodeId(context.index);
     push_bounded(&mut state.challenges, challenge, MAX_CHALLENGES);
-    let member = Member::new(join, state.last_departure.unwrap_or(context.index), Window::default());
+    let signs_after = if state.rules().tracks_departures() {
+        state.departures.of(join.join.operator)
+    } else {
+        state.last_departure.unwrap_or(context.index)
+    };
+    let member = Member::new(join, signs_after, Window::default());
     state.members.insert(node, member);
     Ok(Reply::Accepted(Accepted::Member(node)))
 }
@@ -201,7 +207,11 @@ pub(super) fn remove(
 }
 
 fn drop_member(state: &mut State, context: Context, node: NodeId) {
-    state.members.remove(&node);
+    if let Some(member) = state.members.remove(&node)
+        && state.rules().tracks_departures()
+    {
+        state.departures.record(member.operator(), context.index);
+    }
     state.last_departure = state.last_departure.map(|_| context.index);
     for member in state.members.values_mut() {
         member.obstacles.remove(&node);
@@ -289,6 +299,9 @@ pub(super) fn replace_settings(
     check_versions(context, &settings)?;
     if let Some(why) = settings.problem() {
         return Ok(Err(Refusal::InvalidSettings { why }));
+    }
+    if settings.rules().tracks_departures() && !state.rules().tracks_departures() {
+        state.departures = Departures::unknown_before(state.last_departure.unwrap_or(context.index));
     }
     state.settings = Some(settings);
     state.settings_revision = revision;

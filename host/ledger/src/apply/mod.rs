@@ -6,12 +6,15 @@
 //! A refused command changes only the author's used command ids, with one exception: a certificate that contradicts an earlier one
 //! is recorded as a fault.
 
+mod attempts;
 pub mod bundles;
 mod complaints;
 mod intents;
 mod legacy;
 mod members;
 mod questions;
+mod retries;
+mod sweep;
 pub(crate) mod tasks;
 
 use alloy_primitives::B256;
@@ -45,6 +48,7 @@ const fn starts_new_work(command: &Command) -> bool {
         Command::CreateTask(_)
             | Command::CreateBatchedTask { .. }
             | Command::ReplaceTask { .. }
+            | Command::Attempt { .. }
             | Command::PlanTask(_)
             | Command::OperatorSet(_)
             | Command::ProposeBundle(_)
@@ -193,6 +197,7 @@ fn apply(
         Command::Close { task, outcome, at } => tasks::close(state, context, task, outcome, at, &[]),
         Command::EndTask(end) => tasks::end_task(state, context, *end),
         Command::RetryTask { task, created_at } => tasks::retry(state, context, (task, created_at)),
+        Command::Attempt { attempt, approvals } => attempts::replace(state, context, *attempt, &approvals),
         Command::UpdateQueue { update, approvals } => questions::update(state, context, update, &approvals),
         Command::Abandon(id) => questions::abandon(state, context, id),
         Command::BundleReady { digest } => bundles::report(state, context, digest, Report::Ready),

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use eigenshift_types::{NodeId, NodeSignature, Outcome, TaskIndex};
 
 use super::members::check_approvals;
-use super::{ACCEPTED, Context};
+use super::{ACCEPTED, Context, retries, sweep};
 use crate::command::Claim;
+use crate::durable::{Declined, FormerAttempt};
 use crate::queue::{
     Closed, Closing, Intake, MAX_CHANGES, QuestionId, Queue, QueueChange, QueueUpdate, Waiting, short_reason,
 };
@@ -15,7 +16,7 @@ use crate::reply::{Refusal, Reply};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, push_bounded};
 
-/// The tasks of waiting questions stay in the state. These two limits bound what they occupy: half of the maximum number of operator sets,
+/// The tasks of waiting questions stay in the state. On version 4, these two limits bound what they occupy: half of the maximum number of operator sets,
 /// and a quarter of the maximum snapshot size.
 const MAX_WAITING_SETS: usize = 32;
 const MAX_WAITING_BYTES: usize = 16 << 20;
@@ -29,15 +30,28 @@ fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
 /// refused, because a leader could otherwise stall the cursor with marks for forged events.
 pub(super) fn check_capacity(state: &State, settings: &Settings, id: &QuestionId) -> Result<(), Refusal> {
     let Queue { marks, waiting, .. } = &state.queue;
+    if !waiting.contains_key(id) {
+        if state.queue.has_passed(id) {
+            return Err(Refusal::InvalidQuestion {
+                why: "its event is behind the cursor, and the voters have not opened it",
+            });
+        }
+        if state.is_intake_paused() {
+            return Err(Refusal::TooManyTasks { open: u32::try_from(waiting.len()).unwrap_or(u32::MAX) });
+        }
+    }
     if marks.len() >= settings.max_marks() && !waiting.contains_key(id) && marks.last() < Some(&id.mark()) {
         return Err(Refusal::TooManyTasks { open: u32::try_from(marks.len()).unwrap_or(u32::MAX) });
     }
     Ok(())
 }
 
-fn mark(state: &mut State, id: &QuestionId) {
+pub(super) fn mark(state: &mut State, id: &QuestionId) {
     let max = state.settings.as_ref().map_or(0, Settings::max_marks);
     let queue = &mut state.queue;
+    if queue.has_passed(id) && queue.durable.floor.is_some_and(|floor| floor <= id.position) {
+        queue.durable.history.insert(id.mark());
+    }
     if !queue.has_passed(id) && queue.marks.insert(id.mark()) && queue.marks.len() > max {
         queue.marks.pop_last();
     }
@@ -46,8 +60,12 @@ fn mark(state: &mut State, id: &QuestionId) {
 /// Marks an event as handled. `task` is the event's task, or `None` if the event led to a transaction or was closed instead.
 pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) {
     mark(state, id);
+    state.queue.durable.declined.remove(id);
     match state.queue.waiting.get_mut(id) {
-        Some(waiting) if task.is_some() => waiting.task = task,
+        Some(waiting) if task.is_some() => {
+            waiting.task = task;
+            waiting.former = None;
+        }
         _ => drop(state.queue.waiting.remove(id)),
     }
 }
@@ -56,6 +74,7 @@ pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) 
 pub(super) fn release(state: &mut State, id: &QuestionId) {
     state.queue.waiting.remove(id);
     state.queue.marks.remove(&id.mark());
+    state.queue.durable.history.remove(&id.mark());
     state.queue.releases = state.queue.releases.saturating_add(1);
 }
 
@@ -69,7 +88,9 @@ pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
         return;
     }
     // The event may be forged, so it must not evict a genuine question from the waiting list.
-    if state.queue.waiting.len() < state.settings.as_ref().map_or(0, Settings::max_waiting) {
+    if state.rules().has_durable_questions()
+        || state.queue.waiting.len() < state.settings.as_ref().map_or(0, Settings::max_waiting)
+    {
         add_waiting(state, id, time, None, reason);
     } else {
         record_closing(state, id, None, Closing::Overflow);
@@ -78,15 +99,20 @@ pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
 
 /// Updates the queue after an attempt (one run of a question's task) has ended.
 pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
-    let (Some(id), Some(task)) = (question_of(state, index), state.tasks.get(&index)) else { return };
+    let Some(task) = state.tasks.get(&index) else { return };
     let reason = match &task.phase {
-        Phase::Closed(Outcome::Failed { reason }) => reason.clone(),
+        Phase::Closed(Outcome::Failed { reason }) => Some(reason.clone()),
         Phase::Closed(Outcome::Expired) if task.certificates.len() < task.spec.keys_expected as usize => {
-            "too little stake signed one result before the attempt expired".to_owned()
+            Some("too little stake signed one result before the attempt expired".to_owned())
         }
-        Phase::Closed(Outcome::Expired) => "its result is certified, but no transaction could be sent".to_owned(),
-        _ => return drop(state.queue.waiting.remove(&id)),
+        Phase::Closed(Outcome::Expired) => Some("its result is certified, but no transaction could be sent".to_owned()),
+        _ => None,
     };
+    let Some(id) = question_of(state, index) else {
+        let is_answered = matches!(&task.phase, Phase::Closed(outcome) if outcome.is_answered_elsewhere());
+        return retries::attempt_ended(state, index, reason.as_deref().filter(|_| !is_answered));
+    };
+    let Some(reason) = reason else { return drop(state.queue.waiting.remove(&id)) };
     if is_abandoned(state, &id) {
         return close(state, id, Some(index), Closing::Abandoned);
     }
@@ -94,11 +120,17 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
 }
 
 fn add_waiting(state: &mut State, id: QuestionId, time: u64, task: Option<TaskIndex>, reason: &str) {
-    let waiting = state.queue.waiting.entry(id).or_insert_with(|| Waiting { time, ..Waiting::default() });
+    let former = state.queue.durable.declined.remove(&id).and_then(|declined| declined.former);
+    let new = Waiting { time, ..sweep::resume(state, former) };
+    let task = task.or(new.task);
+    if new.task.is_some() {
+        mark(state, &id);
+    }
+    let waiting = state.queue.waiting.entry(id).or_insert(new);
     waiting.task = task;
     waiting.attempts = waiting.attempts.saturating_add(1);
     waiting.reason = short_reason(reason);
-    while is_full(state) {
+    while !state.rules().has_durable_questions() && is_full(state) {
         let is_idle =
             |(_, waiting): &(&QuestionId, &Waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task));
         let Some((&oldest, waiting)) = state.queue.waiting.iter().find(is_idle) else { return };
@@ -162,17 +194,42 @@ pub(super) fn update(
         return Err(Refusal::TooLarge { what: "the number of changes" });
     }
     check_approvals(state, Claim::Queue(&update), approvals)?;
+    let is_paused = state.is_intake_paused();
     for change in update.changes {
         match change {
+            QueueChange::Defer { id, .. } if is_paused && state.intake(&id) == Intake::New => {}
             QueueChange::Defer { id, time, reason } if state.intake(&id) != Intake::Taken => {
                 add_waiting(state, id, time, None, &reason);
             }
             QueueChange::Close { id, why } => close_open(state, id, why),
             QueueChange::Advance(to) if update.releases == state.queue.releases && Some(to) > state.queue.cursor => {
-                state.queue.cursor = Some(to);
-                state.queue.marks = state.queue.marks.split_off(&(to.block, to.log_index, 0));
+                let from = state.queue.cursor.replace(to);
+                let later = state.queue.marks.split_off(&(to.block, to.log_index, 0));
+                let passed = std::mem::replace(&mut state.queue.marks, later);
+                sweep::remember(state, from, passed);
             }
-            QueueChange::Defer { .. } | QueueChange::Advance(_) => {}
+            QueueChange::Sweep { activations, to } if activations == state.activations => sweep::advance(state, to),
+            QueueChange::Floor(to) => sweep::expire(state, to),
+            QueueChange::Decline {
+                activations,
+                id,
+                why: why @ (Closing::Rejected | Closing::Answered),
+                time,
+                reason,
+            } if activations == state.activations => {
+                let former = state.task_of(&id).map(FormerAttempt::of).or_else(|| state.queue.waiting.get(&id)?.former);
+                let former = former.or_else(|| state.queue.durable.declined.get(&id)?.former);
+                let closings = state.queue.closings;
+                close_open(state, id, why);
+                if state.queue.closings != closings {
+                    sweep::decline(state, id, Declined { why, time, reason: short_reason(&reason), former });
+                }
+            }
+            QueueChange::CloseRetry { task, why } => retries::close(state, task, why),
+            QueueChange::Defer { .. }
+            | QueueChange::Advance(_)
+            | QueueChange::Sweep { .. }
+            | QueueChange::Decline { .. } => {}
         }
     }
     super::tasks::forget_old_tasks(state);

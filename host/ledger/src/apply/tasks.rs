@@ -1,5 +1,7 @@
 //! Rules for operator sets and for the task lifecycle.
 
+use std::collections::BTreeSet;
+
 use alloy_primitives::B256;
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
@@ -7,10 +9,10 @@ use eigenshift_types::{
 };
 
 use super::members::check_approvals;
-use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions};
+use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions, retries};
 use crate::cache::Cache;
 use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, PlanTask};
-use crate::queue::QuestionId;
+use crate::queue::{Closing, QuestionId};
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
@@ -20,6 +22,7 @@ use crate::state::{
 };
 
 const MAX_PLANS: usize = 64;
+const MAX_LINKED_REQUESTS: usize = 4096;
 const MAX_FAULTS: usize = 256;
 const MAX_TRIGGER_NAME_BYTES: usize = 128;
 
@@ -39,7 +42,7 @@ pub(super) fn operator_set(
     let (settings, _) = agreed(state)?;
     cache.check(&set, settings.scheme()).map_err(|error| Refusal::InvalidOperatorSet { why: error.to_string() })?;
     // Every stake change on chain yields a new set, and every retained task pins its set. Evict the oldest ended tasks to free a slot.
-    while state.sets.len() >= MAX_SETS && forget_oldest_task(state) {}
+    while state.sets.len() >= MAX_SETS && (drop_waiting_set(state) || forget_oldest_task(state)) {}
     if state.sets.len() >= MAX_SETS {
         return Err(Refusal::TooManyTasks { open: u32::try_from(state.tasks.len()).unwrap_or(u32::MAX) });
     }
@@ -49,7 +52,18 @@ pub(super) fn operator_set(
     Ok(ACCEPTED)
 }
 
-fn drop_unused_set(state: &mut State, digest: Option<B256>) {
+/// Drops a set that only waiting tasks use. Their next attempt brings it back.
+fn drop_waiting_set(state: &mut State) -> bool {
+    if !state.rules().has_durable_questions() {
+        return false;
+    }
+    let others = state.tasks.values().filter(|task| task.is_unsettled() || state.queue.waiting_for(task).is_none());
+    let needed: BTreeSet<B256> = others.map(|task| task.spec.set_digest).chain(state.latest_set).collect();
+    let unused = state.sets.keys().copied().find(|digest| !needed.contains(digest));
+    unused.and_then(|digest| state.sets.remove(&digest)).is_some()
+}
+
+pub(super) fn drop_unused_set(state: &mut State, digest: Option<B256>) {
     let Some(digest) = digest.filter(|digest| state.latest_set != Some(*digest)) else { return };
     if !state.tasks.values().any(|task| task.spec.set_digest == digest) {
         state.sets.remove(&digest);
@@ -74,6 +88,11 @@ fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), R
         }
         questions::check_capacity(state, settings, &id)?;
     }
+    if trigger.application_key().is_some() && state.is_request_quota_full() {
+        return Err(Refusal::TooManyTasks {
+            open: u32::try_from(state.queue.durable.retries.len()).unwrap_or(u32::MAX),
+        });
+    }
     match trigger {
         TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_TRIGGER_NAME_BYTES => {
             Err(Refusal::TooLarge { what: "the trigger's name" })
@@ -92,6 +111,7 @@ fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<T
         // An older slot does not replace a newer one. A new timer always gets an entry, so invented timers cannot lock it out.
         state.newest_slots.retain(|known| known.slot_of(name).is_none_or(|known| known > *start));
         push_bounded(&mut state.newest_slots, trigger.clone(), MAX_TIMERS);
+        retries::close_superseded(state);
     }
     let max = state.max_triggers();
     match question(state, &trigger, block) {
@@ -151,7 +171,13 @@ pub(super) fn close_plan(
         }
     } else {
         check_approvals(state, Claim::Mined(&trigger), approvals)?;
-        state.plans.remove(&trigger);
+        if let Some(plan) = state.plans.remove(&trigger)
+            && let Some(key) = trigger.application_key()
+            && state.rules().retries_slots_and_requests()
+        {
+            let max = state.max_triggers().min(MAX_LINKED_REQUESTS);
+            push_bounded(&mut state.queue.durable.request_transactions, (key.to_owned(), plan.txs), max);
+        }
         use_trigger(state, trigger, block, None);
     }
     Ok(ACCEPTED)
@@ -166,6 +192,7 @@ pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Re
     state.triggers.retain(stays);
     state.newest_slots.retain(stays);
     state.plans.retain(|trigger, _| stays(trigger));
+    retries::close_superseded(state);
     Ok(ACCEPTED)
 }
 
@@ -184,6 +211,30 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
     Ok(())
 }
 
+/// `kept_bundle` is a bundle that the task may have instead of the active one.
+pub(super) fn check_spec(
+    state: &State,
+    spec: &TaskSpec,
+    batch_size: u32,
+    kept_bundle: Option<B256>,
+) -> Result<(), Refusal> {
+    let (settings, _) = agreed(state)?;
+    if spec.request.len() > settings.max_request_bytes as usize {
+        return Err(Refusal::TooLarge { what: "the request" });
+    }
+    if spec.keys_expected == 0 || spec.keys_expected > settings.keys_per_task {
+        return Err(Refusal::InvalidTask { why: "keys-expected is 0 or above keys-per-task" });
+    }
+    if batch_size > MAX_BATCH_SIZE {
+        return Err(Refusal::InvalidTask { why: "its batch size is above 64" });
+    }
+    check_quorums(settings, &spec.quorums)?;
+    if spec.bundle_digest != state.bundle && Some(spec.bundle_digest) != kept_bundle {
+        return Err(Refusal::WrongBundle);
+    }
+    Ok(())
+}
+
 pub(super) fn create(
     state: &mut State,
     context: Context,
@@ -198,6 +249,9 @@ pub(super) fn create(
         return Err(Refusal::HandOverDue);
     }
     check_trigger(state, &trigger, spec.reference_block.number)?;
+    if state.former_attempt(&trigger, spec.reference_block.number).is_some() {
+        return Err(Refusal::InvalidQuestion { why: "it has had an attempt, so the next one needs approvals" });
+    }
     let is_elsewhere =
         matches!(trigger, TriggerId::Event { block_hash, .. } if block_hash != spec.reference_block.hash);
     if settings.rules().pins_task_terms() && is_elsewhere {
@@ -208,27 +262,15 @@ pub(super) fn create(
     let is_event = matches!(trigger, TriggerId::Event { .. });
     let is_source_event = trigger.source_event().is_some() && settings.rules().allows_source_chains();
     let needs_new_index = !is_event || (is_source_event && moved.is_none());
-    let is_forgotten = needs_new_index && index < state.index_floor;
+    let is_forgotten = needs_new_index && state.unflagged(index) < state.index_floor;
     if is_forgotten || (moved.is_none() && state.tasks.contains_key(&index)) {
         return Err(Refusal::IndexUsed { index });
     }
     // The contract assigns the indices of event tasks, and may have used many before the cluster was bootstrapped.
-    if needs_new_index && index > state.next_index.saturating_add(MAX_INDEX_STEP) {
+    if needs_new_index && state.unflagged(index) > state.next_index.saturating_add(MAX_INDEX_STEP) {
         return Err(Refusal::InvalidTask { why: "its index is more than 1,024 above the last one" });
     }
-    if spec.request.len() > settings.max_request_bytes as usize {
-        return Err(Refusal::TooLarge { what: "the request" });
-    }
-    if spec.keys_expected == 0 || spec.keys_expected > settings.keys_per_task {
-        return Err(Refusal::InvalidTask { why: "keys-expected is 0 or above keys-per-task" });
-    }
-    if batch_size > MAX_BATCH_SIZE {
-        return Err(Refusal::InvalidTask { why: "its batch size is above 64" });
-    }
-    check_quorums(settings, &spec.quorums)?;
-    if spec.bundle_digest != state.bundle {
-        return Err(Refusal::WrongBundle);
-    }
+    check_spec(state, &spec, batch_size, None)?;
     if let Some(contested) = contested_task(state, index, &trigger) {
         check_approvals(state, Claim::Replaceable(contested), approvals)?;
     }
@@ -243,7 +285,6 @@ pub(super) fn create(
         state.event_block = spec.reference_block.number;
     }
     use_trigger(state, trigger.clone(), spec.reference_block.number, Some(index));
-    state.next_index = index.saturating_add(1).clamp(state.next_index, state.next_index.saturating_add(MAX_INDEX_STEP));
     state.trial.tasks = state.trial.tasks.saturating_add(1);
     let task = Task {
         spec,
@@ -259,14 +300,36 @@ pub(super) fn create(
         disputed: false,
         batch_size,
     };
-    state.tasks.insert(index, task);
-    state.unsettled.insert(index);
+    insert(state, task);
     drop_unused_set(state, former_set);
     Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
 }
 
+pub(super) fn insert(state: &mut State, task: Task) {
+    let index = task.spec.index;
+    state.next_index = state
+        .unflagged(index)
+        .saturating_add(1)
+        .clamp(state.next_index, state.next_index.saturating_add(MAX_INDEX_STEP));
+    state.tasks.insert(index, task);
+    state.unsettled.insert(index);
+}
+
+pub(super) fn remove(state: &mut State, index: TaskIndex) -> Option<Task> {
+    let task = state.tasks.remove(&index)?;
+    state.unsettled.remove(&index);
+    state.ended.retain(|known| *known != index);
+    state.complaints.retain(|known| known.task != Some(index));
+    Some(task)
+}
+
 /// Checks the limit on open tasks and advances the aggregator rotation. Returns the aggregator.
-fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec, batch_size: u32) -> Result<NodeId, Refusal> {
+pub(super) fn begin_attempt(
+    state: &mut State,
+    context: Context,
+    spec: &TaskSpec,
+    batch_size: u32,
+) -> Result<NodeId, Refusal> {
     let (settings, _) = agreed(state)?;
     let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
     let open = state.live_tasks().filter(|task| task.spec.index != spec.index).count();
@@ -349,7 +412,7 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
 }
 
 /// Whether a task has ended without a result, and gets no further attempt.
-fn is_given_up(state: &State, task: &Task) -> bool {
+pub(super) fn is_given_up(state: &State, task: &Task) -> bool {
     matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
         && state.queue.waiting_for(task).is_none()
 }
@@ -362,10 +425,10 @@ pub(crate) fn contested_task(state: &State, index: TaskIndex, trigger: &TriggerI
 
 /// Removes a task that is being replaced, and all references to it.
 fn forget_task(state: &mut State, index: TaskIndex) {
-    let Some(forgotten) = state.tasks.remove(&index) else { return };
-    state.unsettled.remove(&index);
-    state.ended.retain(|known| *known != index);
-    state.complaints.retain(|known| known.task != Some(index));
+    if let Some(id) = state.tasks.get(&index).map(Task::id) {
+        retries::close(state, id, Closing::Rejected);
+    }
+    let Some(forgotten) = remove(state, index) else { return };
     // Another reorg may restore the original block.
     state.triggers.retain(|known| *known != forgotten.trigger);
     let is_unfinished = forgotten.is_unsettled() || state.queue.waiting_for(&forgotten).is_some();
@@ -571,7 +634,7 @@ pub(super) fn close(
     Ok(ACCEPTED)
 }
 
-fn end(state: &mut State, index: TaskIndex, outcome: Outcome) {
+pub(super) fn end(state: &mut State, index: TaskIndex, outcome: Outcome) {
     record_end(state, index, outcome);
     questions::attempt_ended(state, index);
     after_end(state, index);
@@ -635,6 +698,7 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     }
     state.triggers.retain(|known| *known != trigger);
     state.newest_slots.retain(|known| *known != trigger);
+    state.queue.durable.retries.retain(|_, waiting| waiting.task != Some(index));
     questions::rejected(state, index, reason);
     if was_live || is_waiting {
         forget_old_tasks(state);
@@ -675,7 +739,9 @@ fn record_end(state: &mut State, index: TaskIndex, outcome: Outcome) {
 
 pub(super) fn forget_old_tasks(state: &mut State) {
     let retention = state.settings.as_ref().map_or(0, |settings| settings.retention as usize);
-    while state.ended.len() > retention + state.queue.waiting.len() && forget_oldest_task(state) {}
+    while state.ended.len() > retention + state.queue.waiting.len() + state.queue.durable.retries.len()
+        && forget_oldest_task(state)
+    {}
 }
 
 /// Evicts the oldest quarter of the ended tasks. Returns false if none could be evicted.
@@ -694,7 +760,7 @@ fn forget_oldest_task(state: &mut State) -> bool {
     let Some(oldest) = first.and_then(|first| state.ended.remove(first)) else { return false };
     if let Some(forgotten) = state.tasks.remove(&oldest) {
         state.unsettled.remove(&oldest);
-        state.index_floor = state.index_floor.max(oldest.saturating_add(1)).min(state.next_index);
+        state.index_floor = state.index_floor.max(state.unflagged(oldest).saturating_add(1)).min(state.next_index);
         drop_unused_set(state, Some(forgotten.spec.set_digest));
     }
     true

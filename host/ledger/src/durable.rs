@@ -1,0 +1,179 @@
+//! What lets a question outlive its attempts, from ledger version 5.
+//!
+//! The positions obey `floor ≤ sweep ≤ cursor`. The cursor says that the bundle of that time has seen each earlier
+//! event. An activation starts a *sweep* at the *floor*, which shows the new bundle the events without an answer.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use alloy_primitives::{Address, B256};
+use eigenshift_types::TaskIndex;
+use serde::{Deserialize, Serialize};
+
+use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
+use crate::settings::Settings;
+use crate::state::{State, Task, TriggerId};
+
+/// The key of an application's request begins with this.
+pub const APPLICATION_PREFIX: &str = "application/";
+
+/// What the tasks of waiting events may occupy: a quarter of the maximum snapshot size.
+const MAX_EVENT_BYTES: usize = 16 << 20;
+/// The same for the waiting requests of applications.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
+/// Roughly the encoded size of a waiting question, and of a task or a certificate without its payload.
+const RECORD_BYTES: usize = 512;
+const MAX_DEPARTURES: usize = 1024;
+
+/// What the next attempt needs to know about a task, which may have been evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerAttempt {
+    pub index: TaskIndex,
+    pub created_at: u64,
+    pub first_created_at: u64,
+    pub assignment_epoch: u64,
+}
+
+impl FormerAttempt {
+    #[must_use]
+    pub const fn of(task: &Task) -> Self {
+        let Task { created_at, first_created_at, assignment_epoch, .. } = *task;
+        Self { index: task.spec.index, created_at, first_created_at, assignment_epoch }
+    }
+}
+
+/// A question that was closed on a bundle's word, which the next bundle may contradict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Declined {
+    /// A rejected question stays closed until the next activation. An answered one is only remembered for its index.
+    pub why: Closing,
+    /// Timestamp of the event's block, in seconds.
+    pub time: u64,
+    /// Why its last attempt failed.
+    pub reason: String,
+    pub former: Option<FormerAttempt>,
+}
+
+/// Empty before version 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Durable {
+    /// How far back a sweep reaches. `None` until the cursor advances in a cluster with a deadline.
+    pub floor: Option<Position>,
+    /// The running sweep has checked the events before this position.
+    pub sweep: Option<Position>,
+    /// The marks between floor and cursor, at most [`Settings::max_marks`]. Further ones push the floor forward.
+    pub history: BTreeSet<Mark>,
+    /// At most [`Settings::max_declined`].
+    pub declined: BTreeMap<QuestionId, Declined>,
+    /// The slots and requests whose attempts have failed so far. Each has a retained task.
+    pub retries: BTreeMap<TriggerId, Waiting>,
+    /// The most recent slots and requests that were given up. `retry_closings` counts all of them.
+    pub closed_retries: VecDeque<(TriggerId, TaskIndex, Closing)>,
+    pub retry_closings: u64,
+    /// For the latest requests of applications that created their task on chain: the transactions, one of them mined.
+    pub request_transactions: VecDeque<(String, Vec<B256>)>,
+}
+
+/// The log index at which each account's node last left the cluster, and may have taken its signing guard along.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departures {
+    known: BTreeMap<Address, u64>,
+    /// Applies to all other accounts: the upgrade to version 5, or the newest evicted departure.
+    unknown: u64,
+}
+
+impl Departures {
+    pub(crate) const fn unknown_before(index: u64) -> Self {
+        Self { known: BTreeMap::new(), unknown: index }
+    }
+
+    #[must_use]
+    pub fn of(&self, account: Address) -> u64 {
+        self.known.get(&account).copied().unwrap_or(self.unknown)
+    }
+
+    pub(crate) fn record(&mut self, account: Address, index: u64) {
+        self.known.insert(account, index);
+        if self.known.len() > MAX_DEPARTURES {
+            self.unknown = self.known.values().copied().min().unwrap_or(index);
+            self.known.retain(|_, at| *at > self.unknown);
+        }
+    }
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl TriggerId {
+    /// The idempotency key, if this is an application's request.
+    #[must_use]
+    pub fn application_key(&self) -> Option<&str> {
+        match self {
+            Self::Request { key } if key.starts_with(APPLICATION_PREFIX) => Some(key),
+            _ => None,
+        }
+    }
+}
+
+impl Settings {
+    /// With this many waiting events, the intake of further ones pauses.
+    #[must_use]
+    pub fn max_open_questions(&self) -> usize {
+        self.max_waiting() * 16
+    }
+
+    #[must_use]
+    pub fn max_declined(&self) -> usize {
+        self.max_waiting() * 8
+    }
+}
+
+impl State {
+    /// Whether new events must stay on chain for now. Running attempts may still add to the waiting list.
+    #[must_use]
+    pub fn is_intake_paused(&self) -> bool {
+        let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_open_questions);
+        self.rules().has_durable_questions() && self.exceeds(self.queue.waiting.values(), max, MAX_EVENT_BYTES)
+    }
+
+    /// Whether so many requests of applications wait that new ones are refused.
+    #[must_use]
+    pub fn is_request_quota_full(&self) -> bool {
+        let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_waiting);
+        let requests = self.queue.durable.retries.iter().filter(|(id, _)| id.application_key().is_some());
+        self.exceeds(requests.map(|(_, waiting)| waiting), max, MAX_REQUEST_BYTES)
+    }
+
+    fn exceeds<'a>(&self, all: impl Iterator<Item = &'a Waiting> + Clone, max: usize, max_bytes: usize) -> bool {
+        let bytes = |task: &Task| {
+            let certificates = task.certificates.values().map(|certificate| certificate.payload.len() + RECORD_BYTES);
+            RECORD_BYTES + task.spec.request.len() + certificates.sum::<usize>() + task.intents.len() * RECORD_BYTES / 2
+        };
+        all.clone().count() >= max
+            || all.filter_map(|waiting| self.tasks.get(&waiting.task?)).map(bytes).sum::<usize>() >= max_bytes
+    }
+
+    /// The attempt that a new task for this trigger would succeed. If there is one, the task needs
+    /// [`Command::Attempt`](crate::Command::Attempt). `block` is the number of an event's block.
+    #[must_use]
+    pub fn former_attempt(&self, trigger: &TriggerId, block: u64) -> Option<FormerAttempt> {
+        if !self.rules().has_durable_questions() {
+            return None;
+        }
+        let Some(id) = QuestionId::of_trigger(trigger, block) else {
+            let waiting = self.queue.durable.retries.get(trigger).and_then(|waiting| self.tasks.get(&waiting.task?));
+            return waiting.or_else(|| self.live_tasks().find(|task| task.trigger == *trigger)).map(FormerAttempt::of);
+        };
+        let evicted = || self.queue.waiting.get(&id)?.former;
+        self.task_of(&id)
+            .map(FormerAttempt::of)
+            .or_else(evicted)
+            .or_else(|| self.queue.durable.declined.get(&id)?.former)
+    }
+
+    /// The task of an attempt, unless it has been evicted or replaced.
+    #[must_use]
+    pub fn task_of_attempt(&self, attempt: FormerAttempt) -> Option<&Task> {
+        self.tasks.get(&attempt.index).filter(|task| task.created_at == attempt.created_at)
+    }
+}
