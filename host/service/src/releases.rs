@@ -5,7 +5,7 @@ use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_ledger::Rules;
 
 /// The prefix of each earlier release's version, and the newest ledger version that it supports.
-const EARLIER_RELEASES: [(&str, u32); 2] = [("0.1.", 2), ("0.2.", 3)];
+const EARLIER_RELEASES: [(&str, u32); 3] = [("0.1.", 2), ("0.2.", 3), ("0.3.", 4)];
 
 /// Lists the members whose release does not support a ledger version, if there are any.
 pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
@@ -24,7 +24,7 @@ pub fn members_on_release_0_1(status: &AvsStatus) -> Option<String> {
 
 /// Lists the members that run release 0.1 or 0.2, if there are any.
 pub fn members_before_release_0_3(status: &AvsStatus) -> Option<String> {
-    let is_earlier = |release: &str| EARLIER_RELEASES.iter().any(|(prefix, _)| release.starts_with(*prefix));
+    let is_earlier = |release: &str| release.starts_with("0.1.") || release.starts_with("0.2.");
     join_node_ids(status.members.iter().filter(|member| member.release.as_deref().is_some_and(is_earlier)))
 }
 

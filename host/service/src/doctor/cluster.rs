@@ -73,7 +73,7 @@ pub(super) fn bootstrap_note(avs: &AvsConfig) -> Finding {
 }
 
 /// If the cluster's ledger version (the version of its state machine's rules) is not the newest, returns a warning that lists the
-/// attacks an upgrade would prevent.
+/// losses an upgrade would prevent.
 pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Option<String> {
     let newest = *LEDGER_VERSIONS.end();
     if Rules::of(version).is_newest() {
@@ -81,11 +81,15 @@ pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Opti
     }
     let outdated_nodes = releases::members_without_ledger_version(members, newest);
     let outdated_nodes = outdated_nodes.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
+    let risks = if Rules::of(version).has_question_queue() {
+        "a fixed plugin does not answer the questions that the bug hit, and a long outage evicts waiting questions"
+    } else {
+        "one malicious member can fail or expire a task, use up an event or a contract's task number with an invalid \
+         task, or log a certificate with a false payload"
+    };
     Some(format!(
-        "the cluster has ledger version {version}, on which one malicious member can fail or expire a task, use up an \
-         event or a contract's task number with an invalid task, or log a certificate with a false payload. Version \
-         {newest} prevents that. All members need release 0.3 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, \
-         once for each version"
+        "the cluster has ledger version {version}, on which {risks}. Version {newest} prevents that. All members need \
+         release 0.4 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, once for each version"
     ))
 }
 
@@ -139,11 +143,11 @@ mod tests {
             });
             serde_json::from_str(&member.to_string()).unwrap()
         };
-        let members = [(1, "0.3.0"), (2, "0.20.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
+        let members = [(1, "0.4.0"), (2, "0.20.0"), (3, "0.3.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
         assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
-        for version in [2, 3] {
+        for (version, risk) in [(2, "expire a task"), (3, "expire a task"), (4, "evicts waiting questions")] {
             let warning = old_ledger_warning(version, &members).unwrap();
-            for part in ["fail or expire a task", "(upgrade node 4, 7)", "`eigenshift cluster upgrade`"] {
+            for part in [risk, "(upgrade node 3, 4, 7)", "`eigenshift cluster upgrade`"] {
                 assert!(warning.contains(part), "{part}: {warning}");
             }
         }

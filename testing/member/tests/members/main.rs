@@ -216,3 +216,9 @@ async fn a_member_of_0_1_refuses_a_snapshot_of_ledger_version_3() {
 async fn a_member_of_0_2_refuses_a_snapshot_of_ledger_version_4() {
     the_old_member_refuses_a_snapshot(4).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+async fn a_member_of_0_3_refuses_a_snapshot_of_ledger_version_5() {
+    the_old_member_refuses_a_snapshot(5).await;
+}
