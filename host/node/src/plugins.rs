@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use eigenshift_chain::Chain;
 use eigenshift_engine::Callbacks;
-use eigenshift_engine::logic::versions::{Asks, BundleStore, LoadFailure, PART_BYTES, ShadowLogic};
+use eigenshift_engine::logic::versions::{Asks, BundleStore, LoadFailure, PART_BYTES, ShadowLogic, SourceEvents};
 use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
@@ -532,6 +532,13 @@ impl BundleStore for BundleFiles {
             Err(LoadFailure::Waiting(why)) if self.approval != Approval::Unneeded => Some(why),
             _ => None,
         }
+    }
+
+    async fn source_events(&self, digest: B256, chain_id: u64) -> Option<SourceEvents> {
+        let manifest = parse_manifest(&self.read(digest).await.ok()?).ok()?;
+        let lag = manifest.source_chain(chain_id)?.lag;
+        let filters = manifest.chain_event_filters(chain_id);
+        Some(SourceEvents { lag, filters, subscriptions: manifest.subscriptions })
     }
 
     async fn changed_lag(&self, manifest: &str, active: B256) -> Option<u64> {

@@ -1,13 +1,18 @@
-//! The rules that source chains add to the replacement of a bundle.
+//! The rules that source chains and task indexes add to the replacement of a bundle.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eigenshift_ledger::Rules;
-use eigenshift_types::B256;
+use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
+use eigenshift_ledger::{Rules, State, Task, TriggerId};
+use eigenshift_types::{B256, TaskIndex};
 
+use super::Bundles;
+use crate::chain::feed::bounds;
 use crate::context::AvsContext;
-use crate::logic::Callbacks;
+use crate::logic::versions::SourceEvents;
+use crate::logic::{Callbacks, Numbering};
+use crate::rpc::requests::{RequestCode, RequestError};
 
 /// The `lag` of each source chain whose events create tasks, by chain id.
 type Lags = BTreeMap<u64, Duration>;
@@ -22,6 +27,19 @@ pub(super) enum Obstacle {
         "it changes the `lag` of chain {0}, whose events create tasks: keep `lag`, or first deploy a version without that chain's triggers"
     )]
     ChangedLag(u64),
+    #[error(
+        "an earlier version read chain {0} with another `lag`, so events could be answered twice: give each of its \
+         contracts a [[subscription]] with a `from-block` that the chain will not reach before the activation"
+    )]
+    FormerLag(u64),
+    #[error(
+        "events of other chains beside a contract's indexes need ledger version 5: run `eigenshift cluster upgrade`"
+    )]
+    SharedIndexes,
+    #[error(
+        "the cluster has assigned task index {0}: set `first-index` above it, and add that to the contract's indexes"
+    )]
+    UsedIndex(TaskIndex),
 }
 
 fn lags(logic: &dyn Callbacks) -> Lags {
@@ -42,7 +60,110 @@ fn compare(new: &Lags, active: &Lags, ledger_version: u32) -> Option<Obstacle> {
 pub(super) fn obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
     let (active, ledger_version) = ctx.ledger.read(|state| (state.bundle, state.version()));
     let lags_of = |digest: B256| ctx.versions.get(digest).map(|logic| lags(logic.as_ref()));
+    let former_lag = || ctx.versions.lag_conflicts.get(&(digest, active)).map(Obstacle::FormerLag);
     compare(&lags_of(digest)?, &lags_of(active).unwrap_or_default(), ledger_version)
+        .or_else(former_lag)
+        .or_else(|| index_obstacle(ctx, digest))
+}
+
+fn index_obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
+    let logic = ctx.versions.get(digest).filter(|logic| logic.numbering() == Some(Numbering::Contract))?;
+    if !ctx.rules().splits_task_indexes() && !lags(logic.as_ref()).is_empty() {
+        return Some(Obstacle::SharedIndexes);
+    }
+    let before = ctx.active_logic()?.numbering();
+    let first = logic.first_index();
+    // An automatic rollback cannot raise `first-index`.
+    let used = |state: &State| state.proposals.get(&digest).and_then(|_| last_cluster_index(state, before));
+    ctx.ledger.read(used).filter(|index| *index >= first).map(Obstacle::UsedIndex)
+}
+
+/// The highest index of a contract's range that the cluster is known to have assigned under `numbering`.
+fn last_cluster_index(state: &State, numbering: Option<Numbering>) -> Option<TaskIndex> {
+    let is_clusters = |task: &Task| {
+        let may_bring_index = matches!(task.trigger, TriggerId::Event { .. }) && task.trigger.source_event().is_none();
+        // A task without a certificate may be forged.
+        !task.certificates.is_empty() && (numbering.is_some() || !may_bring_index)
+    };
+    if numbering == Some(Numbering::Contract) {
+        return None;
+    }
+    state.tasks.range(..CLUSTER_INDEX_FLAG).rfind(|(_, task)| is_clusters(task)).map(|(index, _)| *index)
+}
+
+/// How a bundle reads one source chain's events.
+#[derive(Clone, Copy)]
+struct Reading {
+    lag: Duration,
+    first_block: u64,
+}
+
+/// Whether a bundle may read events that an earlier one has read with another lag.
+#[derive(Debug, PartialEq, Eq)]
+enum Overlap {
+    No,
+    Yes,
+    /// Only if its first block is at least this old.
+    IfOlderThan(Duration),
+}
+
+fn overlap(new: Reading, earlier: &[Reading]) -> Overlap {
+    let others = || earlier.iter().filter(|other| other.lag != new.lag);
+    let Some(shortest) = others().map(|other| other.lag).min() else { return Overlap::No };
+    // Every change of lag raises the first block, which therefore orders the changes.
+    let is_latest = |reading: &Reading| others().all(|other| other.first_block < reading.first_block);
+    if !is_latest(&new) {
+        Overlap::Yes
+    } else if earlier.iter().any(|known| is_latest(known) && known.first_block <= new.first_block) {
+        Overlap::No
+    } else {
+        Overlap::IfOlderThan(shortest)
+    }
+}
+
+/// None if the bundle has no triggers on the chain, or if this node does not have it.
+async fn reading(bundles: &Bundles, digest: B256, chain_id: u64) -> Option<Reading> {
+    let events = match bundles.ctx.versions.get(digest) {
+        Some(logic) => SourceEvents {
+            lag: lags(logic.as_ref()).remove(&chain_id)?,
+            filters: logic.source()?.chain_event_filters(chain_id),
+            subscriptions: logic.source()?.subscriptions(),
+        },
+        None => bundles.store.as_ref()?.source_events(digest, chain_id).await?,
+    };
+    let firsts = events.filters.iter().map(|filter| *bounds(filter, Some(chain_id), &events.subscriptions).start());
+    let first_block = firsts.min()?;
+    Some(Reading { lag: events.lag, first_block })
+}
+
+/// Refuses a bundle whose sweep would find answered events under new ids, because an earlier bundle had another `lag`.
+/// [`obstacle`] reports the refusal from then on.
+pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
+    let ctx = &bundles.ctx;
+    let Some(logic) = ctx.versions.get(digest).filter(|_| ctx.rules().sweeps_on_activation()) else { return Ok(()) };
+    let (active, mut digests) = ctx.ledger.read(|state| (state.bundle, state.former_bundles.clone()));
+    digests.push_back(active);
+    for chain in logic.source_chains() {
+        let Some(new) = reading(bundles, digest, chain.id()).await else { continue };
+        let mut earlier = Vec::new();
+        for former in &digests {
+            earlier.extend(reading(bundles, *former, chain.id()).await);
+        }
+        let overlaps = match overlap(new, &earlier) {
+            Overlap::No => false,
+            Overlap::Yes => true,
+            Overlap::IfOlderThan(lag) => {
+                let first = chain.chain().header_by_number(new.first_block).await.map_err(RequestError::not_now)?;
+                let now = ctx.chain.heads().borrow().timestamp;
+                first.is_some_and(|first| first.timestamp.saturating_add(lag.as_secs()) <= now)
+            }
+        };
+        if overlaps {
+            ctx.versions.lag_conflicts.put((digest, active), chain.id());
+            return Err(RequestCode::NotApproved.error(Obstacle::FormerLag(chain.id())));
+        }
+    }
+    Ok(())
 }
 
 /// Whether this node can read all source chains of a loaded bundle, for a task with this reference time. If not, the bundle's failures say
@@ -65,6 +186,19 @@ pub(super) async fn are_readable(ctx: &AvsContext, digest: B256, time: u64) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_lag_needs_unread_blocks_and_the_old_lag_cannot_return() {
+        let of = |lag, first_block| Reading { lag: Duration::from_secs(lag), first_block };
+        let old = of(60, 0);
+        let new = of(30, 500);
+        assert_eq!(overlap(old, &[old]), Overlap::No);
+        assert_eq!(overlap(of(30, 0), &[old]), Overlap::Yes);
+        assert_eq!(overlap(new, &[old]), Overlap::IfOlderThan(old.lag));
+        assert_eq!(overlap(new, &[old, new]), Overlap::No, "a further version with the new lag");
+        assert_eq!(overlap(of(30, 499), &[old, new]), Overlap::IfOlderThan(old.lag));
+        assert_eq!(overlap(old, &[new, old]), Overlap::Yes, "a rollback");
+    }
 
     #[test]
     fn source_events_need_ledger_version_4_and_the_lag_of_the_active_bundle() {

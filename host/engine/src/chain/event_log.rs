@@ -59,7 +59,7 @@ impl Pager {
             match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
                     self.span = next_span(self.span, events.iter().map(|event| event.id.position.block));
-                    events.retain(|event| event.id.position >= from);
+                    events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
                     return Ok(Page { events, last_block, last_pruned: None });
                 }
                 Err(Error::TooLarge { .. }) if last_block > from.block => self.span = half,
@@ -96,7 +96,8 @@ impl Pager {
 
     async fn read_blocks(&mut self, chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Vec<Event>, Error> {
         let Some(source) = &feed.source else {
-            return Ok(read_logs(chain, &feed.filters, from, to).await?.into_iter().map(Event::of_own_chain).collect());
+            let filters = feed.filters_in(from, to);
+            return Ok(read_logs(chain, &filters, from, to).await?.into_iter().map(Event::of_own_chain).collect());
         };
         let mut events = self.source_reader.read(chain, source, &feed.filters, from, to).await?;
         events.sort_by_key(|event| event.id);

@@ -30,7 +30,8 @@ use eigenshift_types::logic::{
     PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
     TransactionError, Trigger, TriggerPlan, Usage,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId};
+pub use eigenshift_types::logic::{Numbering, Subscription};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex};
 use futures::FutureExt;
 
 use signer::Signer;
@@ -115,6 +116,21 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
+    /// Who assigns task indexes. If none, nodes infer it from the logic's tasks.
+    fn numbering(&self) -> Option<Numbering> {
+        None
+    }
+
+    /// With [`Numbering::Contract`], the lowest index that the logic returns.
+    fn first_index(&self) -> TaskIndex {
+        0
+    }
+
+    /// Whether the cluster may roll this version back automatically. False marks the earlier versions as faulty.
+    fn allows_rollback(&self) -> bool {
+        true
+    }
+
     /// The other chains that the logic reads, or whose events create tasks.
     fn source_chains(&self) -> &[Arc<SourceChain>] {
         &[]
@@ -190,6 +206,11 @@ pub trait TaskSource: Send + Sync {
 
     /// Contract events that create tasks.
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError>;
+
+    /// The blocks in which events count, on all chains. An event that matches no subscription counts in every block.
+    fn subscriptions(&self) -> Vec<Subscription> {
+        Vec::new()
+    }
 
     /// Turns a trigger into a plan. Chain reads see the state after `block`.
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError>;

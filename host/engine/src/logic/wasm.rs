@@ -13,13 +13,16 @@ use eigenshift_types::logic::{
     PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
     TransactionError, Trigger, TriggerPlan, Usage,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, U256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, TaskIndex, U256};
 use tokio::sync::Semaphore;
 
 use super::reader::Reader;
 use super::signer::{DryRunSigner, Signer};
 use super::versions::ShadowLogic;
-use super::{Callbacks, Observer, OperatorDirectory, Rotation, Schedule, TaskSource, TaskSubmission, Timer, answer};
+use super::{
+    Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
+    Timer, answer,
+};
 
 /// A plugin, the AVS it works for, and the chain it reads.
 pub struct WasmCallbacks {
@@ -120,6 +123,18 @@ impl Callbacks for WasmCallbacks {
 
     fn applications(&self) -> Option<ApplicationSettings> {
         self.plugin.manifest().applications
+    }
+
+    fn numbering(&self) -> Option<Numbering> {
+        self.plugin.manifest().numbering
+    }
+
+    fn first_index(&self) -> TaskIndex {
+        self.plugin.manifest().first_index
+    }
+
+    fn allows_rollback(&self) -> bool {
+        self.plugin.manifest().rollback
     }
 
     fn source_chains(&self) -> &[Arc<SourceChain>] {
@@ -227,6 +242,10 @@ impl TaskSource for WasmCallbacks {
             }
         }
         Ok(filters)
+    }
+
+    fn subscriptions(&self) -> Vec<Subscription> {
+        self.plugin.manifest().subscriptions.clone()
     }
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {

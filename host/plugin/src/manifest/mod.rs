@@ -13,6 +13,7 @@
 //! - this module: the keys with their limits and descriptions.
 //! - `triggers`: the timers, schedules and events that create tasks.
 //! - `chains`: the source chains.
+//! - `subscriptions`: the blocks in which a contract's events count.
 //! - `values`: the kinds of values.
 //! - `read`: reads the file, checks the rules that concern more than one key, and generates the JSON schema for editors.
 //! - `transactions`: the rules for a plugin's transactions.
@@ -21,6 +22,7 @@
 mod asks;
 mod chains;
 mod read;
+mod subscriptions;
 mod transactions;
 mod triggers;
 mod values;
@@ -29,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use eigenshift_types::logic::{ApplicationSettings, BatchSettings, ObserveSettings};
+use eigenshift_types::logic::{ApplicationSettings, BatchSettings, Numbering, ObserveSettings, Subscription};
 use eigenshift_types::{B256, Bytes, TaskIndex};
 use schemars::JsonSchema;
 use serde::de::Error;
@@ -42,9 +44,8 @@ pub use read::schema;
 pub use transactions::{Function, Receiver, TransactionRule};
 pub(crate) use transactions::{delegates_privileges, signature};
 pub use triggers::Trigger;
-use triggers::TriggerTable;
 pub use values::{ConfigValue, InvalidValue, parse_duration};
-use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
+use values::{Hex, Number, One};
 
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 
@@ -374,6 +375,25 @@ enum World {
     V01,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
+enum NumberingName {
+    Cluster,
+    Contract,
+}
+
+fn numbering<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Numbering>, D::Error> {
+    Ok(Some(match NumberingName::deserialize(deserializer)? {
+        NumberingName::Cluster => Numbering::Cluster,
+        NumberingName::Contract => Numbering::Contract,
+    }))
+}
+
+const fn default_rollback() -> bool {
+    true
+}
+
 /// A parsed and checked `avs.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -390,6 +410,20 @@ pub struct Manifest {
     /// Who publishes the bundle. Operators see it. It does not decide which key may sign the bundle: the cluster's `publishers` do.
     #[serde(default, with = "One::<Line<128>>")]
     pub publisher: Option<String>,
+    /// Who assigns task indexes. With `cluster`, the plugin returns none. With `contract`, its indexes must be below
+    /// 2^31, and on ledger version 5 the cluster numbers all other tasks from there. Without this key, nodes infer it
+    /// from the plugin's tasks. Nodes of release 0.3 refuse this key.
+    #[serde(default, deserialize_with = "numbering")]
+    #[schemars(with = "NumberingName", extend("default" = null))]
+    pub numbering: Option<Numbering>,
+    /// The lowest index that the plugin returns. It must exceed those that the cluster assigned under earlier
+    /// versions. Needs `numbering = "contract"`.
+    #[serde(default, rename = "first-index", with = "Number::<0, 2_147_483_647>")]
+    pub first_index: TaskIndex,
+    /// Whether the cluster may roll this version back automatically. Set it to false if the earlier versions are
+    /// faulty. Nodes of release 0.3 refuse this key.
+    #[serde(default = "default_rollback")]
+    pub rollback: bool,
     #[serde(default)]
     pub limits: Limits,
     /// The interfaces that the plugin uses. The operator has to grant all of them. Calls to any other interface return access-denied.
@@ -416,6 +450,11 @@ pub struct Manifest {
     #[serde(default, rename = "trigger", deserialize_with = "triggers::deserialize")]
     #[schemars(with = "Vec<TriggerTable>", length(max = 16))]
     pub triggers: Vec<Trigger>,
+    /// Limits the events that `[[trigger]]` or `event-filters` select to a range of blocks. Without bounds, a new
+    /// version also gets earlier events whose deadline has not passed. Nodes of release 0.3 refuse this table.
+    #[serde(default, rename = "subscription", deserialize_with = "subscriptions::deserialize")]
+    #[schemars(with = "Vec<SubscriptionTable>", length(max = 16))]
+    pub subscriptions: Vec<Subscription>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
     #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]

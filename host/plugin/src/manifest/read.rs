@@ -2,6 +2,7 @@
 
 use eigenshift_config::mistyped_addresses;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, keys, line_of, nearest};
+use eigenshift_types::logic::Numbering;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
@@ -79,6 +80,22 @@ impl Manifest {
                 "chain {id} is not listed: add [[chain]] with id = {id}; for the AVS's own chain, remove `chain`"
             );
             return refuse("trigger", fix);
+        }
+        for subscription in &manifest.subscriptions {
+            let address = subscription.filter.address;
+            if let Some(id) = subscription.chain_id
+                && !manifest.chain_event_filters(id).iter().any(|filter| filter.address == address)
+            {
+                let fix = format!(
+                    "no [[trigger]] selects events of {address} on chain {id}: add one; for the AVS's own chain, \
+                     remove `chain`"
+                );
+                return refuse("subscription", fix);
+            }
+        }
+        if manifest.first_index > 0 && manifest.numbering != Some(Numbering::Contract) {
+            let fix = "it has no effect without numbering = \"contract\": add that, or remove first-index";
+            return refuse("first-index", fix.to_owned());
         }
         if manifest.observe.is_some() && !manifest.golden.is_empty() {
             let fix = "a golden task has no observations: remove [[golden]], and record the task in tasks.toml";

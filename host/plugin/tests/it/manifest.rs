@@ -15,6 +15,9 @@ name = "probe"
 version = "1.0.0"
 world = "0.1"
 publisher = "Probe Labs"
+numbering = "contract"
+first-index = 7
+rollback = false
 imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains"]
 secrets = ["api-key", "other"]
 
@@ -89,6 +92,12 @@ finalized = true
 [[chain]]
 id = 10
 lag = "90s"
+
+[[subscription]]
+address = "0x4444444444444444444444444444444444444444"
+topics = []
+from-block = 0
+until-block = 9_007_199_254_740_991
 
 [applications]
 tasks-per-minute = 5
@@ -383,6 +392,8 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             "keyvalue.value-bytes" => vec![min, 8192],
             // The first trigger is a timer, which has no chain.
             "trigger.0.chain" => Vec::new(),
+            // It needs a trigger on the same chain.
+            "subscription.0.chain" => Vec::new(),
             _ => vec![min, max],
         };
         for number in valid {
@@ -394,7 +405,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 19);
+    assert_eq!(count, 23);
 }
 
 #[test]

@@ -110,3 +110,25 @@ fn a_lag_may_change_unless_both_versions_have_events_of_its_chain() {
         assert_eq!(after.changed_lag(&before), changed);
     }
 }
+
+#[test]
+fn a_subscription_needs_ordered_bounds_and_on_a_source_chain_a_trigger() {
+    let table = |keys: &str| format!("[[subscription]]\naddress = \"{CONTRACT}\"\n{keys}\n");
+    let parsed = parse(&[chain(10, "1m"), event(10), table("chain = 10\nfrom-block = 5")].concat()).unwrap();
+    assert_eq!(parsed.subscriptions[0].chain_id, Some(10));
+    assert_eq!(parsed.subscriptions[0].blocks, 5..=u64::MAX);
+    for (keys, fix) in [("from-block = 5\nuntil-block = 4", "precedes from-block 5"), ("chain = 10", "no [[trigger]]")]
+    {
+        let error = parse(&table(keys)).unwrap_err().to_string();
+        assert!(error.contains(fix), "{error}");
+    }
+}
+
+#[test]
+fn a_manifest_without_the_keys_declares_no_numbering_and_allows_rollback() {
+    let parsed = parse("").unwrap();
+    assert_eq!((parsed.numbering, parsed.first_index, parsed.rollback), (None, 0, true));
+    for invalid in ["numbering = \"plugin\"", "first-index = 1", "rollback = 0"] {
+        assert_eq!(Manifest::parse(&manifest(invalid, "")).unwrap_err().code(), "manifest-value", "{invalid}");
+    }
+}

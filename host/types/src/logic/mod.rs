@@ -8,6 +8,7 @@
 mod error;
 mod usage;
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 pub use error::{Blame, CallError, ProcessError, TransactionError};
@@ -164,6 +165,25 @@ pub struct EventFilter {
     pub address: Address,
     /// Accepted values of the first topic: at most 64. Empty matches all events.
     pub topics0: Vec<B256>,
+}
+
+/// Limits events to a range of blocks. It selects no event that the logic's filters do not select.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    /// The source chain. None for the AVS's own chain.
+    pub chain_id: Option<u64>,
+    pub filter: EventFilter,
+    /// In that chain's block numbers. An event that matches several subscriptions must be in the range of one.
+    pub blocks: RangeInclusive<u64>,
+}
+
+/// Who assigns task indexes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Numbering {
+    /// The logic never returns an index.
+    Cluster,
+    /// The logic may return indexes below 2^31. From ledger version 5, those that the cluster assigns start there.
+    Contract,
 }
 
 /// What prompts the leader to create a task.

@@ -15,8 +15,9 @@ use crate::tasks::errors::StepError;
 
 /// A feed for the AVS's own chain, and one for each source chain. Feeds may be empty.
 pub(crate) async fn feeds_of(ctx: &AvsContext, logic: &dyn Callbacks) -> Result<Vec<Feed>, CallError> {
-    let Some(source) = logic.source() else { return Ok(vec![Feed { source: None, filters: Vec::new() }]) };
-    let own = Feed { source: None, filters: catch_panic(source.event_filters()).await? };
+    let Some(source) = logic.source() else { return Ok(vec![Feed::default()]) };
+    let filters = catch_panic(source.event_filters()).await?;
+    let own = Feed { source: None, filters, subscriptions: source.subscriptions() };
     Ok(std::iter::once(own).chain(source_feeds(ctx, logic)).collect())
 }
 
@@ -27,7 +28,11 @@ fn source_feeds(ctx: &AvsContext, logic: &dyn Callbacks) -> Vec<Feed> {
     };
     let chains = logic.source_chains().iter();
     chains
-        .map(|chain| Feed { source: Some(Arc::clone(chain)), filters: source.chain_event_filters(chain.id()) })
+        .map(|chain| Feed {
+            source: Some(Arc::clone(chain)),
+            filters: source.chain_event_filters(chain.id()),
+            subscriptions: source.subscriptions(),
+        })
         .collect()
 }
 

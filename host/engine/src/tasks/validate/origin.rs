@@ -16,14 +16,17 @@ use eigenshift_ledger::state::{TaskId, first_index};
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 
 use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::health::Health;
-use crate::logic::{Callbacks, Schedule, TaskSource, catch_panic};
+use crate::logic::{Callbacks, Numbering, Schedule, TaskSource, catch_panic};
 use crate::peers::{self, PeerError, messages};
+use crate::tasks::sources::numbering::is_in_range;
 use crate::tasks::sources::slots::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, name_of, schedule_of, slot_number};
 use crate::tasks::validate::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
@@ -158,13 +161,21 @@ impl OriginChecker {
     /// Whether the cluster may assign this index. Lower indexes belong to this cluster's predecessors (the clusters from which it was
     /// recovered). An operator may have signed responses under those indexes, and then lost its signing guard.
     fn is_own_index(&self, task: &Task) -> bool {
-        first_index(self.ctx.identity.epoch).is_some_and(|first| task.spec.index >= first)
+        let index = self.ctx.ledger.read(|state| state.unflagged(task.spec.index));
+        first_index(self.ctx.identity.epoch).is_some_and(|first| index >= first)
     }
 
-    fn matches_spec(&self, new: &NewTask, spec: &TaskSpec) -> bool {
+    /// A later attempt keeps an index that the cluster assigned under another numbering.
+    fn matches_index(&self, new: &NewTask, task: &Task, logic: &dyn Callbacks) -> bool {
+        (new.index.is_none() && task.created_at != task.first_created_at)
+            || is_in_range(self.ctx.rules(), logic, new.index, task.spec.index)
+    }
+
+    fn matches_spec(&self, new: &NewTask, task: &Task, logic: &dyn Callbacks) -> bool {
+        let spec = &task.spec;
         new.request == self.ctx.task(spec).request
             && new.keys_expected == spec.keys_expected
-            && new.index.is_none_or(|index| index == spec.index)
+            && self.matches_index(new, task, logic)
     }
 
     async fn check_event(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
@@ -228,7 +239,7 @@ impl OriginChecker {
     pub(crate) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         let own = task_of_event(&self.ctx, &task.trigger, task.spec.reference_block, logic).await?;
         let new =
-            own.filter(|new| self.matches_spec(new, &task.spec)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
+            own.filter(|new| self.matches_spec(new, task, logic)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
         if new.index.is_none() && !self.is_own_index(task) {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
@@ -261,14 +272,13 @@ impl OriginChecker {
         source: &dyn TaskSource,
         creator: NodeId,
     ) -> Result<(), NoResponse> {
-        let spec = &task.spec;
         let block = task.spec.reference_block;
         let (trigger, is_exact) = match schedule_of(source, &task.trigger) {
             Some((schedule, start)) => (self.check_slot(task, &schedule, start).await?, true),
             None => self.likely_trigger(task, source)?,
         };
         let own = plan(source, block, &trigger).await?;
-        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.matches_spec(new, spec)) {
+        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.matches_spec(new, task, logic)) {
             return Ok(());
         }
         if is_exact && source.is_reproducible() {
@@ -285,13 +295,41 @@ impl OriginChecker {
         };
         // The plugin may create tasks only for certain payloads or slots. In that case the leader that created the task can supply the
         // trigger that it used.
+        if !is_exact && task.created_at != task.first_created_at && self.ctx.rules().retries_slots_and_requests() {
+            return Box::pin(self.check_retried(task, logic, source)).await;
+        }
         let supplied = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
         let Some(supplied) = supplied else { return Err(NoResponse::invalid(why)) };
         match plan(source, block, &supplied).await? {
-            Ok(TriggerPlan::Create(new)) if self.matches_spec(&new, spec) => Ok(()),
-            Ok(TriggerPlan::Create(new)) if !source.is_reproducible() && new.index.is_none() => Ok(()),
+            Ok(TriggerPlan::Create(new)) if self.matches_spec(&new, task, logic) => Ok(()),
+            Ok(TriggerPlan::Create(new))
+                if !source.is_reproducible() && new.index.is_none() && self.matches_index(&new, task, logic) =>
+            {
+                Ok(())
+            }
             _ => Err(NoResponse::invalid(why)),
         }
+    }
+
+    /// Looks for the trigger of a later attempt, which only the leader of the first one knows.
+    async fn check_retried(
+        &self,
+        task: &Task,
+        logic: &dyn Callbacks,
+        source: &dyn TaskSource,
+    ) -> Result<(), NoResponse> {
+        let voters: Vec<NodeId> = self.ctx.ledger.read(|state| state.voters.iter().copied().collect());
+        let mut replies: FuturesUnordered<_> =
+            voters.into_iter().map(|voter| self.ask_creator(voter, &task.trigger)).collect();
+        while let Some(reply) = replies.next().await {
+            if let Ok(Some(trigger)) = reply
+                && let Ok(TriggerPlan::Create(new)) = plan(source, task.spec.reference_block, &trigger).await?
+                && self.matches_spec(&new, task, logic)
+            {
+                return Ok(());
+            }
+        }
+        Err(NoResponse::never("no voter remembers the payload from which the task was created: request it again"))
     }
 
     /// Checks that the schedule fires at `start`, and that this slot is due. Returns the slot's trigger.
@@ -388,6 +426,9 @@ impl OriginChecker {
         source: &dyn TaskSource,
         block: BlockRef,
     ) -> Result<bool, NoResponse> {
+        if logic.numbering() == Some(Numbering::Contract) {
+            return Ok(true);
+        }
         let bundle = logic.bundle_digest();
         let now = self.ctx.now();
         let is_valid = |known: &IndexSource| {

@@ -1,0 +1,74 @@
+//! Keeps the task indexes that a plugin returns apart from those that the cluster assigns.
+
+use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
+use eigenshift_ledger::{Rules, TriggerId};
+use eigenshift_types::TaskIndex;
+use eigenshift_types::logic::CallError;
+
+use crate::context::AvsContext;
+use crate::logic::{Callbacks, Numbering, catch_panic};
+
+/// Why a plugin must not return an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum IndexError {
+    #[error("index-taken: the plugin returned index {0}, but `numbering` is \"cluster\": return no index")]
+    Unexpected(TaskIndex),
+    #[error("index-taken: the plugin returned index {index}: return one from `first-index` ({first}) to 2^31 - 1")]
+    OutOfRange { index: TaskIndex, first: TaskIndex },
+}
+
+fn check(numbering: Option<Numbering>, first: TaskIndex, index: TaskIndex) -> Result<(), IndexError> {
+    match numbering {
+        Some(Numbering::Cluster) => Err(IndexError::Unexpected(index)),
+        Some(Numbering::Contract) if !(first..CLUSTER_INDEX_FLAG).contains(&index) => {
+            Err(IndexError::OutOfRange { index, first })
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn check_plugin_index(logic: &dyn Callbacks, index: TaskIndex) -> Result<(), IndexError> {
+    check(logic.numbering(), logic.first_index(), index)
+}
+
+/// Whether a task may have `index`, if the plugin has returned `planned`.
+pub(crate) fn is_in_range(rules: Rules, logic: &dyn Callbacks, planned: Option<TaskIndex>, index: TaskIndex) -> bool {
+    let is_plugins = check_plugin_index(logic, index).is_ok();
+    match planned {
+        Some(planned) => planned == index && is_plugins,
+        None => !(rules.splits_task_indexes() && logic.numbering() == Some(Numbering::Contract) && is_plugins),
+    }
+}
+
+/// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0.
+pub(crate) async fn cluster_flag(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    trigger: &TriggerId,
+) -> Result<TaskIndex, CallError> {
+    if !ctx.rules().splits_task_indexes() {
+        return Ok(0);
+    }
+    let is_split = match (logic.numbering(), logic.source()) {
+        // The events of the AVS's own chain may bring their indexes, which those of a source chain must not use up.
+        (None, Some(source)) if trigger.source_event().is_some() => {
+            !catch_panic(source.event_filters()).await?.is_empty()
+        }
+        (numbering, _) => numbering == Some(Numbering::Contract),
+    };
+    Ok(if is_split { CLUSTER_INDEX_FLAG } else { 0 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_declared_numbering_limits_the_plugins_indexes() {
+        let indexes = [4, 5, CLUSTER_INDEX_FLAG - 1, CLUSTER_INDEX_FLAG];
+        let allowed = |numbering| indexes.map(|index| check(numbering, 5, index).is_ok());
+        assert_eq!(allowed(None), [true; 4]);
+        assert_eq!(allowed(Some(Numbering::Cluster)), [false; 4]);
+        assert_eq!(allowed(Some(Numbering::Contract)), [false, true, true, false]);
+    }
+}
