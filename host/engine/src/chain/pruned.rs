@@ -38,17 +38,21 @@ fn is_crowded(state: &State) -> bool {
 /// The gap that this node knows. It is forgotten once the ledger's cursor has passed it. Each `now` is the timestamp of
 /// the chain's head.
 #[derive(Default)]
-pub(crate) struct PrunedLogs(Mutex<Option<Gap>>);
+pub(crate) struct PrunedLogs {
+    after_cursor: Mutex<Option<Gap>>,
+    /// The gap before which a sweep waits.
+    pub in_sweep: Mutex<Option<Gap>>,
+}
 
 impl PrunedLogs {
     fn current(&self, state: &State) -> Option<Gap> {
-        self.0.lock().filter(|gap| state.queue.cursor.is_none_or(|cursor| cursor.block <= gap.last))
+        self.after_cursor.lock().filter(|gap| state.queue.cursor.is_none_or(|cursor| cursor.block <= gap.last))
     }
 
     /// Records blocks that were pruned before this node read them.
     pub fn note(&self, state: &State, new: Gap) {
         let known = self.current(state).unwrap_or(new);
-        *self.0.lock() = Some(Gap {
+        *self.after_cursor.lock() = Some(Gap {
             first: known.first.min(new.first),
             last: known.last.max(new.last),
             time: known.time.max(new.time),
@@ -67,7 +71,7 @@ impl PrunedLogs {
     pub fn give_up(&self, state: &State, found: Gap, unchecked: Gap, now: u64) -> bool {
         if is_crowded(state) {
             // Expired, so that the wait does not resume as soon as the first marks are dropped.
-            *self.0.lock() = Some(Gap { time: 0, ..unchecked });
+            *self.after_cursor.lock() = Some(Gap { time: 0, ..unchecked });
             return true;
         }
         match self.current(state) {
@@ -86,7 +90,8 @@ impl PrunedLogs {
     }
 
     pub fn warning(&self, state: &State, now: u64) -> Option<String> {
-        let gap = self.current(state)?;
+        let is_unswept = |gap: &Gap| state.queue.durable.sweep.is_some_and(|sweep| sweep.block <= gap.last);
+        let gap = self.current(state).or_else(|| self.in_sweep.lock().filter(is_unswept))?;
         let minutes = gap.seconds_left(state, now).div_ceil(60);
         (minutes > 0).then(|| {
             format!(

@@ -7,18 +7,19 @@
 use std::sync::Arc;
 
 use eigenshift_ledger::State;
-use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, Position, QueueChange};
+use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, MAX_CHANGES, Position, QueueChange};
 use eigenshift_types::BlockRef;
+use eigenshift_types::logic::Blame;
 use futures::future::join_all;
 
 use super::{MAX_CONCURRENT_CHECKS, Queue};
-use crate::chain::event_log::{MergedPager, OVERLAP};
+use crate::chain::event_log::{MergedPager, OVERLAP, Page};
 use crate::chain::feed::Event;
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::{final_number, is_idle_check_due};
 use crate::tasks::errors::StepError;
-use crate::tasks::sources::assess::{Assessment, assess, block_time, first_open};
+use crate::tasks::sources::assess::{Assessment, assess, assess_or_refuse, block_time, first_open, skip_overdue};
 use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
@@ -33,26 +34,35 @@ pub(super) struct CursorProgress {
     position: Position,
     /// The ledger's count of released events (events allowed to get a new task) when `position` was verified.
     releases: u64,
+    /// The ledger's count of activations at that time. Another bundle's verdicts do not count.
+    activations: u64,
     pager: MergedPager,
 }
 
 /// Why a check stopped.
-enum StopReason {
+pub(super) enum StopReason {
     /// The check has reached its target.
     Target,
     /// The check has reached the end of a page.
     Page,
     /// An event's transaction or answer is not final yet, or pruned blocks are not past their deadline.
     Pending,
-    /// The ledger has no record of this question. The string says why it has no task.
-    Missed(Box<Event>, String),
+    /// The ledger has no record of these questions, at most [`MAX_CHANGES`]. Each string says why there is no task.
+    Missed(Vec<(Event, String)>),
+}
+
+/// Why an event stops a check.
+enum Finding {
+    Pending,
+    Missed(String),
 }
 
 impl CursorProgress {
     /// Checks one page of the events before `target`. `last_final` is a final block at or after `target`.
     async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<StopReason, StepError> {
-        let releases = ctx.ledger.read(|state| state.queue.releases);
-        if std::mem::replace(&mut self.releases, releases) != releases {
+        let counts = ctx.ledger.read(|state| (state.queue.releases, state.activations));
+        if counts != (self.releases, self.activations) {
+            (self.releases, self.activations) = counts;
             self.position = Position::default();
         }
         self.position = self.position.max(first_open(ctx).await?);
@@ -62,29 +72,60 @@ impl CursorProgress {
         let now = ctx.chain.heads().borrow().timestamp;
         let skips_pruned = !ctx.ledger.read(|state| ctx.events.pruned.is_open(state, now));
         let feeds = feeds(ctx).await?;
-        let mut page = self.pager.read(&*ctx.chain, &feeds, self.position, target.block, skips_pruned).await?;
+        let page = self.pager.read(&*ctx.chain, &feeds, self.position, target.block, skips_pruned).await?;
         if let Some(last) = page.last_pruned
             && !give_up_pruned(ctx, self.position.block, last, last_final).await?
         {
             return Ok(StopReason::Pending);
         }
-        page.events.retain(|event| event.id.position < target && (is_new(ctx, event) || is_planned(ctx, event)));
-        if !page.events.is_empty() {
-            let at = ctx.chain.header_by_number(last_final).await?.ok_or(StepError::UnknownFinalBlock)?.block;
-            for events in page.events.chunks(MAX_CONCURRENT_CHECKS) {
-                let checks = join_all(events.iter().map(|event| check_event(ctx, event, at)));
-                let stops = checks.await;
-                for (event, stop) in events.iter().zip(stops) {
-                    self.position = event.id.position;
-                    if let Some(stop) = stop {
-                        return Ok(stop);
-                    }
+        check_page(ctx, page, &mut self.position, target, last_final).await
+    }
+
+    /// Whether the bundle that has checked the events is still active.
+    fn is_current(&self, ctx: &AvsContext) -> bool {
+        ctx.ledger.read(|state| state.activations) == self.activations
+    }
+}
+
+/// Moves `position` over the handled events of a page, up to `target`. Answers count if they are in the block `at`.
+/// A cancelled call keeps its progress.
+pub(super) async fn check_page(
+    ctx: &AvsContext,
+    mut page: Page,
+    position: &mut Position,
+    target: Position,
+    at: u64,
+) -> Result<StopReason, StepError> {
+    page.events.retain(|event| event.id.position < target && (is_new(ctx, event) || is_planned(ctx, event)));
+    let mut missed = Vec::new();
+    if !page.events.is_empty() {
+        let at = ctx.chain.header_by_number(at).await?.ok_or(StepError::UnknownFinalBlock)?.block;
+        for events in page.events.chunks(MAX_CONCURRENT_CHECKS) {
+            let checks = join_all(events.iter().map(|event| check_event(ctx, event, at)));
+            let findings = checks.await;
+            let missed_before = missed.len();
+            for (event, finding) in events.iter().zip(findings) {
+                if missed.is_empty() {
+                    *position = event.id.position;
+                }
+                match finding {
+                    Some(Finding::Missed(why)) => missed.push((event.clone(), why)),
+                    Some(Finding::Pending) if missed.is_empty() => return Ok(StopReason::Pending),
+                    _ => {}
                 }
             }
+            // Events after the first missed one are assessed again later, so continue only while that finds more.
+            let has_found_all = missed_before > 0 && missed.len() == missed_before;
+            if has_found_all || missed.len() + MAX_CONCURRENT_CHECKS > MAX_CHANGES {
+                break;
+            }
         }
-        self.position = Position::start_of(page.last_block.saturating_add(1)).min(target);
-        Ok(if self.position == target { StopReason::Target } else { StopReason::Page })
     }
+    if !missed.is_empty() {
+        return Ok(StopReason::Missed(missed));
+    }
+    *position = Position::start_of(page.last_block.saturating_add(1)).min(target);
+    Ok(if *position == target { StopReason::Target } else { StopReason::Page })
 }
 
 /// Returns whether the cursor may pass the pruned blocks `first` to `last`, and reports the loss if so.
@@ -105,25 +146,34 @@ fn is_new(ctx: &AvsContext, event: &Event) -> bool {
 }
 
 fn is_planned(ctx: &AvsContext, event: &Event) -> bool {
-    ctx.ledger.read(|state| state.plans.contains_key(&event.id.trigger(ctx.service.chain_id)))
+    !is_swept(ctx, event) && ctx.ledger.read(|state| state.plans.contains_key(&event.id.trigger(ctx.service.chain_id)))
+}
+
+/// Whether an event is behind the cursor. Such an event is never pending, which would delay all later ones: it gets a
+/// record instead.
+fn is_swept(ctx: &AvsContext, event: &Event) -> bool {
+    ctx.ledger.read(|state| state.queue.has_passed(&event.id))
 }
 
 /// Returns none if the cursor may move past the event.
-async fn check_event(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<StopReason> {
+async fn check_event(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<Finding> {
     match (is_new(ctx, event), is_planned(ctx, event)) {
-        (_, true) => Some(StopReason::Pending),
+        (_, true) => Some(Finding::Pending),
         (true, false) => check_unknown(ctx, event, last_final).await,
         (false, false) => None,
     }
 }
 
 /// Checks an event of which the ledger has no record. Returns none if the cursor may move past the event.
-async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<StopReason> {
+async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) -> Option<Finding> {
     let id = event.id;
     let head = *ctx.chain.heads().borrow();
-    let why = match assess(ctx, event, last_final).await {
+    let lists_refusals = ctx.leads() && ctx.rules().has_durable_questions();
+    let why = match assess_or_refuse(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
-        Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(StopReason::Pending),
+        Err(error) if error.blame() == Blame::Input && !lists_refusals => return None,
+        Ok(_) if is_swept(ctx, event) => "an earlier version of the plugin created no task for it".to_owned(),
+        Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(Finding::Pending),
         Ok(_) => "no leader has read its event".to_owned(),
         // The endpoint may have pruned the state of the final block, but still have the state of the head.
         Err(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return None,
@@ -135,7 +185,7 @@ async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) ->
     let is_lost = !ctx.leads()
         && block_time(ctx, id.block()).await.is_ok_and(|asked_at| head.timestamp > asked_at.saturating_add(2 * limit));
     if !is_lost {
-        return Some(StopReason::Missed(Box::new(event.clone()), why));
+        return Some(Finding::Missed(why));
     }
     ctx.counters.add(Counter::Question, "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
@@ -154,7 +204,7 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
     loop {
         match progress.check(ctx, target, last_final).await? {
             StopReason::Page => {}
-            StopReason::Target => return Ok(progress.releases == releases),
+            StopReason::Target => return Ok(progress.releases == releases && progress.is_current(ctx)),
             StopReason::Pending | StopReason::Missed(..) => return Ok(false),
         }
     }
@@ -210,7 +260,10 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     }
     let mut feeds = feeds(ctx).await?;
     feeds.retain(|feed| !feed.is_empty());
-    if feeds.is_empty() {
+    // Without events the cursor moves too, or the first event trigger would replay the cluster's history.
+    let head = ctx.chain.heads().borrow().block.number;
+    let last = ctx.ledger.read(|state| state.queue.cursor.map_or(state.start_block(), |cursor| cursor.block));
+    if feeds.is_empty() && head < last.saturating_add(MIN_STEP_BLOCKS + OVERLAP) {
         return Ok(false);
     }
     let last_final = final_number(&*ctx.chain).await?;
@@ -221,6 +274,13 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
         target.block = feed.readable(&*ctx.chain, target.block).await?.unwrap_or_default();
     }
     let from = first_open(ctx).await?;
+    // This version may have lost its filters by mistake. Without a sweep, a fix sees only what follows the cursor.
+    let may_need_fix = |state: &State| {
+        !state.rules().sweeps_on_activation() && state.deadline_ms().is_some() && !state.former_bundles.is_empty()
+    };
+    if feeds.is_empty() && ctx.ledger.read(may_need_fix) {
+        target = target.min(skip_overdue(ctx, from, 0).await?);
+    }
     let is_worth_advancing = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
@@ -231,10 +291,13 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     }
     let mut progress = queue.progress.lock().await;
     let stop = progress.check(ctx, target, last_final).await?;
-    if let StopReason::Missed(event, why) = &stop
-        && queue.has_read(event)
+    if !progress.is_current(ctx) {
+        return Ok(true);
+    }
+    if let StopReason::Missed(missed) = &stop
+        && !ctx.ledger.read(State::is_intake_paused)
     {
-        queue.defer(event.id, why);
+        missed.iter().filter(|(event, _)| queue.has_read(event)).for_each(|(event, why)| queue.defer(event.id, why));
     }
     if is_worth_advancing(progress.position)
         && let Err(error) =

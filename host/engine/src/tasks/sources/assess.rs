@@ -2,10 +2,11 @@
 //! contract event that the plugin turns into a task.
 
 use eigenshift_chain::Error;
-use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_chain::source::search::{boundary, header};
+use eigenshift_ledger::queue::{Closing, Position, QuestionId};
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
+use eigenshift_types::{BlockRef, TaskIndex};
 
 use crate::chain::feed::Event;
 use crate::context::AvsContext;
@@ -13,6 +14,9 @@ use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::errors::StepError;
 use crate::tasks::legacy;
 use crate::tasks::sources::feeds::{feeds, plan_event};
+
+/// Why the leader creates no task for an answered event.
+pub(crate) const ALREADY_ANSWERED: &str = "the contract already has an answer";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assessment {
@@ -35,33 +39,49 @@ pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Opti
 
 /// Asks the active plugin what an event needs, given the contract's state after the block `at`.
 pub(crate) async fn assess(ctx: &AvsContext, event: &Event, at: BlockRef) -> Result<Assessment, CallError> {
+    match assess_or_refuse(ctx, event, at).await {
+        Err(error) if error.blame() == Blame::Input => Ok(Assessment::Unwanted),
+        assessed => assessed,
+    }
+}
+
+/// Like [`assess`], but fails with the plugin's error if the plugin refuses the event.
+pub(crate) async fn assess_or_refuse(ctx: &AvsContext, event: &Event, at: BlockRef) -> Result<Assessment, CallError> {
     let logic = ctx.active_logic().ok_or(CallError::Busy)?;
     let Some(source) = logic.source() else { return Ok(Assessment::Unwanted) };
     Ok(match plan_event(source, event).await {
-        Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, event.id.block(), at).await? => {
+        Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, &event.id, at).await? => {
             Assessment::Answered
         }
         Ok(TriggerPlan::Create(_)) => Assessment::Open,
         Ok(TriggerPlan::Transact(_)) => Assessment::Transacts,
         Ok(TriggerPlan::Ignore(_)) => Assessment::Unwanted,
-        Err(error) if error.blame() == Blame::Input => Assessment::Unwanted,
         Err(error) => return Err(error),
     })
 }
 
-/// Whether the contract already has an answer for the task that an event in `block` would create.
+/// The index of a question's task, if the voters have closed the question as answered.
+fn answered_index(state: &State, id: &QuestionId) -> Option<TaskIndex> {
+    let declined = state.queue.durable.declined.get(id).filter(|declined| declined.why == Closing::Answered);
+    let closed = || state.queue.closed.iter().rfind(|closed| closed.id == *id && closed.why == Closing::Answered)?.task;
+    declined.and_then(|declined| declined.former).map(|former| former.index).or_else(closed)
+}
+
+/// Whether the contract already has an answer for the task that an event would create.
 pub(crate) async fn is_answered_before(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
     new: &NewTask,
-    block: BlockRef,
+    id: &QuestionId,
     at: BlockRef,
 ) -> Result<bool, CallError> {
     if logic.submission().is_none() {
         return Ok(false);
     }
+    let block = id.block();
+    let index = new.index.or_else(|| ctx.ledger.read(|state| answered_index(state, id)));
     let task = logic::Task {
-        index: new.index.unwrap_or_else(|| ctx.ledger.read(|state| state.free_index(0))),
+        index: index.unwrap_or_else(|| ctx.ledger.read(|state| state.free_index(0))),
         request: new.request.clone(),
         service: ctx.service.clone(),
         reference_block: block,
@@ -72,7 +92,7 @@ pub(crate) async fn is_answered_before(
     }
     // If the cluster assigns task indexes, the answer stored under the next free index may belong to another question. So ask again with
     // the index `u32::MAX`, and count the event as answered only if the plugin still reports an answer.
-    Ok(new.index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
+    Ok(index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
 }
 
 /// Whether the contract has an answer to a task as of block `at`. False if the plugin cannot tell, so that the task is not blocked.
@@ -106,4 +126,34 @@ pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
         None => legacy::first_open(ctx).await?,
     };
     Ok(from.max(Position::start_of(ctx.ledger.read(State::start_block))))
+}
+
+/// Moves `from` past the blocks whose deadline passed at least `margin_seconds` ago.
+pub(crate) async fn skip_overdue(ctx: &AvsContext, from: Position, margin_seconds: u64) -> Result<Position, Error> {
+    let head = *ctx.chain.heads().borrow();
+    let age = ctx.ledger.read(State::deadline_ms).map(|ms| ms.div_ceil(1000).saturating_add(margin_seconds));
+    let limit = age.and_then(|age| head.timestamp.checked_sub(age));
+    let Some(limit) = limit.filter(|_| from.block < head.block.number) else { return Ok(from) };
+    let first = header(&*ctx.chain, from.block).await?;
+    if first.timestamp > limit {
+        return Ok(from);
+    }
+    Ok(Position::start_of(boundary(&*ctx.chain, limit, Some(first), head).await?.after.block.number))
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_ledger::queue::Closed;
+    use eigenshift_types::B256;
+
+    use super::*;
+
+    #[test]
+    fn only_a_question_that_was_closed_as_answered_is_looked_up_under_its_former_index() {
+        let id = |block| QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
+        let mut state = State::default();
+        state.queue.closed.push_back(Closed { id: id(1), task: Some(7), why: Closing::Answered });
+        state.queue.closed.push_back(Closed { id: id(2), task: Some(8), why: Closing::Gone });
+        assert_eq!([1, 2, 3].map(|block| answered_index(&state, &id(block))), [Some(7), None, None]);
+    }
 }

@@ -38,6 +38,11 @@ impl ConcurrentCreator {
         Self { creator, permits: Arc::new(Semaphore::new(MAX_CONCURRENT)), started: Mutex::default() }
     }
 
+    /// Discards the outcomes for events, which may be the verdicts of a former bundle.
+    pub fn forget_events(&self) {
+        self.started.lock().retain(|id, _| !matches!(id, TriggerId::Event { .. }));
+    }
+
     /// Like [`TaskCreator::create`], but returns none while the creation continues in the background.
     pub async fn create(&self, ctx: &AvsContext, mut firing: Firing) -> Option<CreationResult> {
         let id = firing.id.clone();

@@ -21,7 +21,7 @@ use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
 use crate::tasks::legacy::{self, PrunedWait, window_floor};
 use crate::tasks::queue::{Queue, cursor};
-use crate::tasks::sources::assess::first_open;
+use crate::tasks::sources::assess::{ALREADY_ANSWERED, first_open};
 use crate::tasks::sources::feeds::feed_of;
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
@@ -82,6 +82,8 @@ pub(crate) struct Events {
     must_rewind: bool,
     /// The ledger's count of released events (events allowed to get a new task) at the last rewind.
     releases: u64,
+    /// The ledger's count of activations at the last scan.
+    activations: u64,
     /// The block number of an event for which a former leader did not create a task.
     withheld: Option<u64>,
     /// The event at which the last scan stopped for lack of task capacity.
@@ -117,6 +119,7 @@ impl Events {
             term: 0,
             must_rewind: true,
             releases: 0,
+            activations: 0,
             withheld: None,
             waiting_for_capacity: None,
             feed: None,
@@ -154,6 +157,19 @@ impl Events {
         self.ignored.clear();
     }
 
+    /// After an activation, offers the new bundle every event from the ledger's cursor on that has no record.
+    fn follow_activation(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) {
+        let activations = ctx.ledger.read(|state| state.activations);
+        if std::mem::replace(&mut self.activations, activations) != activations && ctx.rules().has_question_queue() {
+            creator.forget_events();
+            self.queue.note_read(self.chain_id, Position::default());
+            self.ignored.clear();
+            self.unread.clear();
+            self.cursor = 0;
+            self.must_rewind = true;
+        }
+    }
+
     pub fn wants_blocks(&self) -> bool {
         self.feed.as_ref().is_some_and(|(_, feed)| feed.is_some())
     }
@@ -161,6 +177,7 @@ impl Events {
     /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
     pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, StepError> {
         self.waiting_for_capacity = None;
+        self.follow_activation(ctx, creator);
         let known = self.feed.take();
         let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
         if logic.source().is_none() {
@@ -177,6 +194,10 @@ impl Events {
         };
         self.feed = Some((digest, feed.clone()));
         let Some(feed) = feed else { return Ok(None) };
+        // The backlog stays on chain, and claims no capacity: only retries can end the pause.
+        if ctx.ledger.read(State::is_intake_paused) {
+            return Ok(Some(ctx.timeouts.tick * 10));
+        }
         self.probe_pruned(ctx, &feed).await;
         let releases = ctx.ledger.read(|state| state.queue.releases);
         if self.must_rewind || (releases != self.releases && self.unread.is_empty()) {
@@ -419,6 +440,9 @@ impl Events {
             None => return NextStep::Gathering,
             Some(Ok(Triggered::Ignored { reason })) => {
                 tracing::debug!(%block, "event ignored: {reason}");
+                if reason != ALREADY_ANSWERED {
+                    ctx.counters.add(Counter::EventIgnored, "ignored");
+                }
                 self.ignored.insert(id);
                 return NextStep::Done;
             }
@@ -435,7 +459,10 @@ impl Events {
         // Here, `InvalidTask` can only come from the operators that were asked for observations. The voters must confirm the rejection with
         // those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
-        if !ctx.rules().has_question_queue() || is_dropped {
+        // Listing the event closes it. Without durable questions, that would hide it from the next bundle.
+        if is_dropped && ctx.rules().has_durable_questions() {
+            ctx.counters.add(Counter::EventDropped, error.code());
+        } else if !ctx.rules().has_question_queue() || is_dropped {
             let Some(delay) = delay else {
                 self.drop_event(&ctx.counters, id, &error);
                 return NextStep::Done;

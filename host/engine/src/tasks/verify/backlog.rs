@@ -74,6 +74,8 @@ struct ScanState {
     /// Position of the first event that the plugin has not assessed. `uncounted` is the first block whose events have not been counted.
     position: Option<Position>,
     uncounted: u64,
+    /// The ledger's count of activations when those events were read.
+    activations: u64,
     pager: Pager,
     next_scan: Duration,
     /// Whether the last scan of the AVS's own chain left nothing to read or watch.
@@ -158,6 +160,7 @@ impl ChainBacklog {
                 let time = ctx.chain.heads().borrow().timestamp;
                 source.refresh(time).await;
             }
+            self.follow_activation(&mut scan_state);
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
             let checked = self.check_watched().await;
             check_failures.record(&ctx.counters, ctx.now(), &checked);
@@ -182,6 +185,15 @@ impl ChainBacklog {
                 scan_state.is_idle = !is_due && self.chain_id.is_none() && self.known.lock().watched.is_empty();
                 scan_state.next_scan = ctx.now() + if is_due { Duration::ZERO } else { ctx.timeouts.scan_interval() };
             }
+        }
+    }
+
+    /// After an activation, forgets the former bundle's verdicts, and scans again from the ledger's cursor.
+    fn follow_activation(&self, scan_state: &mut ScanState) {
+        let (activations, rules) = self.audit.ctx.ledger.read(|state| (state.activations, state.rules()));
+        if scan_state.activations != activations && rules.has_question_queue() {
+            *scan_state = ScanState { activations, anchor: scan_state.anchor, ..ScanState::default() };
+            *self.known.lock() = Questions::default();
         }
     }
 
@@ -220,14 +232,21 @@ impl ChainBacklog {
         let now = self.audit.ctx.now();
         let watched = self.known.lock().watched.clone();
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
+        let is_paused = ctx.ledger.read(State::is_intake_paused);
+        // A long waiting list takes time to drain. The retry loop notices if the leader neglects it.
+        let is_draining =
+            ctx.ledger.read(|state| state.rules().has_durable_questions() && state.queue.waiting.len() > MAX_WATCHED);
         let mut has_accused = false;
         for (id, WatchedQuestion { time, deadline }) in watched {
             let (intake, rules) = ctx.ledger.read(|state| (state.intake(&id), state.rules()));
             let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
             let has_max_accusations =
                 deadline.rounds >= MAX_ROUNDS && (!rules.has_question_queue() || intake == Intake::Deferred);
-            let next = if intake == Intake::Taken || id.position < floor || has_max_accusations {
+            let is_handled = intake == Intake::Taken || (intake == Intake::Deferred && is_draining);
+            let next = if is_handled || id.position < floor || has_max_accusations {
                 None
+            } else if is_paused {
+                Some(Deadline { at: now + deadline.wait, ..deadline })
             } else if now < deadline.at {
                 continue;
             } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_create_task(&id).await) {
