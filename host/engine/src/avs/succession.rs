@@ -4,7 +4,7 @@
 
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
-use eigenshift_ledger::state::first_index;
+use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Phase, Settings, State, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
@@ -15,7 +15,7 @@ use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
 use crate::chain::source_events::is_of_chain;
-use crate::logic::Callbacks;
+use crate::logic::{Callbacks, Numbering};
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event, first_open, is_answered};
@@ -61,18 +61,27 @@ fn recovery_error(why: impl std::fmt::Display) -> RequestError {
 
 /// The ledger's queue, with each unsettled task turned into a question that waits for a new task.
 fn inherited_queue(state: &State, from: Position) -> Queue {
-    let mut queue = Queue { cursor: Some(from), closed: Default::default(), ..state.queue.clone() };
+    let mut queue = Queue { closed: Default::default(), ..state.queue.clone() };
+    // The successor's scan takes over what a sweep has not checked yet.
+    let mut durable = std::mem::take(&mut queue.durable);
+    let mut cursor = durable.sweep.map_or(from, |sweep| sweep.min(from));
+    queue.marks.append(&mut durable.history);
     for task in state.tasks.values() {
         let Some(id) = QuestionId::of_task(task) else { continue };
-        if task.is_unsettled() && queue.waiting.len() < MAX_WAITING {
+        if task.is_unsettled() {
             queue.waiting.entry(id).or_insert(Waiting { time: task.spec.reference_time, ..Waiting::default() });
-        } else if task.is_unsettled() {
-            queue.cursor = queue.cursor.min(Some(id.position));
-            queue.marks.remove(&id.mark());
         } else if !state.rules().has_question_queue() && id.position >= from {
             queue.marks.insert(id.mark());
         }
     }
+    // It also finds the questions that do not fit.
+    while queue.waiting.len() > MAX_WAITING
+        && let Some((id, _)) = queue.waiting.pop_last()
+    {
+        cursor = cursor.min(id.position);
+        queue.marks.remove(&id.mark());
+    }
+    queue.cursor = Some(cursor);
     for waiting in queue.waiting.values_mut() {
         *waiting = Waiting {
             time: waiting.time,
@@ -80,7 +89,7 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
             ..Waiting::default()
         };
     }
-    queue.marks = queue.marks.into_iter().take(MAX_MARKS).collect();
+    queue.marks = queue.marks.range((cursor.block, cursor.log_index, 0)..).take(MAX_MARKS).copied().collect();
     queue
 }
 
@@ -156,7 +165,8 @@ impl AvsHandle {
         let mut plan = known.ok_or_else(|| {
             recovery_error("this node has never received the cluster's settings: recover from another one")
         })?;
-        if first_index(plan.epoch).is_none() {
+        let is_split = logic.numbering() == Some(Numbering::Contract);
+        if first_index(plan.epoch).is_none_or(|first| is_split && first >= CLUSTER_INDEX_FLAG) {
             return Err(recovery_error(
                 "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",
             ));
@@ -241,13 +251,16 @@ impl AvsHandle {
             let mut pager = Pager::default();
             let mut from = queue.cursor.unwrap_or_default();
             while from.block <= to {
-                let page = match pager.read(&*ctx.chain, feed, from, to).await {
+                let page = match pager.read_retained(&*ctx.chain, feed, from, to).await {
                     Err(_) if feed.source.is_some() => break,
                     page => page.map_err(RequestError::not_now)?,
                 };
                 for event in page.events {
                     let head = ctx.chain.heads().borrow().block;
-                    if self.read(|state| state.intake(&event.id)) == Intake::New
+                    let is_open = self
+                        .read(|state| state.intake(&event.id) != Intake::Taken || state.task_of(&event.id).is_some());
+                    if is_open
+                        && !queue.waiting.contains_key(&event.id)
                         && (count >= MAX_LISTED
                             || !matches!(
                                 assess(ctx, &event, head).await,
@@ -261,5 +274,27 @@ impl AvsHandle {
             }
         }
         Ok(last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_ledger::durable::Durable;
+
+    use super::*;
+
+    #[test]
+    fn a_successor_scans_for_the_questions_that_it_does_not_inherit() {
+        let id = |block| QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
+        let mut state = State::default();
+        state.queue.waiting = (0..3_000).map(|block| (id(block), Waiting::default())).collect();
+        state.queue.durable.history = (0..=3_000).map(|block| id(block).mark()).collect();
+        let queue = inherited_queue(&state, Position::start_of(4_000));
+        assert_eq!(queue.waiting.len(), MAX_WAITING);
+        assert_eq!(queue.cursor, Some(Position::start_of(MAX_WAITING as u64)));
+        assert_eq!(queue.durable, Durable::default());
+        assert_eq!(Vec::from_iter(queue.marks), [id(3_000).mark()], "only the answered question keeps its mark");
+        state.queue.durable.sweep = Some(Position::start_of(7));
+        assert_eq!(inherited_queue(&state, Position::start_of(4_000)).cursor, state.queue.durable.sweep);
     }
 }
