@@ -41,11 +41,13 @@ use crate::egress::Rule;
 pub use asks::Ask;
 pub use chains::SourceChain;
 pub use read::schema;
+use subscriptions::SubscriptionTable;
 pub use transactions::{Function, Receiver, TransactionRule};
 pub(crate) use transactions::{delegates_privileges, signature};
 pub use triggers::Trigger;
+use triggers::TriggerTable;
 pub use values::{ConfigValue, InvalidValue, parse_duration};
-use values::{Hex, Number, One};
+use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 

@@ -4,9 +4,10 @@ use alloy_primitives::FixedBytes;
 use eigenshift_types::logic::{EventFilter, Subscription};
 use eigenshift_types::{Address, B256};
 use schemars::JsonSchema;
+use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-use super::values::entries;
+use super::values::{Fixed, List, MAX_CHAIN_ID, Number, One, entries};
 
 /// The largest integer that editors read exactly from the JSON schema.
 const MAX_BLOCK: u64 = (1 << 53) - 1;
