@@ -5,7 +5,7 @@
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
-use eigenshift_ledger::{Phase, Settings, State, majority};
+use eigenshift_ledger::{Phase, Rules, Settings, State, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
@@ -153,9 +153,12 @@ impl AvsHandle {
             let highest_used_epoch =
                 u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
             let queue = inherited_queue(state, from);
+            // Survivors may run a release that does not know the newest version.
+            let ledger_version =
+                (state.version()..=LEDGER_VERSION).find(|next| Rules::of(*next).allows_successors())?;
             Some(Succession {
                 epoch: Epoch(highest_used_epoch.saturating_add(1)),
-                settings: Settings { ledger_version: LEDGER_VERSION, ..state.settings.clone()? },
+                settings: Settings { ledger_version, ..state.settings.clone()? },
                 bundle_digest: state.bundle,
                 publication: state.publications.get(&state.bundle).cloned(),
                 start_block: queue.waiting.keys().map(|id| id.position).chain(queue.cursor).min()?.block,
