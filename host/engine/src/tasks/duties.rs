@@ -26,9 +26,9 @@ pub(crate) struct LocalState<'a> {
 pub(crate) struct Duties {
     /// Sign this operator's response and deliver it to the aggregator. See `respond`.
     pub respond: BTreeMap<TaskId, Destination>,
-    /// Aggregate the operators' responses. The value is the assignment epoch, which changes whenever the task is reassigned. See
-    /// `aggregate::certify`.
-    pub aggregate: BTreeMap<TaskIndex, u64>,
+    /// Aggregate the operators' responses. The value is the assignment epoch, which changes whenever the task is
+    /// reassigned, and the attempt's `created_at`. See `aggregate::certify`.
+    pub aggregate: BTreeMap<TaskIndex, (u64, u64)>,
     /// Submit the result on chain and close the task. See `submit`.
     pub submit: BTreeMap<TaskId, Progress>,
     /// Track the transaction that creates a task on chain. See `create::planned`.
@@ -65,8 +65,9 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
     for task in state.unsettled_tasks() {
         let Task { aggregator, assignment_epoch, disputed, .. } = *task;
         // A node that has not caught up may still see tasks that ended long ago as open. A task that predates this node's join may have
-        // been signed by an earlier node of the same operator, whose disk is lost.
-        if task.is_live() && local.caught_up && joined.is_some_and(|joined| task.first_created_at > joined) {
+        // been signed by an earlier node of the same operator, whose disk is lost. With locks, the worker decides that case.
+        let may_sign = joined.is_some_and(|joined| task.first_created_at > joined || state.rules().locks_answers());
+        if task.is_live() && local.caught_up && may_sign {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
             let certified = task.certificates.keys().cloned().collect();
             duties.respond.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });
@@ -75,7 +76,7 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
             continue;
         }
         if task.is_live() {
-            duties.aggregate.insert(task.spec.index, assignment_epoch);
+            duties.aggregate.insert(task.spec.index, (assignment_epoch, task.created_at));
         }
         // Includes ended tasks whose receipt a majority disputes. A task with an off-chain result ends with its certificate.
         if task.submits {

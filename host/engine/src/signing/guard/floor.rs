@@ -5,14 +5,18 @@ use std::collections::BTreeSet;
 
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_types::{B256, TaskIndex, frame};
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
+use super::locks::Entry;
 use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
 
 /// Cannot collide with the database key of a response, which begins with a chain id: no chain id is this large.
 const FLOOR_PREFIX: &[u8] = b"\xfffloor";
+/// Indexes with [`CLUSTER_INDEX_FLAG`] have a floor of their own, which does not cover the indexes without it.
+const FLAGGED_FLOOR_PREFIX: &[u8] = b"\xffflagged";
 /// Maximum number of records of each kind that one call deletes. Limited because pruning blocks signing.
 const MAX_DELETED: usize = 10_000;
 
@@ -33,8 +37,12 @@ impl Floor {
             state.tasks.values().partition(|task| QuestionId::of_task(task).is_some());
         let blocks = events.iter().map(|task| task.spec.reference_block.number);
         let blocks = blocks.chain(state.queue.waiting.keys().map(|id| id.position.block));
+        let durable = &state.queue.durable;
+        // Rule 6: an activation reopens the declined questions, and the events from the ledger's floor on.
+        let reopened = durable.declined.keys().take(1).map(|id| id.position).chain(durable.floor);
+        let blocks = blocks.chain(reopened.map(|position| position.block));
         (state.rules().has_question_queue()).then(|| Self {
-            index: others.iter().map(|task| task.spec.index).fold(state.index_floor, TaskIndex::min),
+            index: others.iter().map(|task| state.unflagged(task.spec.index)).fold(state.index_floor, TaskIndex::min),
             block: blocks.fold(state.queue.cursor.map_or(0, |cursor| cursor.block), u64::min),
         })
     }
@@ -47,14 +55,18 @@ impl Floor {
     }
 }
 
+const fn is_flagged(task: &GuardedTask) -> bool {
+    task.event_block.is_none() && task.index >= CLUSTER_INDEX_FLAG
+}
+
 impl Guard {
-    fn floor_key(&self) -> Vec<u8> {
-        [FLOOR_PREFIX, &self.service_prefix()].concat()
+    fn floor_key(&self, prefix: &[u8]) -> Vec<u8> {
+        [prefix, self.service_prefix().as_slice()].concat()
     }
 
-    fn floor(&self, write: &WriteTransaction) -> Result<Floor, GuardError> {
+    fn floor(&self, write: &WriteTransaction, prefix: &[u8]) -> Result<Floor, GuardError> {
         let table = write.open_table(SIGNED).map_err(storage)?;
-        let record = table.get(self.floor_key().as_slice()).map_err(storage)?;
+        let record = table.get(self.floor_key(prefix).as_slice()).map_err(storage)?;
         Ok(record
             .map(|record| frame::decode(VERSION, record.value(), MAX_RECORD_BYTES))
             .transpose()?
@@ -62,7 +74,9 @@ impl Guard {
     }
 
     pub(super) fn check_floor(&self, write: &WriteTransaction, task: &GuardedTask) -> Result<(), GuardError> {
-        if self.floor(write)?.covers(task) { Err(GuardError::Pruned) } else { Ok(()) }
+        let is_covered = self.floor(write, FLOOR_PREFIX)?.covers(task)
+            || (is_flagged(task) && self.floor(write, FLAGGED_FLOOR_PREFIX)?.covers(task));
+        if is_covered { Err(GuardError::Pruned) } else { Ok(()) }
     }
 
     /// Deletes records below `wanted`, and returns their number. Call it repeatedly until it returns zero.
@@ -73,13 +87,18 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut deleted = 0;
         database.write(|write| {
-            let mut floor = self.floor(write)?;
+            let mut floor = self.floor(write, FLOOR_PREFIX)?;
+            let mut flagged = self.floor(write, FLAGGED_FLOOR_PREFIX)?;
+            let wanted_flagged = Floor { index: wanted.index | CLUSTER_INDEX_FLAG, block: 0 };
+            let is_wanted =
+                |task: &GuardedTask| wanted.covers(task) || (is_flagged(task) && wanted_flagged.covers(task));
             let mut indices = BTreeSet::new();
             let prefix = self.service_prefix();
             let index = |key: &[u8]| Some(TaskIndex::from_be_bytes(*key.first_chunk()?));
             deleted += delete(write, false, &prefix, |key, _| {
-                let index = index(key).filter(|index| *index < wanted.index)?;
-                floor.index = floor.index.max(index + 1);
+                let index = index(key).filter(|index| is_wanted(&GuardedTask::from(*index)))?;
+                let raised = if index < wanted.index { &mut floor } else { &mut flagged };
+                raised.index = raised.index.max(index + 1);
                 indices.insert(index);
                 Some(())
             })?;
@@ -89,6 +108,13 @@ impl Guard {
                 floor.block = floor.block.max(block + 1);
                 indices.insert(index(key)?);
                 Some(())
+            })?;
+            deleted += delete(write, false, &self.lock_prefix(), |_, record| {
+                let entry: Entry = frame::decode(VERSION, record, MAX_RECORD_BYTES).ok()?;
+                let task = GuardedTask { index: entry.index, event_block: entry.event_block, trigger: None };
+                // A lock stays until the stored floor has taken over its protection.
+                let is_covered = floor.covers(&task) || (is_flagged(&task) && flagged.covers(&task));
+                (is_covered || (entry.lock.is_none() && is_wanted(&task))).then_some(())
             })?;
             // A later task in another block may have the same index. Keep the trigger records of such an index.
             let by_block = write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
@@ -102,7 +128,10 @@ impl Guard {
             };
             while !indices.is_empty() && delete(write, false, &self.trigger_prefix(), is_old)? == MAX_DELETED {}
             let mut table = write.open_table(SIGNED).map_err(storage)?;
-            table.insert(self.floor_key().as_slice(), frame::encode(VERSION, &floor).as_slice()).map_err(storage)?;
+            for (prefix, floor) in [(FLOOR_PREFIX, floor), (FLAGGED_FLOOR_PREFIX, flagged)] {
+                let record = frame::encode(VERSION, &floor);
+                table.insert(self.floor_key(prefix).as_slice(), record.as_slice()).map_err(storage)?;
+            }
             Ok::<_, GuardError>(None)
         })?;
         Ok(deleted)

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::Span;
 
+use super::locks::Answer;
 use super::{Guard, GuardError, GuardedTask, SignedResponse};
 
 /// The arguments of one [`Guard::record`].
@@ -13,6 +14,8 @@ pub(super) struct Write {
     pub task: GuardedTask,
     pub responses: Vec<SignedResponse>,
     pub dropped: Vec<BlockRef>,
+    /// None before ledger version 5.
+    pub answer: Option<Answer>,
     /// The span of the audit log's lines.
     pub span: Span,
 }
@@ -35,8 +38,20 @@ impl Guard {
         responses: Vec<SignedResponse>,
         dropped: Vec<BlockRef>,
     ) -> Result<(), GuardError> {
+        self.record_answer(pool, task, responses, dropped, None).await
+    }
+
+    /// Like [`Guard::record_grouped`], and locks `answer` in the same write.
+    pub(crate) async fn record_answer(
+        &self,
+        pool: &Pool,
+        task: GuardedTask,
+        responses: Vec<SignedResponse>,
+        dropped: Vec<BlockRef>,
+        answer: Option<Answer>,
+    ) -> Result<(), GuardError> {
         let (reply, result) = oneshot::channel();
-        self.group.waiting.lock().push((Write { task, responses, dropped, span: Span::current() }, reply));
+        self.group.waiting.lock().push((Write { task, responses, dropped, answer, span: Span::current() }, reply));
         let guard = self.clone();
         pool.run(move || guard.commit_group()).await.map_err(|_| GuardError::Closed)?;
         result.await.unwrap_or(Err(GuardError::Closed))

@@ -3,9 +3,14 @@
 //! The guard persists each signed response before it leaves the node. From then on the node sends only that response for that response key,
 //! and does not call the plugin again. The node responds to only one task per event or timer slot. The file is bound to one node id,
 //! because a copy under another id would not know what the first node has signed since.
+//!
+//! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
+//! prunes old records, and `group` lets concurrent writes share an fsync.
 
+pub(crate) mod blocked;
 mod floor;
 mod group;
+pub(crate) mod locks;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +26,7 @@ use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use blocked::Blocked;
 pub use floor::Floor;
 use group::{Group, Write};
 
@@ -178,6 +184,10 @@ pub struct Guard {
     database: Shared<Journaled>,
     service: Service,
     group: Arc<Group>,
+    unlocks: watch::Sender<()>,
+    /// The node from which the owner has inherited this guard.
+    pub(crate) predecessor: Option<Owner>,
+    pub(crate) blocked: Arc<Blocked>,
 }
 
 impl Guard {
@@ -188,11 +198,15 @@ impl Guard {
             return Err(GuardError::Missing);
         }
         let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
+        let mut predecessor: Option<Owner> = None;
         database.write(|write| {
             write.open_table(SIGNED).map_err(storage)?;
             write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
             let mut owners = write.open_table(OWNER).map_err(storage)?;
             let found = owners.get("owner").map_err(storage)?.map(|record| record.value().to_vec());
+            if let Some(record) = owners.get("predecessor").map_err(storage)? {
+                predecessor = Some(frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?);
+            }
             match found {
                 Some(bytes) => {
                     let found: Owner = frame::decode(VERSION, &bytes, MAX_RECORD_BYTES)?;
@@ -207,7 +221,14 @@ impl Guard {
             }
             Ok(None)
         })?;
-        Ok(Self { database: database.into(), service, group: Arc::default() })
+        Ok(Self {
+            database: database.into(),
+            service,
+            group: Arc::default(),
+            unlocks: watch::Sender::new(()),
+            predecessor,
+            blocked: Arc::default(),
+        })
     }
 
     /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.
@@ -230,6 +251,7 @@ impl Guard {
             if found != from && found != to {
                 return Err(GuardError::OtherNode { found: found.node, expected: from.node });
             }
+            owners.insert("predecessor", frame::encode(VERSION, &from).as_slice()).map_err(storage)?;
             owners.insert("owner", frame::encode(VERSION, &to).as_slice()).map_err(storage)?;
             Ok(None)
         })
@@ -307,26 +329,43 @@ impl Guard {
         dropped: &[BlockRef],
     ) -> Result<(), GuardError> {
         let span = tracing::Span::current();
-        self.store(&[Write { task: task.into(), responses: responses.to_vec(), dropped: dropped.to_vec(), span }])
+        self.store(&[Write {
+            task: task.into(),
+            responses: responses.to_vec(),
+            dropped: dropped.to_vec(),
+            answer: None,
+            span,
+        }])
     }
 
     /// Persists all writes, or none.
     fn store(&self, writes: &[Write]) -> Result<(), GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut added = vec![Vec::new(); writes.len()];
+        let mut replaced: Vec<TaskIndex> = Vec::new();
         database.write(|write| {
             let mut records = Vec::new();
-            for (Write { task, responses, dropped, .. }, added) in writes.iter().zip(&mut added) {
+            for (Write { task, responses, dropped, answer, .. }, added) in writes.iter().zip(&mut added) {
                 self.check_floor(write, task)?;
+                if let Some(answer) = answer {
+                    // Rule 1.
+                    let (lock, replaces) = self.add_lock(write, answer, responses)?;
+                    records.push(lock);
+                    replaced.extend(replaces.then_some(task.index));
+                }
                 records.extend(self.add(write, task, responses, dropped, added)?);
                 records.extend(self.add_trigger(write, task, responses)?);
             }
-            Ok::<_, GuardError>(Some(frame::canonical(&records)))
+            // The journal cannot express the deletions of a replacement, which therefore takes a full commit.
+            Ok::<_, GuardError>(replaced.is_empty().then(|| frame::canonical(&records)))
         })?;
         let avs = self.service.avs.as_str();
         for (write, added) in writes.iter().zip(added) {
             let _span = write.span.enter();
             let task = write.task.index;
+            if replaced.contains(&task) {
+                tracing::info!(target: "eigenshift::audit", event = "answer-replaced", avs, task);
+            }
             for SignedResponse { key, digest, .. } in added {
                 tracing::info!(target: "eigenshift::audit", event = "signature", avs, task, %key, %digest);
             }

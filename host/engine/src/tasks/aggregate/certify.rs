@@ -28,11 +28,11 @@ pub(crate) struct Certifier {
 }
 
 impl Certifier {
-    /// Keeps a task open for aggregation. Restarts the aggregation in each new assignment epoch, that is, whenever the task is reassigned.
-    pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<u64>) {
+    /// Keeps a task open for aggregation. Restarts the aggregation whenever the task is reassigned or replaced.
+    pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<(u64, u64)>) {
         let mut backoff = self.ctx.timeouts.backoff();
         loop {
-            let current = *epoch.borrow_and_update();
+            let (current, _) = *epoch.borrow_and_update();
             let mut changes = self.ctx.ledger.changes();
             if let Some(_guard) = self.open(index, current).await {
                 if epoch.changed().await.is_err() {

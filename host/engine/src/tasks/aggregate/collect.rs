@@ -385,8 +385,7 @@ impl Collector {
         let cached = self
             .tasks
             .lock()
-            .open
-            .get(&spec.index)
+            .task_for(envelope)
             .and_then(|open| open.derived.get(&payload_hash).or_else(|| open.derived.get(&sender_hash)).cloned());
         if let Some(cached) = cached {
             return cached;
@@ -413,7 +412,10 @@ impl Collector {
                 return Err(Rejection::Unprocessed { code: error.code().to_owned(), payload });
             }
         };
-        if let Some(open) = self.tasks.lock().open.get_mut(&spec.index) {
+        // During the call, an attempt with another bundle or table may have replaced the task.
+        if let Some(open) = self.tasks.lock().open.get_mut(&spec.index)
+            && open.assignment_epoch == envelope.assignment_epoch
+        {
             open.cache_result(envelope.node, if derived.is_ok() { payload_hash } else { sender_hash }, &derived);
         }
         derived

@@ -67,8 +67,12 @@ fn a_node_that_has_not_caught_up_skips_only_responding() {
 }
 
 #[test]
-fn a_node_responds_only_to_tasks_created_after_it_joined() {
-    let mut sim = Sim::with(|settings| (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 8));
+fn without_locks_a_node_responds_only_to_tasks_created_after_it_joined() {
+    let mut sim = Sim::with(|settings| {
+        settings.ledger_version = 4;
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 8;
+    });
     let tasks =
         |state: &State, node| Nodes::default().duties(state, node).respond.keys().map(|id| id.0).collect::<Vec<_>>();
     sim.log_as(0, &sim.create(0, false));
@@ -98,7 +102,7 @@ fn reassignment_moves_the_duties_but_keeps_the_task_age() {
     nodes.second = 50;
     let duties = nodes.duties(sim.state(), other);
     let destination = &duties.respond[&id];
-    assert_eq!((destination.aggregator, destination.assignment_epoch, duties.aggregate[&0]), (other, 1, 1));
+    assert_eq!((destination.aggregator, destination.assignment_epoch, duties.aggregate[&0].0), (other, 1, 1));
     assert_eq!(destination.url.as_ref(), Some(&sim.state().members[&other].join.join.http_url));
     assert_eq!(duties.submit[&id].since, Duration::from_secs(10));
     assert_eq!(count(sim.state(), aggregator), [1, 0, 0, 0]);

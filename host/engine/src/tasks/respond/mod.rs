@@ -1,12 +1,14 @@
 //! The operator's role: validate a task, sign a response, and deliver it. Runs on every node.
 //!
 //! # Layout
-//! - this file: validates the task, calls the plugin, and retries transient failures.
+//! - this file: retries transient failures, and reports why there is no response.
+//! - `prepare`: validates the task, and gets the responses from the plugin or from the signing guard.
 //! - [`sign`]: signs responses, and persists them in the signing guard (the slashing protection database).
 //! - [`deliver`]: sends them to the aggregator until they are certified.
 //! - [`prune`]: prunes the signing guard.
 
 pub(crate) mod deliver;
+mod prepare;
 pub(crate) mod prune;
 pub(crate) mod sign;
 
@@ -15,23 +17,22 @@ use std::time::Duration;
 
 use eigenshift_env::Backoff;
 use eigenshift_ledger::command::ComplaintKind;
-use eigenshift_ledger::state::{TaskId, first_index};
+use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::{Address, NodeId};
 use tokio::sync::watch;
 
-use crate::bundles::{Bundles, failures};
+use crate::bundles::Bundles;
 use crate::context::AvsContext;
-use crate::logic::signer::SignError;
-use crate::logic::{Callbacks, answer};
-use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
+use crate::logic::Callbacks;
+use crate::signing::guard::blocked::Blocker;
 use crate::tasks::duties::Destination;
 use crate::tasks::queue::Queue;
 use crate::tasks::respond::deliver::ResponseSender;
-use crate::tasks::respond::sign::TaskSigner;
+use crate::tasks::respond::prepare::Unsigned;
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
-use crate::tasks::validate::check::{NoResponse, call_failed, check_against_chain, check_reorged_out};
+use crate::tasks::validate::check::{NoResponse, call_failed};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
@@ -41,8 +42,9 @@ use crate::telemetry::counters::Counter;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
-/// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that equivocates.
-const SIGNED_TARGET: &str = "eigenshift_engine::signed";
+/// The delays before the further calls of a plugin that has trapped or exceeded a limit. The failure may depend on data
+/// that changes, but each call may cost a web request, so the attempt gets no more calls than these.
+const PLUGIN_RETRY_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(10)];
 
 pub(crate) struct Responder {
     pub ctx: Arc<AvsContext>,
@@ -60,7 +62,7 @@ pub(crate) struct Responder {
 
 impl Responder {
     /// Signs this operator's response, then delivers it until it is certified.
-    pub(crate) async fn respond(self: Arc<Self>, id: TaskId, destination: watch::Receiver<Destination>) {
+    pub(crate) async fn respond(self: Arc<Self>, id: TaskId, mut destination: watch::Receiver<Destination>) {
         let ctx = &self.ctx;
         let index = id.0;
         let task = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
@@ -70,22 +72,32 @@ impl Responder {
         let creator = ctx.ledger.read(|state| state.leader);
         let mut has_accused = false;
         self.answers.missing(index, "its plugin has not returned a response yet");
+        let mut failures = 0;
         let signed = loop {
-            match self.prepare(&task, creator, arrived).await {
+            let mut unlocks = ctx.guard.unlocks();
+            destination.mark_unchanged();
+            let why = match Box::pin(self.prepare(&task, creator, arrived)).await {
                 Ok(signed) => break signed,
-                Err(why) => {
-                    self.report_no_response(&task, &why);
-                    has_accused = has_accused || self.accuse_if_invalid(&task, creator, arrived, &why).await;
-                    if !wait(ctx, &task, why, &mut backoff).await {
-                        return;
+                Err(Unsigned::Refused(why)) => why,
+                Err(Unsigned::PluginFailed(error)) => after_plugin_failure(error, &mut failures),
+                Err(Unsigned::Blocked(blocker)) => {
+                    self.report_blocker(&task, blocker);
+                    tokio::select! {
+                        biased;
+                        Ok(()) = unlocks.changed() => continue,
+                        // The other question may move to another index, or be reorged out.
+                        () = ctx.env.clock.sleep(ctx.timeouts.retry_most), if blocker == Blocker::IndexTaken => continue,
+                        // A certificate may have arrived.
+                        changed = destination.changed() => if changed.is_ok() { continue } else { return },
                     }
                 }
+            };
+            self.report_no_response(&task, &why);
+            has_accused = has_accused || self.accuse_if_invalid(&task, creator, arrived, &why).await;
+            if !wait(ctx, &task, why, &mut backoff).await {
+                return;
             }
         };
-        let guarded = GuardedTask { trigger: None, ..GuardedTask::of(&task) };
-        for SignedResponse { key, digest, .. } in &signed {
-            tracing::trace!(target: SIGNED_TARGET, operator = %ctx.operator_id, task = ?guarded, %key, %digest);
-        }
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
         self.audit.signed(&task);
@@ -115,66 +127,14 @@ impl Responder {
         true
     }
 
-    /// Returns this operator's signed responses, already persisted in the signing guard.
-    async fn prepare(
-        &self,
-        task: &Task,
-        creator: NodeId,
-        arrived: Duration,
-    ) -> Result<Vec<SignedResponse>, NoResponse> {
+    fn report_blocker(&self, task: &Task, blocker: Blocker) {
         let ctx = &self.ctx;
-        let guard = self.keys.guard.clone();
-        let guarded = GuardedTask::of(task);
-        let read_guard =
-            move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?, guard.other_task(guarded)?));
-        let stored = ctx.io_pool.run(read_guard).await.unwrap_or(Err(GuardError::Closed));
-        let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
-        if let Some(other) = other_task {
-            let why = format!("this operator has already responded to the same trigger as task {other}");
-            // After a recovery, the leader of the successor cluster cannot know what operators signed in the previous cluster, so it is not
-            // at fault.
-            let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| other < first);
-            return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
+        let text = format!("{blocker}: {}", blocker.remedy(ctx.ledger.read(|state| state.bundle)));
+        self.answers.missing(task.spec.index, &text);
+        if ctx.guard.blocked.note(task, blocker) {
+            ctx.counters.add(Counter::NoAnswer, "will-retry");
+            tracing::warn!(task = task.spec.index, "no response: {text}");
         }
-        if !stored.is_empty() {
-            if let Some(logic) = ctx.logic_of(&task.spec) {
-                self.origins.recheck_signed(task, logic.as_ref()).await?;
-            }
-            // This node signed these responses before a restart. Do not call the plugin again: it might return a different result.
-            return self.keys.complete(ctx, &task.spec, stored).await.map_err(NoResponse::later);
-        }
-        let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
-        for block in &event_blocks {
-            check_reorged_out(&*ctx.chain, *block).await?;
-        }
-        self.origins.check_cron_block(task, logic.as_ref()).await?;
-        check_against_chain(ctx, task, self.keys.bls.scheme(), self.account).await?;
-        self.origins.check(task, logic.as_ref(), creator).await?;
-        if let Some(observer) = logic.observer() {
-            self.observing.check(task, observer, arrived).await?;
-        }
-        let question = QuestionId::of_task(task);
-        if let Some(id) = question {
-            self.check_question(id, task, logic.as_ref()).await?;
-        }
-        let signer = TaskSigner::new(Arc::clone(ctx), self.keys.clone(), task, Arc::clone(&logic), event_blocks);
-        let plugin_output = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.observations(&task.spec), &signer).await;
-        if let Some(id) = question {
-            ctx.refusals.note(&task.trigger, plugin_output.as_ref().err(), ctx.now());
-            if let Err(CallError::InvalidTask(_)) = plugin_output {
-                self.queue.suspect(id);
-            }
-        }
-        let signed = match plugin_output {
-            Ok(signables) => signer.sign_all(signables).await,
-            Err(error) => Err(SignError::Call(error)),
-        };
-        signed.iter().flatten().for_each(|response| self.audit.own_responses.add(task.id(), response));
-        signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error)).map_err(|error| match error {
-            SignError::Call(error) => call_failed(error),
-            SignError::Guard(error @ GuardError::OtherBlock(_)) => NoResponse::later(error),
-            error => NoResponse::never(error),
-        })
     }
 
     /// Checks that a question is still open, and that the plugin has not asked for a delay in an earlier attempt.
@@ -226,6 +186,17 @@ impl Responder {
     }
 }
 
+/// `failures` counts the deterministic failures in this attempt.
+fn after_plugin_failure(error: CallError, failures: &mut usize) -> NoResponse {
+    let delay = PLUGIN_RETRY_DELAYS.get(*failures).copied();
+    *failures += 1;
+    match call_failed(error) {
+        NoResponse::Later(why, _) if delay.is_some() => NoResponse::Later(why, delay),
+        NoResponse::Later(why, _) => NoResponse::Final(why),
+        why => why,
+    }
+}
+
 /// Waits until the next attempt. Returns false if no attempt can succeed.
 async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Backoff) -> bool {
     match why {
@@ -254,4 +225,17 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
         NoResponse::Final(_) | NoResponse::Invalid(_) => return false,
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_that_fails_deterministically_is_called_four_times_in_an_attempt() {
+        let mut failures = 0;
+        let errors = [CallError::Trap(String::new()), CallError::OutOfFuel, CallError::Memory, CallError::OutOfFuel];
+        let is_final = |error| matches!(after_plugin_failure(error, &mut failures), NoResponse::Final(_));
+        assert_eq!(errors.map(is_final), [false, false, false, true]);
+    }
 }

@@ -13,6 +13,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     let mut pruned_to = Floor::default();
     loop {
         ctx.env.clock.sleep(PRUNE_INTERVAL).await;
+        ctx.ledger.read(|state| ctx.guard.blocked.forget_ended(state));
         let Some(floor) = ctx.ledger.read(Floor::of).filter(|floor| *floor != pruned_to) else { continue };
         loop {
             let guard = ctx.guard.clone();

@@ -6,13 +6,14 @@ use async_trait::async_trait;
 use eigenshift_bls::Scheme;
 use eigenshift_ledger::Task;
 use eigenshift_types::logic::{self, CallError, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{BlockRef, Bytes, TaskSpec};
+use eigenshift_types::{B256, BlockRef, Bytes, OperatorId, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
-use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
+use crate::signing::guard::locks::{Answer, Question};
+use crate::signing::guard::{GuardError, SignedResponse};
 use crate::tasks::signer::keys::SigningKeys;
 
 /// Signs responses to one task.
@@ -22,7 +23,13 @@ use crate::tasks::signer::keys::SigningKeys;
 pub(crate) struct TaskSigner {
     ctx: Arc<AvsContext>,
     keys: SigningKeys,
-    guarded: GuardedTask,
+    question: Question,
+    /// Fixed at the start, so that an upgrade of the ledger cannot split an answer.
+    locks_answer: bool,
+    /// See [`Answer::domains`].
+    pub former_domains: Vec<SigningDomain>,
+    /// If set, the only digests that may be signed.
+    pub certified: Option<Vec<B256>>,
     /// See [`Guard::record`](crate::signing::guard::Guard::record).
     dropped: Vec<BlockRef>,
     spec: TaskSpec,
@@ -47,8 +54,18 @@ impl TaskSigner {
         logic: Arc<dyn Callbacks>,
         dropped: Vec<BlockRef>,
     ) -> Self {
-        let guarded = GuardedTask::of(task);
-        Self { guarded, dropped, spec: task.spec.clone(), task: ctx.task(&task.spec), ctx, keys, logic }
+        Self {
+            question: Question::of(task),
+            locks_answer: ctx.rules().locks_answers(),
+            former_domains: Vec::new(),
+            certified: None,
+            dropped,
+            spec: task.spec.clone(),
+            task: ctx.task(&task.spec),
+            ctx,
+            keys,
+            logic,
+        }
     }
 
     pub async fn sign_all(&self, responses: Vec<Signable>) -> Result<Vec<SignedResponse>, SignError> {
@@ -62,6 +79,18 @@ impl TaskSigner {
         }
         let bls = self.keys.bls.clone();
         let domain = self.keys.domain(ctx, &self.spec).map_err(SignError::Call)?;
+        if let Some(certified) = &self.certified
+            && !responses.iter().all(|response| certified.contains(&domain.signed_digest(response.digest)))
+        {
+            let why = "without its former signing guard, this node signs only the certified answer";
+            return Err(SignError::Call(CallError::NotApplicable(why.to_owned())));
+        }
+        let answer = self.locks_answer.then(|| Answer {
+            question: self.question,
+            bundle: self.spec.bundle_digest,
+            messages: responses.iter().map(|response| (response.key.clone(), response.digest)).collect(),
+            domains: self.former_domains.clone(),
+        });
         let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
                 let digest = domain.signed_digest(response.digest);
@@ -74,16 +103,16 @@ impl TaskSigner {
         };
         let signed = ctx.bls_pool.run(sign_responses).await.map_err(|_| GuardError::Closed)?;
         let guard = self.keys.guard.clone();
-        let task = self.guarded;
+        let task = self.question.task;
         let dropped = self.dropped.clone();
         let record = signed.clone();
-        guard.record_grouped(&ctx.io_pool, task, record, dropped).await?;
+        guard.record_answer(&ctx.io_pool, task, record, dropped, answer).await?;
         self.keys.complete(ctx, &self.spec, signed).await.map_err(SignError::Call)
     }
 
     async fn check(&self, response: &Signable) -> Result<(), SignError> {
         let own = PeerResponse {
-            operator_id: self.ctx.operator_id,
+            operator_id: self.keys.id,
             payload: response.payload.clone(),
             extension: response.extension.clone(),
         };
@@ -110,7 +139,7 @@ impl SigningKeys {
     ) -> Result<Vec<SignedResponse>, CallError> {
         let is_ecdsa = self.bls.scheme() == Scheme::Ecdsa;
         for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
-            let message = if is_ecdsa { Some(signed_message(ctx, spec, response).await?) } else { None };
+            let message = if is_ecdsa { Some(signed_message(ctx, spec, self.id, response).await?) } else { None };
             response.signature = self.sign(ctx, response.digest, message.as_deref()).await?;
         }
         Ok(stored)
@@ -118,14 +147,15 @@ impl SigningKeys {
 }
 
 /// Returns the message whose hash is the stored digest. The signing guard stores only the digest, so the plugin derives its part again.
-async fn signed_message(ctx: &AvsContext, spec: &TaskSpec, stored: &SignedResponse) -> Result<Vec<u8>, CallError> {
+async fn signed_message(
+    ctx: &AvsContext,
+    spec: &TaskSpec,
+    operator_id: OperatorId,
+    stored: &SignedResponse,
+) -> Result<Vec<u8>, CallError> {
     let unavailable = |why: &str| CallError::Unavailable(why.to_owned());
     let logic = ctx.logic_of(spec).ok_or_else(|| unavailable("the task's bundle is not loaded yet"))?;
-    let own = PeerResponse {
-        operator_id: ctx.operator_id,
-        payload: stored.payload.clone(),
-        extension: stored.extension.clone(),
-    };
+    let own = PeerResponse { operator_id, payload: stored.payload.clone(), extension: stored.extension.clone() };
     let domain = ctx.signing_domain(spec);
     let message = match catch_panic(logic.on_leader_process_task_response(&ctx.task(spec), &own)).await {
         Err(ProcessError::Call(error)) => return Err(error),

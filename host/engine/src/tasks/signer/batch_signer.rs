@@ -1,6 +1,7 @@
 //! Every member's part in a batch: sign a list of digests, each of which this operator has already signed for its task.
 //!
-//! The signature commits the operator to nothing new, so it is not stored in the signing guard.
+//! The signature commits the operator to nothing new, so it is not stored in the signing guard. The guard holds only
+//! the responses of the locked answer, under the table for which they were last checked and signed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,18 +121,20 @@ impl BatchSigner {
         // this operator has checked and signed it.
         let checked: Vec<&Task> =
             tasks.iter().filter(|task| task.created_at != task.first_created_at).chain([newest]).collect();
-        let checks =
-            join_all(checked.iter().map(|task| check_against_chain(ctx, task, self.keys.bls.scheme(), self.account)));
+        let keys = self.keys.for_task(ctx, &newest.spec, self.account);
+        let checks = join_all(
+            checked.iter().map(|task| check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account)),
+        );
         let failed = checks.await.iter().position(Result::is_err);
         if let Some(task) = failed.and_then(|at| checked.get(at)) {
             return Ok(BatchReply::Lacks(vec![task.spec.index]));
         }
         let statement = statement(ctx, &newest.spec, entries);
         let message = statement.ok_or_else(|| RequestCode::Malformed.error("the block number is too high"))?.digest();
-        let domain = self.keys.domain(ctx, &newest.spec).map_err(RequestError::not_now)?;
+        let domain = keys.domain(ctx, &newest.spec).map_err(RequestError::not_now)?;
         let digest = domain.signed_digest(message);
-        let preimage = domain.preimage(message).filter(|_| self.keys.bls.scheme() == Scheme::Ecdsa);
-        let signature = self.keys.sign(ctx, digest, preimage.as_deref()).await.map_err(RequestError::not_now)?;
+        let preimage = domain.preimage(message).filter(|_| keys.bls.scheme() == Scheme::Ecdsa);
+        let signature = keys.sign(ctx, digest, preimage.as_deref()).await.map_err(RequestError::not_now)?;
         let avs = ctx.service.avs.as_str();
         let tasks: Vec<TaskIndex> = entries.iter().map(|entry| entry.task.0).collect();
         tracing::info!(target: "eigenshift::audit", event = "batch-signature", avs, ?tasks, %digest);

@@ -1,10 +1,11 @@
 //! The operator's signing key, and the rule for the domains in which it signs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, Bytes, Registry, SigningDomain, TaskSpec};
+use eigenshift_types::{Address, B256, Bytes, OperatorId, OperatorSet, Registry, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::signing::bls_key::BlsKey;
@@ -17,12 +18,28 @@ const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(crate) struct SigningKeys {
     pub bls: BlsKey,
+    /// The id under which operator sets list `bls`.
+    pub id: OperatorId,
+    /// The operator's former keys, with their ids.
+    pub retired: Arc<[(OperatorId, BlsKey)]>,
     pub guard: Guard,
     /// The registry in the operator's own configuration.
     pub registry: Registry,
 }
 
 impl SigningKeys {
+    /// Switches to a retired key if the task's operator set lists it for `account`.
+    pub(crate) fn for_task(&self, ctx: &AvsContext, spec: &TaskSpec, account: Address) -> Self {
+        if self.retired.is_empty() {
+            return self.clone();
+        }
+        match ctx.ledger.read(|state| listed(&self.retired, state.sets.get(&spec.set_digest)?, account)) {
+            // Rule 5.
+            Some((id, bls)) => Self { id, bls, ..self.clone() },
+            None => self.clone(),
+        }
+    }
+
     /// Returns the domain of a task, if this key may sign in it.
     pub(crate) fn domain(&self, ctx: &AvsContext, spec: &TaskSpec) -> Result<SigningDomain, CallError> {
         let domain = ctx.signing_domain(spec);
@@ -59,6 +76,11 @@ impl SigningKeys {
     }
 }
 
+fn listed<K: Clone>(keys: &[(OperatorId, K)], set: &OperatorSet, account: Address) -> Option<(OperatorId, K)> {
+    let record = set.by_address(account)?;
+    keys.iter().find(|(id, _)| *id == record.id).cloned()
+}
+
 /// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious bootstrap node chooses those settings, so an ECDSA
 /// key signs only in the domain of the registry that its own operator configured.
 fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_time: Option<u32>) -> bool {
@@ -70,9 +92,21 @@ fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_tim
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_types::{Address, TableRegistry};
+    use eigenshift_testing::ledger::Sim;
+    use eigenshift_types::TableRegistry;
 
     use super::*;
+
+    #[test]
+    fn a_retired_key_signs_only_where_the_set_lists_it_for_this_account() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, false));
+        let set = sim.state().sets.values().next().unwrap();
+        let retired = [(OperatorId::default(), "older"), (set.operators[0].id, "old")];
+        let chosen = |account| listed(&retired, set, account).map(|(_, key)| key);
+        let accounts = [set.operators[0].address, set.operators[1].address, Address::ZERO];
+        assert_eq!(accounts.map(chosen), [Some("old"), None, None]);
+    }
 
     #[test]
     fn an_ecdsa_key_signs_only_for_the_configured_verifier() {

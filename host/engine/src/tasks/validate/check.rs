@@ -9,10 +9,11 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
-use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
+use eigenshift_types::{Address, BlockRef, OperatorId, OperatorSet, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
+use crate::signing::guard::locks::Question;
 use crate::tasks::sources::feeds::{feeds_of, plan_event};
 use crate::tasks::validate::complaints::complain;
 
@@ -95,11 +96,12 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
 }
 
 /// Checks the task's reference block and operator set against this node's own RPC endpoint, and that this operator is in the set. `account`
-/// is the operator's account, and `scheme` is that of its signing key.
+/// is the operator's account, and `scheme` and `id` are those of its signing key.
 pub(crate) async fn check_against_chain(
     ctx: &AvsContext,
     task: &Task,
     scheme: Scheme,
+    id: OperatorId,
     account: Address,
 ) -> Result<(), NoResponse> {
     let cluster_scheme = ctx.setting(Settings::scheme);
@@ -108,32 +110,81 @@ pub(crate) async fn check_against_chain(
             "the cluster uses {cluster_scheme}, but this node's signing key uses {scheme}: configure the operator's key for the cluster's scheme"
         )));
     }
-    match check_operator_set(ctx, &task.spec).await?.by_address(account) {
-        Some(record) if record.id == ctx.operator_id => Ok(()),
+    match check_attempt_set(ctx, task).await?.by_address(account) {
+        Some(record) if record.id == id => Ok(()),
         Some(record) if scheme == Scheme::Ecdsa => Err(NoResponse::Final(format!(
-            "at the task's block, the registry has a different signing key for this operator, {}",
+            "at the task's block, the registry has a different signing key for this operator, {}: if it is a former key, add it to `retired-signing-keys`",
             record.g1
         ))),
-        Some(record) => {
-            Err(NoResponse::Final(format!("the registry has a different BLS key for this operator, id {}", record.id)))
-        }
+        Some(record) => Err(NoResponse::Final(format!(
+            "the registry has a different BLS key for this operator, id {}: if it is a former key, add it to `retired-signing-keys`",
+            record.id
+        ))),
         None => Err(NoResponse::never("this operator has no stake in the task's quorums")),
     }
 }
 
-/// Returns a task's operator set if this node reads the same set at the reference block. Otherwise proposes a complaint.
+/// Like [`check_operator_set`], and checks that the task may be signed under its table now.
+pub(crate) async fn check_attempt_set(ctx: &AvsContext, task: &Task) -> Result<Arc<OperatorSet>, NoResponse> {
+    let spec = &task.spec;
+    let (settings, header) = settings_and_header(ctx, spec).await?;
+    let set = check_set(ctx, spec, &settings, &header).await?;
+    if spec.table_time.is_none() {
+        return Ok(set);
+    }
+    let chosen = ctx.operator_sets.for_attempt(&settings, &header).await.map(|chosen| chosen.table_time);
+    // Rule 3 of the signing guard: several tables may be accepted at once, and their signers need not overlap.
+    if chosen.as_ref().is_ok_and(|chosen| *chosen == spec.table_time) {
+        return Ok(set);
+    }
+    let guard = ctx.guard.clone();
+    let question = Question::of(task);
+    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.map_err(NoResponse::later)?;
+    if stored.map_err(NoResponse::later)?.permit.table_time == spec.table_time {
+        return Ok(set);
+    }
+    // The leader may be honest: nodes see a table expire at different times.
+    let chosen = chosen.map_err(NoResponse::later)?.unwrap_or_default();
+    let named = spec.table_time.unwrap_or_default();
+    Err(NoResponse::later(format!("the task names operator table {named}, but the chain determines table {chosen}")))
+}
+
+/// The newest table at a task's reference block, if there was one.
+pub(crate) async fn first_table(ctx: &AvsContext, spec: &TaskSpec) -> Result<Option<u32>, NoResponse> {
+    let (settings, header) = settings_and_header(ctx, spec).await?;
+    match ctx.operator_sets.of_table(&settings, &header, None).await {
+        Err(error) if error.is_transient() => Err(NoResponse::later(error)),
+        read => Ok(read.ok().and_then(|operators| operators.table_time)),
+    }
+}
+
+/// Returns a task's operator set if this node reads the same set from the chain. Otherwise proposes a complaint. The
+/// task's table may have expired, so this does not suffice for a signature.
 pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Result<Arc<OperatorSet>, NoResponse> {
+    let (settings, header) = settings_and_header(ctx, spec).await?;
+    check_set(ctx, spec, &settings, &header).await
+}
+
+async fn settings_and_header(ctx: &AvsContext, spec: &TaskSpec) -> Result<(Settings, Header), NoResponse> {
     let header = check_block(&*ctx.chain, spec.reference_block, spec.reference_time).await?;
     let settings_if_set_is_known =
         |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
     let settings = ctx.ledger.read(settings_if_set_is_known);
     let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
     // An open task keeps its quorums when the settings change.
-    let settings = Settings { quorums: spec.quorums.clone(), ..settings };
-    let mut own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    Ok((Settings { quorums: spec.quorums.clone(), ..settings }, header))
+}
+
+async fn check_set(
+    ctx: &AvsContext,
+    spec: &TaskSpec,
+    settings: &Settings,
+    header: &Header,
+) -> Result<Arc<OperatorSet>, NoResponse> {
+    let mut own = ctx.operator_sets.of_table(settings, header, spec.table_time).await.map_err(NoResponse::later)?;
     if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
         ctx.operator_sets.forget(header.block.hash);
-        own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+        own = ctx.operator_sets.of_table(settings, header, spec.table_time).await.map_err(NoResponse::later)?;
     }
     if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
         let table = |time: Option<u32>| time.map_or_else(String::new, |time| format!(" of table {time}"));

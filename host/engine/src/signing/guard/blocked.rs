@@ -1,0 +1,86 @@
+//! The open questions that this node's guard holds up. In memory only: each attempt finds its blocker again.
+
+use std::collections::BTreeMap;
+
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::{B256, TaskIndex};
+use parking_lot::Mutex;
+
+/// Why this operator does not give the answer of an attempt's bundle. A digest names the bundle of the locked answer,
+/// and is zero if that is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Blocker {
+    #[error("this operator has signed an answer with another digest, index or reference block")]
+    OtherAnswer(B256),
+    /// That answer may be right, so it is listed only once an attempt has failed with it.
+    #[error("this operator repeats the answer that it signed under an earlier bundle")]
+    OldAnswer(B256),
+    #[error("an earlier node of this operator may have signed an answer, and this node lacks its signing guard")]
+    LostGuard,
+    #[error("index-taken: this operator has answered another question under the task's index")]
+    IndexTaken,
+}
+
+impl Blocker {
+    pub fn remedy(self, active: B256) -> String {
+        match self {
+            Self::OtherAnswer(bundle) | Self::OldAnswer(bundle) => {
+                let first = if bundle == active { "deploy a new version, then " } else { "" };
+                format!("if that answer is wrong, {first}run `eigenshift task unlock --from {bundle}`")
+            }
+            Self::LostGuard => {
+                "if the other operators cannot certify it, run `eigenshift task unlock --lost-guard`".to_owned()
+            }
+            Self::IndexTaken => "give each question its own index, or run `eigenshift task abandon`".to_owned(),
+        }
+    }
+}
+
+struct Notice {
+    blocker: Blocker,
+    /// Tells the question from others with its index.
+    first_created_at: u64,
+    /// The attempt that first met this blocker.
+    created_at: u64,
+}
+
+/// A notice ends when its question ends, is unlocked, or gets this operator's signature.
+#[derive(Default)]
+pub(crate) struct Blocked(Mutex<BTreeMap<TaskIndex, Notice>>);
+
+impl Blocked {
+    /// Returns whether the blocker is new.
+    pub fn note(&self, task: &Task, blocker: Blocker) -> bool {
+        let Task { first_created_at, created_at, .. } = *task;
+        let mut notices = self.0.lock();
+        let known = notices.get(&task.spec.index).map(|known| (known.blocker, known.first_created_at));
+        let is_new = known != Some((blocker, first_created_at));
+        if is_new {
+            notices.insert(task.spec.index, Notice { blocker, first_created_at, created_at });
+        }
+        is_new
+    }
+
+    pub fn clear(&self, index: TaskIndex) {
+        self.0.lock().remove(&index);
+    }
+
+    pub fn forget_ended(&self, state: &State) {
+        self.0.lock().retain(|index, notice| {
+            let task = state.tasks.get(index).filter(|task| task.first_created_at == notice.first_created_at);
+            task.is_some_and(|task| task.is_live() || state.queue.waiting_for(task).is_some())
+        });
+    }
+
+    /// Ascending by index.
+    pub fn list<'a>(&self, state: &'a State) -> Vec<(&'a Task, Blocker)> {
+        self.forget_ended(state);
+        let notices = self.0.lock();
+        let listed = notices.iter().filter_map(|(index, notice)| {
+            let task = state.tasks.get(index)?;
+            let has_failed = !task.is_live() || task.created_at != notice.created_at;
+            (has_failed || !matches!(notice.blocker, Blocker::OldAnswer(_))).then_some((task, notice.blocker))
+        });
+        listed.collect()
+    }
+}

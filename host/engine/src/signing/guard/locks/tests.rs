@@ -1,0 +1,135 @@
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests panic on unexpected values")]
+
+use std::path::Path;
+
+use eigenshift_env::Env;
+use eigenshift_env::sim::World;
+use eigenshift_ledger::durable::Declined;
+use eigenshift_ledger::queue::{Closing, Position};
+use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
+use eigenshift_testing::ledger::{Sim, block, key};
+use eigenshift_types::{Address, Bytes, NodeId, NodeKey, Service};
+
+use super::super::group::Write;
+use super::super::{Floor, Owner};
+use super::*;
+
+const BROKEN: B256 = B256::repeat_byte(1);
+const FIXED: B256 = B256::repeat_byte(2);
+const PATH: &str = "/guard.redb";
+
+fn owner(node: u64) -> Owner {
+    Owner { node: NodeId(node), key: NodeKey::from_seed(&[4; 32]).public() }
+}
+
+fn open(env: &Env, node: u64) -> Guard {
+    let service = Service { avs: "avs".parse().unwrap(), chain_id: 1, service_manager: Address::ZERO };
+    Guard::open(env, Path::new(PATH), owner(node), service, true).unwrap()
+}
+
+fn new_guard() -> (Env, Guard) {
+    let env = Env::simulated(&World::default(), 1);
+    let guard = open(&env, 1);
+    (env, guard)
+}
+
+fn request(id: u8, index: TaskIndex) -> Question {
+    Question { id: B256::repeat_byte(id), task: index.into(), reference_block: block(5) }
+}
+
+fn event(id: u8, index: TaskIndex) -> Question {
+    let task = GuardedTask { index, event_block: Some(block(5)), trigger: Some(B256::repeat_byte(id)) };
+    Question { task, ..request(id, index) }
+}
+
+fn response(time: u32, (name, message): (&str, u8)) -> SignedResponse {
+    let digest = SigningDomain::Bn254Table { time }.signed_digest(B256::repeat_byte(message));
+    SignedResponse { key: key(name), payload: Bytes::new(), digest, extension: Bytes::new(), signature: Bytes::new() }
+}
+
+/// Whether the guard accepts a response key and its message under this bundle and table.
+fn signs(guard: &Guard, question: Question, bundle: B256, time: u32, given: (&str, u8)) -> bool {
+    let messages = vec![(key(given.0), B256::repeat_byte(given.1))];
+    let domains = vec![SigningDomain::Bn254Table { time: 1 }];
+    let answer = Some(Answer { question, bundle, messages, domains });
+    let responses = vec![response(time, given)];
+    let span = tracing::Span::none();
+    guard.store(&[Write { task: question.task, responses, dropped: Vec::new(), answer, span }]).is_ok()
+}
+
+#[test]
+fn the_first_signature_locks_the_message_for_every_bundle_and_table() {
+    for of in [event, request] {
+        let (env, guard) = new_guard();
+        assert!(signs(&guard, of(1, 7), BROKEN, 1, ("a", 1)));
+        drop(guard);
+        let guard = open(&env, 1);
+        assert!(!signs(&guard, of(1, 7), BROKEN, 2, ("a", 2)), "another message");
+        assert!(!signs(&guard, of(1, 8), FIXED, 1, ("a", 1)), "another index");
+        assert!(!signs(&guard, Question { reference_block: block(6), ..of(1, 7) }, BROKEN, 1, ("a", 1)));
+        assert!(signs(&guard, of(1, 7), FIXED, 2, ("a", 1)));
+        assert_eq!(guard.signed(of(1, 7).task).unwrap(), [response(2, ("a", 1))], "batches read this");
+        assert!(!signs(&guard, of(1, 7), FIXED, 2, ("b", 2)), "a further key under another bundle");
+        assert!(signs(&guard, of(1, 7), BROKEN, 2, ("b", 2)));
+    }
+}
+
+#[test]
+fn a_response_from_before_version_5_counts_as_a_lock() {
+    let (_env, guard) = new_guard();
+    guard.record(event(1, 7).task, &[response(1, ("a", 1))], &[]).unwrap();
+    assert_eq!(guard.stored(&event(1, 7)).unwrap().lock, None);
+    let accepted = [("a", 2), ("b", 1), ("a", 1), ("b", 1)].map(|given| signs(&guard, event(1, 7), FIXED, 2, given));
+    assert_eq!(accepted, [false, false, true, false]);
+}
+
+#[test]
+fn an_unlock_lets_one_bundle_replace_one_answer_once() {
+    let (env, guard) = new_guard();
+    assert!(signs(&guard, event(1, 7), BROKEN, 1, ("a", 1)));
+    assert!(signs(&guard, event(2, 8), BROKEN, 1, ("a", 1)));
+    guard.unlock(&[event(1, 7)], Permit { bundle: Some(FIXED), ..Permit::default() }).unwrap();
+    drop(guard);
+    let guard = open(&env, 1);
+    assert!(!signs(&guard, event(2, 8), FIXED, 1, ("a", 2)), "another question");
+    assert!(!signs(&guard, event(1, 8), FIXED, 1, ("b", 2)), "another question's index");
+    assert!(!signs(&guard, event(1, 7), B256::ZERO, 1, ("a", 2)), "another bundle");
+    assert!(signs(&guard, event(1, 7), FIXED, 1, ("a", 1)), "the same answer does not use up the unlock");
+    assert!(signs(&guard, event(1, 9), FIXED, 1, ("a", 2)));
+    assert!(guard.signed(event(1, 7).task).unwrap().is_empty(), "no batch may repeat the old answer");
+    assert!(!signs(&guard, event(1, 9), FIXED, 1, ("a", 3)));
+    assert!(!signs(&guard, event(1, 7), BROKEN, 1, ("a", 1)));
+}
+
+#[test]
+fn an_inherited_guard_names_its_former_owner() {
+    let (env, guard) = new_guard();
+    assert_eq!(guard.predecessor, None);
+    drop(guard);
+    Guard::pass_on(&env, Path::new(PATH), owner(1), owner(2)).unwrap();
+    assert_eq!(open(&env, 2).predecessor, Some(owner(1)));
+}
+
+#[test]
+fn pruning_a_flagged_index_deletes_its_lock_and_blocks_no_newer_task() {
+    let (_env, guard) = new_guard();
+    let old = request(1, CLUSTER_INDEX_FLAG | 3);
+    let kept = request(2, CLUSTER_INDEX_FLAG | 4);
+    assert!(signs(&guard, old, BROKEN, 1, ("a", 1)) && signs(&guard, kept, BROKEN, 1, ("a", 1)));
+    guard.prune(Floor { index: 4, block: 0 }).unwrap();
+    assert_eq!([old, kept].map(|question| guard.stored(&question).unwrap().lock.is_some()), [false, true]);
+    let accepted = [old, kept, request(3, 5)].map(|question| signs(&guard, question, BROKEN, 2, ("a", 1)));
+    assert_eq!(accepted, [false, true, true]);
+}
+
+#[test]
+fn pruning_stays_behind_the_sweeps_floor_and_the_declined_questions() {
+    let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+    state.queue.cursor = Some(Position::start_of(90));
+    state.queue.durable.floor = Some(Position::start_of(50));
+    assert_eq!(Floor::of(&state).unwrap().block, 50);
+    let id = QuestionId { position: Position::start_of(20), block_hash: B256::ZERO, tx: B256::ZERO };
+    let declined = Declined { why: Closing::Rejected, time: 0, reason: String::new(), former: None };
+    state.queue.durable.declined.insert(id, declined);
+    assert_eq!(Floor::of(&state).unwrap().block, 20);
+}

@@ -1,0 +1,72 @@
+//! What this operator's signing guard allows for a question's next attempt.
+
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::{B256, Certificate, NodeId};
+
+use crate::context::AvsContext;
+use crate::signing::guard::locks::Question;
+use crate::signing::guard::{GuardError, Owner};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stance {
+    /// Whether this operator has answered the question.
+    pub is_locked: bool,
+    /// The bundle that gave that answer, if known.
+    pub bundle: Option<B256>,
+    /// Whether the operator has unlocked the question for the active bundle, and the old answer is still in its guard
+    /// or in the task's certificates.
+    pub is_unlocked: bool,
+    /// A table that the operator accepts besides the one that the chain determines.
+    pub unlocked_table: Option<u32>,
+}
+
+/// `task` is the question's latest attempt.
+pub(crate) async fn stance(ctx: &AvsContext, task: &Task) -> Result<Stance, GuardError> {
+    let guard = ctx.guard.clone();
+    let question = Question::of(task);
+    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.unwrap_or(Err(GuardError::Closed))?;
+    let active = ctx.ledger.read(|state| state.bundle);
+    let is_own = |certificate: &Certificate| stored.responses.iter().any(|own| own.digest == certificate.digest);
+    let has_old_certificate = stored.permit.bundle == Some(active) && !task.certificates.values().all(is_own);
+    Ok(Stance {
+        is_locked: stored.index.is_some(),
+        bundle: stored.bundle(),
+        is_unlocked: stored.is_unlocked_for(active) || has_old_certificate,
+        unlocked_table: stored.permit.table_time,
+    })
+}
+
+/// Whether an earlier node of this account may have answered a question without this node's guard knowing.
+/// `first_attempt` is a log index, and `predecessor` is the node from which `node` has inherited its guard.
+pub(crate) fn has_lost_guard(state: &State, node: NodeId, predecessor: Option<Owner>, first_attempt: u64) -> bool {
+    let Some(member) = state.members.get(&node) else { return true };
+    // Only the last departure can be cancelled: a node in between had another guard.
+    let departed = state.departures.last_node(member.operator());
+    let inherited = departed.filter(|last| predecessor == Some(Owner { node: last.node, key: last.key }));
+    // Rule 4.
+    first_attempt <= inherited.map_or(member.joined_at, |last| last.joined_at)
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    #[test]
+    fn only_the_guard_of_the_node_that_left_last_covers_earlier_questions() {
+        let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+        sim.log_as(0, &sim.create(0, false));
+        let asked = sim.index;
+        let former = sim.operators[3].node;
+        let key = *sim.state().members[&former].key();
+        assert!(!has_lost_guard(sim.state(), former, None, asked));
+        sim.log_as(0, &sim.remove(3));
+        let join = sim.add(sim.join(3, B256::repeat_byte(9)));
+        let node = NodeId(sim.index + 1);
+        sim.log_as(0, &join);
+        let guards = [None, Some(Owner { node: NodeId(999), key }), Some(Owner { node: former, key })];
+        assert_eq!(guards.map(|guard| has_lost_guard(sim.state(), node, guard, asked)), [true, true, false]);
+        assert!(!has_lost_guard(sim.state(), node, None, sim.index + 1));
+    }
+}
