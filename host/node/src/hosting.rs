@@ -323,7 +323,7 @@ impl Inner {
         let mut resources = AvsResources::default();
         let starting = async {
             let options = start.unless_cancelled(options).await?;
-            self.claim(slot, &options.options).await?;
+            self.claim(slot, &options.options, &options.retired_keys).await?;
             start.run(options, &mut resources).await
         };
         match starting.await {
@@ -351,11 +351,12 @@ impl Inner {
         }
     }
 
-    /// Claims the AVS's signing key. Fails if it is unfit for the AVS, or conflicts with the keys of another AVS.
-    async fn claim(&self, slot: &Slot, options: &AvsOptions<BlsKey>) -> Result<(), NodeError> {
-        let bls = options.bls.clone();
-        let key = self.bls_pool.run(move || bls.contract_key()).await.map_err(|_| NodeError::Stopping)?;
-        let claim = KeyClaim::new(key, options)?;
+    /// Claims the AVS's signing keys. Fails if one is unfit for the AVS, or conflicts with the keys of another AVS.
+    async fn claim(&self, slot: &Slot, options: &AvsOptions<BlsKey>, retired: &[BlsKey]) -> Result<(), NodeError> {
+        let all = [std::slice::from_ref(&options.bls), retired].concat();
+        let derive = move || all.iter().map(BlsKey::contract_key).collect::<Vec<_>>();
+        let keys = self.bls_pool.run(derive).await.map_err(|_| NodeError::Stopping)?;
+        let claim = KeyClaim::new(keys, options)?;
         // Hold the lock throughout: of two AVSs that start concurrently, the second must see the first one's key.
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {

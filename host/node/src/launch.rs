@@ -140,6 +140,7 @@ impl Start {
             deadline,
             first_bundle,
             source_chains,
+            retired_keys,
         } = setup;
         #[cfg(not(feature = "wasm"))]
         drop(source_chains);
@@ -241,6 +242,7 @@ impl Start {
             identity: record.identity(),
             node_key: Arc::clone(&node.key),
             bls: options.bls,
+            retired_keys,
             registry: options.entrance.registry(),
             sender: options.transactions.sender.unwrap_or_else(|| options.wallet.clone()),
             wallet: options.wallet,

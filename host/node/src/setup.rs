@@ -54,6 +54,9 @@ pub struct AvsSetup {
     /// The other chains that the plugin may read, by chain id. A version that declares a chain without an entry here waits. Native logic
     /// does not use them.
     pub source_chains: BTreeMap<u64, Arc<dyn Chain>>,
+    /// The operator's former signing keys. Each signs the tasks whose operator set still lists it. Keep a replaced key
+    /// here until the questions from its time have ended.
+    pub retired_keys: Vec<BlsKey>,
 }
 
 /// How long a question is retried, measured from the block that contains its event. Ledger versions before 4 give each question one
@@ -98,6 +101,7 @@ impl AvsSetup {
             deadline: Deadline::Default,
             first_bundle: None,
             source_chains: BTreeMap::new(),
+            retired_keys: Vec::new(),
         }
     }
 

@@ -265,10 +265,11 @@ fn read_errors(avs: &AvsConfig) -> Vec<FilesError> {
             keys::open_sender(avs).ok().flatten().and_then(|sender| key.check_is_not(sender.address()).err())
         }
     };
-    let read: [(&'static str, Option<ServiceError>); 4] = [
+    let read: [(&'static str, Option<ServiceError>); 5] = [
         ("operator-key", operator.map(Into::into)),
         (sender, keys::open_sender(avs).err().map(Into::into)),
         (avs.signing_key_name(), signing_key.map(Into::into)),
+        ("retired-signing-keys", keys::open_retired_keys(avs).err().map(Into::into)),
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
     let endpoint_errors = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));

@@ -440,6 +440,12 @@ pub struct AvsConfig {
     /// Example: `signing-address = "0x15d34AAf54267DB7D7c367839AAf71A00a2C6A65"`
     #[serde(default, with = "text")]
     pub signing_address: Option<Address>,
+    /// Files with the operator's former signing keys, which open with the signing key's password. Each signs the tasks
+    /// whose operator set still lists it. Keep a replaced key here until the questions from its time have ended.
+    /// Default: none.
+    /// Example: `retired-signing-keys = ["signing-old.json"]`
+    #[serde(default)]
+    pub retired_signing_keys: Vec<PathBuf>,
     /// Allows several AVSs of this node to use the same BLS key; each of them must set it. Dangerous: a signature made for one AVS
     /// could be accepted by another. ECDSA keys are never shared.
     /// Default: `false`.

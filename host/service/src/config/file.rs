@@ -78,6 +78,7 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
         let endpoints =
             avs.source_rpc.iter_mut().chain([&mut avs.rpc]).chain(source_chains).flat_map(|list| &mut list.0);
         endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
+        avs.retired_signing_keys.iter_mut().for_each(resolve);
         let passwords =
             [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password, &mut avs.signing_password];
         let others = [

@@ -262,6 +262,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
         let path_errors = files
             .into_iter()
             .chain(optional.into_iter().filter_map(|(key, path)| Some((key, path.as_ref()?))))
+            .chain(avs.retired_signing_keys.iter().map(|path| ("retired-signing-keys", path)))
             .chain(avs.secrets.values().map(|path| ("secrets", path)))
             .filter_map(|(key, path)| unexpanded_variable(key, path));
         let join_urls = avs.join.iter().filter(|url| is_url(url, &["http"]));
@@ -361,7 +362,9 @@ fn signing_key_errors(avs: &AvsConfig) -> Vec<ConfigError> {
         ),
         (has_signer && has_file, "signing-signer: the section also names a key file; delete one of the two"),
         (
-            has_signer && (avs.bls_password.is_some() || avs.signing_password.is_some()),
+            has_signer
+                && avs.retired_signing_keys.is_empty()
+                && (avs.bls_password.is_some() || avs.signing_password.is_some()),
             "signing-signer: a remote key has no password here; delete the password's line",
         ),
         (

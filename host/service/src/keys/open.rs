@@ -142,9 +142,19 @@ pub fn open_signing_key(avs: &AvsConfig) -> Result<SigningKey, KeyError> {
         return Ok(SigningKey::Remote(web3signer(avs, url, address)?));
     }
     let path = avs.signing_key.as_ref().or(avs.bls_key.as_ref()).ok_or(KeyError::NoSigningKey)?;
+    open_signing_file(avs, path)
+}
+
+/// Opens `retired-signing-keys`. Blocks.
+pub fn open_retired_keys(avs: &AvsConfig) -> Result<Vec<SigningKey>, KeyError> {
+    avs.retired_signing_keys.iter().map(|path| open_signing_file(avs, path)).collect()
+}
+
+fn open_signing_file(avs: &AvsConfig, path: &Path) -> Result<SigningKey, KeyError> {
     let key = if avs.bls_key.is_some() { "bls-password" } else { "signing-password" };
     let password = Password::Configured { key, file: avs.signing_password.as_deref().or(avs.bls_password.as_deref()) };
-    let wrong_scheme = |found, needed, key_type| KeyError::WrongScheme { path: path.clone(), found, needed, key_type };
+    let wrong_scheme =
+        |found, needed, key_type| KeyError::WrongScheme { path: path.to_owned(), found, needed, key_type };
     let secret = match avs.scheme() {
         // Releases 0.1 and 0.2 report an account's file in `bls-key` with the key file's own code.
         Scheme::Bls(_) if avs.signing_key.is_some() && is_account_file(path) => {
@@ -155,9 +165,8 @@ pub fn open_signing_key(avs: &AvsConfig) -> Result<SigningKey, KeyError> {
             Err(KeyError::Keystore { error: KeystoreError::NotAccount, .. }) => {
                 return Err(wrong_scheme("a BLS", "an ECDSA", "ecdsa"));
             }
-            wallet => {
-                SecretKey::from_bytes(Scheme::Ecdsa, &wallet?.to_bytes()).map_err(|_| KeyError::Number(path.clone()))?
-            }
+            wallet => SecretKey::from_bytes(Scheme::Ecdsa, &wallet?.to_bytes())
+                .map_err(|_| KeyError::Number(path.to_owned()))?,
         },
     };
     Ok(SigningKey::Local(Arc::new(secret)))

@@ -171,8 +171,10 @@ async fn avs_options(
 /// Extends [`avs_options`] with the less common options, and has the AVS's channel followed. Every start of an AVS passes through here.
 pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsSetup, NodeError> {
     let authorization = files.authorization.clone();
+    let retired_keys: Vec<BlsKey> = files.retired_keys.iter().cloned().map(BlsKey::from).collect();
     let mut setup = AvsSetup::new(avs_options(avs, files, shared).await?);
     setup.statement = authorization;
+    setup.retired_keys = retired_keys;
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();

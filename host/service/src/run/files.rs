@@ -19,6 +19,7 @@ pub(crate) struct AvsFiles {
     /// The account in `sender-key` or `sender`.
     pub(super) sender: Option<Arc<dyn Signer>>,
     pub(super) signing_key: SigningKey,
+    pub(super) retired_keys: Vec<SigningKey>,
     pub bundle: Bundle,
     pub(super) provided: TenantOptions,
 }
@@ -61,6 +62,7 @@ impl AvsFiles {
         read_bundle: impl FnOnce() -> Result<Bundle, ServiceError>,
     ) -> Result<Self, ServiceError> {
         let (wallet, signing_key) = keys::open_operator_keys(avs)?;
+        let retired_keys = keys::open_retired_keys(avs)?;
         let sender = keys::open_sender(avs)?;
         sender.iter().try_for_each(|sender| signing_key.check_is_not(sender.address()))?;
         // An existing member needs no join authorization, so an invalid authorization must not prevent it from starting.
@@ -70,6 +72,6 @@ impl AvsFiles {
         let bundle = read_bundle()?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
-        Ok(Self { wallet, authorization, sender, signing_key, bundle, provided })
+        Ok(Self { wallet, authorization, sender, signing_key, retired_keys, bundle, provided })
     }
 }
