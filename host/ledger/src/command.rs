@@ -11,6 +11,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
+use crate::failure::FailureReport;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::rules::Rules;
 use crate::settings::LEDGER_VERSION;
@@ -206,6 +207,12 @@ pub enum Command {
         attempt: Box<Attempt>,
         approvals: Vec<(NodeId, NodeSignature)>,
     },
+    /// A voter has checked the first `ends` of [`State::ends`], and none of its complaints about them is outstanding.
+    Verified {
+        ends: u64,
+    },
+    /// The active bundle has failed on the author's node, in a way that counts toward a rollback.
+    BundleFailure(Box<FailureReport>),
 }
 
 /// A question's next attempt, under today's bundle, operator table and settings.
@@ -316,7 +323,7 @@ impl Command {
             }
             | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
             Self::UpdateQueue { update, .. } => update.since(),
-            Self::Attempt { .. } => 5,
+            Self::Attempt { .. } | Self::Verified { .. } | Self::BundleFailure(_) => 5,
         }
     }
 }

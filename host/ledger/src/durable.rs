@@ -12,14 +12,15 @@ use serde::{Deserialize, Serialize};
 use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
 use crate::settings::Settings;
 use crate::state::{State, Task, TriggerId};
+use crate::verified::Verified;
 
 /// The key of an application's request begins with this.
 pub const APPLICATION_PREFIX: &str = "application/";
 
-/// What the tasks of waiting events may occupy: a quarter of the maximum snapshot size.
-const MAX_EVENT_BYTES: usize = 16 << 20;
+/// Intake pauses when the tasks of waiting events occupy this much: a quarter of the maximum snapshot size.
+pub(crate) const MAX_EVENT_BYTES: usize = 16 << 20;
 /// The same for the waiting requests of applications.
-const MAX_REQUEST_BYTES: usize = 4 << 20;
+pub(crate) const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// Roughly the encoded size of a waiting question, and of a task or a certificate without its payload.
 const RECORD_BYTES: usize = 512;
 const MAX_DEPARTURES: usize = 1024;
@@ -71,6 +72,30 @@ pub struct Durable {
     pub retry_closings: u64,
     /// For the latest requests of applications that created their task on chain: the transactions, one of them mined.
     pub request_transactions: VecDeque<(String, Vec<B256>)>,
+    /// The marks of rejected events that did not fit into `declined`. The next activation removes them.
+    pub rejected_marks: BTreeSet<Mark>,
+    /// The sum of [`Waiting::bytes`] over the waiting events.
+    pub waiting_bytes: usize,
+    /// See [`State::has_recycled_index`].
+    pub recycled: BTreeSet<TaskIndex>,
+    pub verified: Verified,
+}
+
+impl Durable {
+    /// The number and the bytes of the waiting requests, or else of the waiting slots.
+    pub(crate) fn retry_usage(&self, of_requests: bool) -> (usize, usize) {
+        let retries = self.retries.iter().filter(|(id, _)| matches!(id, TriggerId::Request { .. }) == of_requests);
+        retries.fold((0, 0), |(count, bytes), (_, waiting)| (count + 1, bytes + waiting.bytes))
+    }
+}
+
+impl Task {
+    /// An estimate that the quotas depend on, so it must not change within a ledger version.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        let certificates = self.certificates.values().map(|known| known.payload.len() + known.signature.len());
+        let records = 1 + self.certificates.len() + self.intents.len().div_ceil(2);
+        self.spec.request.len() + certificates.sum::<usize>() + records * RECORD_BYTES
+    }
 }
 
 /// The log index at which each account's node last left the cluster, and may have taken its signing guard along.
@@ -133,24 +158,23 @@ impl State {
     #[must_use]
     pub fn is_intake_paused(&self) -> bool {
         let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_open_questions);
-        self.rules().has_durable_questions() && self.exceeds(self.queue.waiting.values(), max, MAX_EVENT_BYTES)
+        self.rules().has_durable_questions()
+            && (self.queue.waiting.len() >= max || self.queue.durable.waiting_bytes >= MAX_EVENT_BYTES)
     }
 
     /// Whether so many requests of applications wait that new ones are refused.
     #[must_use]
     pub fn is_request_quota_full(&self) -> bool {
         let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_waiting);
-        let requests = self.queue.durable.retries.iter().filter(|(id, _)| id.application_key().is_some());
-        self.exceeds(requests.map(|(_, waiting)| waiting), max, MAX_REQUEST_BYTES)
+        let (count, bytes) = self.queue.durable.retry_usage(true);
+        count >= max || bytes >= MAX_REQUEST_BYTES
     }
 
-    fn exceeds<'a>(&self, all: impl Iterator<Item = &'a Waiting> + Clone, max: usize, max_bytes: usize) -> bool {
-        let bytes = |task: &Task| {
-            let certificates = task.certificates.values().map(|certificate| certificate.payload.len() + RECORD_BYTES);
-            RECORD_BYTES + task.spec.request.len() + certificates.sum::<usize>() + task.intents.len() * RECORD_BYTES / 2
-        };
-        all.clone().count() >= max
-            || all.filter_map(|waiting| self.tasks.get(&waiting.task?)).map(bytes).sum::<usize>() >= max_bytes
+    /// Whether the task with this index may have taken it from another question, for which operators have signed.
+    /// Only a contract may reuse an index, and only the plugin knows whether a contract has assigned this one.
+    #[must_use]
+    pub fn has_recycled_index(&self, index: TaskIndex) -> bool {
+        self.queue.durable.recycled.contains(&index)
     }
 
     /// The attempt that a new task for this trigger would succeed. If there is one, the task needs

@@ -8,7 +8,8 @@
 //! - [`command`]: all commands, and the signed form in which they are stored in the Raft log.
 //! - [`state`]: the state and its parts; [`rotation`]: which operator leads or aggregates next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
-//! - [`durable`]: what lets a question outlive its attempts.
+//! - [`durable`]: what lets a question outlive its attempts; [`verified`]: which ended tasks the voters have checked.
+//! - [`failure`]: a member's report that the active bundle fails.
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - `entry`: log entries and the reasons to halt; `cache`: verified operator sets and certificates. [`machine`] exports both.
@@ -48,6 +49,7 @@ mod cache;
 pub mod command;
 pub mod durable;
 mod entry;
+pub mod failure;
 pub mod machine;
 pub mod queue;
 pub mod reply;
@@ -55,6 +57,7 @@ pub mod rotation;
 pub mod rules;
 pub mod settings;
 pub mod state;
+pub mod verified;
 pub mod window;
 
 pub use command::{Command, SignedCommand};

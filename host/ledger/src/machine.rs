@@ -32,7 +32,7 @@ const LOW_WATERMARK_BYTES: u64 = 32 << 20;
 fn shrink_state(state: &mut State) {
     loop {
         state.size = frame::canonical(state).len() as u64;
-        if state.size <= LOW_WATERMARK_BYTES || !apply::tasks::forget_quarter(state) {
+        if state.size <= LOW_WATERMARK_BYTES || !apply::retention::forget_quarter(state) {
             return;
         }
     }

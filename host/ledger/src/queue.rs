@@ -113,9 +113,12 @@ pub struct Waiting {
     pub reason: String,
     /// Voters whose operators voted to abandon the question.
     pub abandoned_by: BTreeSet<NodeId>,
-    /// The last attempt of a reopened question whose task was evicted.
+    /// The last attempt, if there was one but `task` is `None`: its task was evicted, rejected or too large to keep.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<FormerAttempt>,
+    /// What its task occupied after the last attempt. 0 before version 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bytes: usize,
 }
 
 /// Why a question ends without a result from this cluster. `apply` stores the `Display` text in the state, so it must not change.

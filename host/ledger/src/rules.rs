@@ -83,6 +83,8 @@ rules! {
         splits_task_indexes,
         /// The signing guard locks an answer across bundles, tables and keys.
         locks_answers,
+        /// An answered event's task is evicted only after a majority of voters has [verified](crate::verified) it.
+        retains_unverified_tasks,
         /// Failures of every callback count toward a rollback, but only during the trial, and they expire.
         bounds_automatic_rollback,
     }

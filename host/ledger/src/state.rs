@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{ComplaintKind, HealthIssue, Intent, PlanTask, Publication};
 use crate::durable::{Departures, is_default};
+use crate::failure::FailureReport;
 use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::rules::{Rules, majority};
@@ -256,6 +257,9 @@ pub struct BundleTrial {
     pub dissents: BTreeMap<NodeId, BTreeSet<TaskIndex>>,
     /// For each response key that expired without a certificate, the digests of the members' responses.
     pub uncertified: BTreeMap<(TaskIndex, ResponseKey), BTreeMap<NodeId, B256>>,
+    /// Each member's latest report, with its log index. Empty before version 5.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failures: BTreeMap<NodeId, (u64, FailureReport)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -282,6 +286,7 @@ pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
 /// - A closed task becomes live again only if its event gets a new task or, from version 4, if a majority of voters finds its certificate
 ///   invalid or its question is retried.
 /// - `ended` holds the indices of the closed tasks: at most `retention`, and one more for each waiting question.
+///   From version 5, eviction runs in batches, and spares disputed and [unverified](crate::verified) tasks.
 /// - `unsettled` holds the indices of the unsettled tasks.
 /// - `sets` holds the operator set of every retained task. From version 5, a waiting task may lose its set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use eigenshift_types::{NodeId, NodeSignature, Outcome, TaskSpec};
 
 use super::members::check_approvals;
-use super::{Context, questions, tasks};
+use super::{Context, questions, retention, retries, tasks};
 use crate::command::{Attempt, Claim, CreateTask};
 use crate::durable::FormerAttempt;
 use crate::queue::QuestionId;
@@ -38,7 +38,10 @@ fn check(state: &State, attempt: &Attempt) -> Result<FormerAttempt, Refusal> {
     if has_moved || task.is_some_and(|task| task.trigger != *trigger || task.spec.reference_block != block) {
         return Err(Refusal::InvalidTask { why: "its reference block differs from that of the former attempt" });
     }
-    let is_in_the_way = |other: &Task| other.created_at != former.created_at && !tasks::is_given_up(state, other);
+    let may_displace = tasks::replaceable_task(state, spec.index, trigger).is_some()
+        && state.contested_task(spec.index, trigger).is_none();
+    let is_in_the_way =
+        |other: &Task| other.created_at != former.created_at && !may_displace && !tasks::is_given_up(state, other);
     if state.tasks.get(&spec.index).is_some_and(is_in_the_way) {
         return Err(Refusal::IndexUsed { index: spec.index });
     }
@@ -66,7 +69,13 @@ pub(super) fn replace(
     let Attempt { create: CreateTask { trigger, spec, submits }, batch_size, keeps_certificates, .. } = attempt;
     let aggregator = tasks::begin_attempt(state, context, &spec, batch_size)?;
     let index = spec.index;
+    let is_recycled = if index == former.index {
+        state.task_of_attempt(former).is_some() && state.has_recycled_index(index)
+    } else {
+        tasks::is_recycled(state, index, &trigger)
+    };
     let old = state.task_of_attempt(former).is_some().then(|| tasks::remove(state, former.index)).flatten();
+    retries::displace(state, index);
     let displaced = tasks::remove(state, index);
     let old_sets = [&old, &displaced].map(|task| task.as_ref().map(|task| task.spec.set_digest));
     // A transaction of an earlier attempt may still be mined.
@@ -92,8 +101,8 @@ pub(super) fn replace(
         disputed: false,
         batch_size,
     };
-    tasks::insert(state, task);
-    old_sets.into_iter().for_each(|digest| tasks::drop_unused_set(state, digest));
+    tasks::insert(state, task, is_recycled);
+    old_sets.into_iter().for_each(|digest| retention::drop_unused_set(state, digest));
     if is_done {
         tasks::end(state, index, Outcome::Done);
     }

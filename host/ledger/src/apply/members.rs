@@ -217,6 +217,7 @@ fn drop_member(state: &mut State, context: Context, node: NodeId) {
         member.obstacles.remove(&node);
     }
     state.no_answers.remove(&node);
+    state.trial.failures.remove(&node);
     for reports in state.bundle_reports.values_mut() {
         reports.forget(node);
     }
@@ -303,7 +304,12 @@ pub(super) fn replace_settings(
     if settings.rules().tracks_departures() && !state.rules().tracks_departures() {
         state.departures = Departures::unknown_before(state.last_departure.unwrap_or(context.index));
     }
+    let is_becoming_durable = settings.rules().has_durable_questions() && !state.rules().has_durable_questions();
     state.settings = Some(settings);
+    if is_becoming_durable {
+        let waiting: Vec<_> = state.queue.waiting.keys().copied().collect();
+        waiting.iter().for_each(|id| super::questions::weigh(state, id));
+    }
     state.settings_revision = revision;
     state.queue.deadline_ms = deadline_ms.unwrap_or(state.queue.deadline_ms);
     Ok(Ok(ACCEPTED))

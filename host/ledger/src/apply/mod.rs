@@ -13,6 +13,7 @@ mod intents;
 mod legacy;
 mod members;
 mod questions;
+pub(crate) mod retention;
 mod retries;
 mod sweep;
 pub(crate) mod tasks;
@@ -199,12 +200,14 @@ fn apply(
         Command::RetryTask { task, created_at } => tasks::retry(state, context, (task, created_at)),
         Command::Attempt { attempt, approvals } => attempts::replace(state, context, *attempt, &approvals),
         Command::UpdateQueue { update, approvals } => questions::update(state, context, update, &approvals),
+        Command::Verified { ends } => retention::verified(state, context, ends),
         Command::Abandon(id) => questions::abandon(state, context, id),
         Command::BundleReady { digest } => bundles::report(state, context, digest, Report::Ready),
         Command::BundleRefused { digest, why } => bundles::report(state, context, digest, Report::Refused(why)),
         Command::BundleWaiting { digest, why } => bundles::report(state, context, digest, Report::Waiting(why)),
         Command::ProposeBundle(bundle) => bundles::propose(state, context, *bundle),
         Command::Activate { digest, approvals } => bundles::activate(state, context, digest, &approvals),
+        Command::BundleFailure(report) => bundles::failure(state, context, *report),
         Command::NoAnswer { task, reason } => bundles::no_answer(state, context, task, reason),
         Command::Disagreement { task, key, digest } => bundles::disagreement(state, context, task, key, digest),
     })

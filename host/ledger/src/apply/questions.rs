@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use eigenshift_types::{NodeId, NodeSignature, Outcome, TaskIndex};
 
 use super::members::check_approvals;
-use super::{ACCEPTED, Context, retries, sweep};
+use super::{ACCEPTED, Context, retention, retries, sweep};
 use crate::command::Claim;
-use crate::durable::{Declined, FormerAttempt};
+use crate::durable::{Declined, FormerAttempt, MAX_EVENT_BYTES};
 use crate::queue::{
     Closed, Closing, Intake, MAX_CHANGES, QuestionId, Queue, QueueChange, QueueUpdate, Waiting, short_reason,
 };
@@ -16,8 +16,8 @@ use crate::reply::{Refusal, Reply};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, push_bounded};
 
-/// The tasks of waiting questions stay in the state. On version 4, these two limits bound what they occupy: half of the maximum number of operator sets,
-/// and a quarter of the maximum snapshot size.
+/// The tasks of waiting questions stay in the state. On version 4, these two limits bound what they occupy: half of the
+/// maximum number of operator sets, and a quarter of the maximum snapshot size.
 const MAX_WAITING_SETS: usize = 32;
 const MAX_WAITING_BYTES: usize = 16 << 20;
 const MAX_CLOSED: usize = 256;
@@ -55,6 +55,30 @@ pub(super) fn mark(state: &mut State, id: &QuestionId) {
     if !queue.has_passed(id) && queue.marks.insert(id.mark()) && queue.marks.len() > max {
         queue.marks.pop_last();
     }
+    sweep::trim_history(state);
+}
+
+fn remove_waiting(state: &mut State, id: &QuestionId) {
+    let bytes = state.queue.waiting.remove(id).map_or(0, |waiting| waiting.bytes);
+    state.queue.durable.waiting_bytes = state.queue.durable.waiting_bytes.saturating_sub(bytes);
+}
+
+/// Counts a waiting question's task toward the quota. Waiting questions gain tasks and certificates even while intake
+/// is paused. Far above the quota, a question therefore lets its task go, and remembers only the attempt.
+pub(super) fn weigh(state: &mut State, id: &QuestionId) {
+    let is_durable = state.rules().has_durable_questions();
+    let Some(waiting) = state.queue.waiting.get_mut(id).filter(|_| is_durable) else { return };
+    let task = waiting.task.and_then(|index| state.tasks.get(&index));
+    let others = state.queue.durable.waiting_bytes.saturating_sub(waiting.bytes);
+    waiting.bytes = task.map_or(0, Task::stored_bytes);
+    if let Some(task) = task.filter(|task| !task.is_unsettled())
+        && others + waiting.bytes > MAX_EVENT_BYTES * 3 / 2
+    {
+        waiting.task = None;
+        waiting.former = Some(FormerAttempt::of(task));
+        waiting.bytes = 0;
+    }
+    state.queue.durable.waiting_bytes = others + waiting.bytes;
 }
 
 /// Marks an event as handled. `task` is the event's task, or `None` if the event led to a transaction or was closed instead.
@@ -66,13 +90,13 @@ pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) 
             waiting.task = task;
             waiting.former = None;
         }
-        _ => drop(state.queue.waiting.remove(id)),
+        _ => remove_waiting(state, id),
     }
 }
 
 /// Allows an event to get a task again, unless the cursor has passed it.
 pub(super) fn release(state: &mut State, id: &QuestionId) {
-    state.queue.waiting.remove(id);
+    remove_waiting(state, id);
     state.queue.marks.remove(&id.mark());
     state.queue.durable.history.remove(&id.mark());
     state.queue.releases = state.queue.releases.saturating_add(1);
@@ -83,6 +107,16 @@ pub(super) fn release(state: &mut State, id: &QuestionId) {
 pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
     let Some(id) = question_of(state, index) else { return };
     let time = state.tasks.get(&index).map_or(0, |task| task.spec.reference_time);
+    // Operators may have signed an earlier attempt, so the question must remember its index and its age.
+    let is_later_attempt = |task: &&Task| task.first_created_at != task.created_at && !state.has_recycled_index(index);
+    let former = state.tasks.get(&index).filter(is_later_attempt).map(FormerAttempt::of);
+    if former.is_some()
+        && state.rules().has_durable_questions()
+        && let Some(waiting) = state.queue.waiting.get_mut(&id).filter(|waiting| waiting.task == Some(index))
+    {
+        waiting.former = former;
+        return add_waiting(state, id, time, None, reason);
+    }
     release(state, &id);
     if !state.queue.has_passed(&id) {
         return;
@@ -112,7 +146,12 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
         let is_answered = matches!(&task.phase, Phase::Closed(outcome) if outcome.is_answered_elsewhere());
         return retries::attempt_ended(state, index, reason.as_deref().filter(|_| !is_answered));
     };
-    let Some(reason) = reason else { return drop(state.queue.waiting.remove(&id)) };
+    let Some(reason) = reason else {
+        if state.rules().retains_unverified_tasks() {
+            state.queue.durable.verified.last_answer = state.ends;
+        }
+        return remove_waiting(state, &id);
+    };
     if is_abandoned(state, &id) {
         return close(state, id, Some(index), Closing::Abandoned);
     }
@@ -130,6 +169,7 @@ fn add_waiting(state: &mut State, id: QuestionId, time: u64, task: Option<TaskIn
     waiting.task = task;
     waiting.attempts = waiting.attempts.saturating_add(1);
     waiting.reason = short_reason(reason);
+    weigh(state, &id);
     while !state.rules().has_durable_questions() && is_full(state) {
         let is_idle =
             |(_, waiting): &(&QuestionId, &Waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task));
@@ -160,7 +200,7 @@ fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closin
     record_closing(state, id, task, why);
 }
 
-fn record_closing(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
+pub(super) fn record_closing(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
     push_bounded(&mut state.queue.closed, Closed { id, task, why }, MAX_CLOSED);
     state.queue.closings = state.queue.closings.saturating_add(1);
 }
@@ -197,7 +237,9 @@ pub(super) fn update(
     let is_paused = state.is_intake_paused();
     for change in update.changes {
         match change {
-            QueueChange::Defer { id, .. } if is_paused && state.intake(&id) == Intake::New => {}
+            // A rejected question waits again after each activation, so it needs capacity too.
+            QueueChange::Defer { id, .. } | QueueChange::Decline { id, why: Closing::Rejected, .. }
+                if is_paused && state.intake(&id) == Intake::New => {}
             QueueChange::Defer { id, time, reason } if state.intake(&id) != Intake::Taken => {
                 add_waiting(state, id, time, None, &reason);
             }
@@ -232,7 +274,7 @@ pub(super) fn update(
             | QueueChange::Decline { .. } => {}
         }
     }
-    super::tasks::forget_old_tasks(state);
+    retention::forget_old_tasks(state);
     Ok(ACCEPTED)
 }
 
@@ -248,7 +290,7 @@ pub(super) fn abandon(state: &mut State, context: Context, id: QuestionId) -> Re
     waiting.abandoned_by.insert(context.author);
     if is_abandoned(state, &id) {
         close_open(state, id, Closing::Abandoned);
-        super::tasks::forget_old_tasks(state);
+        retention::forget_old_tasks(state);
     }
     Ok(ACCEPTED)
 }

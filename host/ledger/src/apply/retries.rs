@@ -1,43 +1,82 @@
 //! Rules for the timer slots and the requests of applications that get further attempts.
+//!
+//! The voters decide when a slot is over. A newer slot in the ledger proves nothing, because a leader can forge one.
 
+use alloy_primitives::B256;
 use eigenshift_types::TaskIndex;
 
+use crate::durable::MAX_REQUEST_BYTES;
 use crate::queue::{Closing, Waiting, short_reason};
-use crate::state::{State, TaskId, TriggerId, push_bounded};
+use crate::state::{MAX_TIMERS, State, TaskId, TriggerId, push_bounded};
 
 const MAX_CLOSED: usize = 256;
+const MAX_LINKED_TRANSACTIONS: usize = 8192;
 
 /// Updates the list after an attempt has ended. `failure` is none if it has a result.
 pub(super) fn attempt_ended(state: &mut State, index: TaskIndex, failure: Option<&str>) {
     let Some(task) = state.tasks.get(&index).filter(|_| state.rules().retries_slots_and_requests()) else { return };
     let trigger = task.trigger.clone();
-    let Some(reason) = failure else { return drop(state.queue.durable.retries.remove(&trigger)) };
-    if state.deadline_ms().is_none() || !is_current(state, &trigger) {
-        return close(state, task.id(), Closing::Deadline);
+    let is_slot = matches!(trigger, TriggerId::Timer { .. });
+    let is_waiting = state.queue.waiting_for(task).is_some();
+    let gets_retry = state.deadline_ms().is_some() && (is_slot || trigger.application_key().is_some());
+    // A slot that was freed during its attempt gets a new task instead.
+    if !is_waiting && (failure.is_none() || !gets_retry || (is_slot && !state.is_used(&trigger))) {
+        return;
     }
+    let retries = &mut state.queue.durable.retries;
+    let Some(reason) = failure else { return drop(retries.remove(&trigger)) };
     let new = Waiting { time: task.spec.reference_time, task: Some(index), ..Waiting::default() };
-    let waiting = state.queue.durable.retries.entry(trigger).or_insert(new);
+    let waiting = retries.entry(trigger).or_insert(new);
     waiting.attempts = waiting.attempts.saturating_add(1);
     waiting.reason = short_reason(reason);
+    waiting.bytes = task.stored_bytes();
+    // Refusing new requests does not bound what waiting tasks gain in certificates, and slots are never refused.
+    let (count, bytes) = state.queue.durable.retry_usage(!is_slot);
+    if bytes > 2 * MAX_REQUEST_BYTES || (is_slot && count > MAX_TIMERS) {
+        give_up(state, index, Closing::Overflow);
+    }
 }
 
-fn is_current(state: &State, trigger: &TriggerId) -> bool {
-    trigger.application_key().is_some() || state.newest_slots.contains(trigger)
-}
-
-/// Gives up the waiting slots that a newer one has superseded.
-pub(super) fn close_superseded(state: &mut State) {
-    let old = state.queue.durable.retries.iter().filter(|(trigger, _)| !is_current(state, trigger));
-    let tasks: Vec<TaskId> = old.filter_map(|(_, waiting)| Some(state.tasks.get(&waiting.task?)?.id())).collect();
-    tasks.into_iter().for_each(|task| close(state, task, Closing::Deadline));
+/// Returns the task's trigger, if the task was waiting.
+fn give_up(state: &mut State, index: TaskIndex, why: Closing) -> Option<TriggerId> {
+    let task =
+        state.tasks.get(&index).filter(|task| !task.is_unsettled() && state.queue.waiting_for(task).is_some())?;
+    let durable = &mut state.queue.durable;
+    let (trigger, _) = durable.retries.remove_entry(&task.trigger)?;
+    push_bounded(&mut durable.closed_retries, (trigger.clone(), index, why), MAX_CLOSED);
+    durable.retry_closings = durable.retry_closings.saturating_add(1);
+    Some(trigger)
 }
 
 /// Does nothing while an attempt runs.
 pub(super) fn close(state: &mut State, id: TaskId, why: Closing) {
-    let Some(task) = state.tasks.get(&id.0).filter(|task| task.id() == id && !task.is_unsettled()) else { return };
-    if state.queue.waiting_for(task).is_some() && state.queue.durable.retries.remove(&task.trigger).is_some() {
-        let durable = &mut state.queue.durable;
-        push_bounded(&mut durable.closed_retries, (task.trigger.clone(), id.0, why), MAX_CLOSED);
-        durable.retry_closings = durable.retry_closings.saturating_add(1);
+    let (index, _) = id;
+    if state.tasks.get(&index).is_some_and(|task| task.id() == id)
+        && give_up(state, index, why).is_some_and(|trigger| trigger.application_key().is_some())
+    {
+        // For the application, the task ends only now. It must be retained from here on, and reach the result feeds.
+        state.ended.retain(|known| *known != index);
+        state.ended.push_back(index);
+        state.ends = state.ends.saturating_add(1);
+    }
+}
+
+/// Gives up a waiting task whose index an event takes. Unless it has a result, its trigger may fire again.
+pub(super) fn displace(state: &mut State, index: TaskIndex) {
+    if let Some(trigger) = give_up(state, index, Closing::Rejected)
+        && state.tasks.get(&index).is_some_and(|task| task.certificates.is_empty())
+    {
+        state.triggers.retain(|known| *known != trigger);
+        state.newest_slots.retain(|known| *known != trigger);
+    }
+}
+
+/// Remembers the transactions of an application's request, one of which has created its task on chain.
+pub(super) fn link(state: &mut State, key: &str, txs: Vec<B256>) {
+    let max = state.max_triggers();
+    let links = &mut state.queue.durable.request_transactions;
+    push_bounded(links, (key.to_owned(), txs), max);
+    while links.iter().map(|(_, txs)| txs.len()).sum::<usize>() > MAX_LINKED_TRANSACTIONS {
+        links.pop_front();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::durable::{Declined, FormerAttempt};
 use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
 use crate::settings::Settings;
-use crate::state::State;
+use crate::state::{State, TriggerId};
 
 /// Without a deadline, nothing would bound a sweep.
 fn is_enabled(state: &State) -> bool {
@@ -20,11 +20,18 @@ pub(super) fn start(state: &mut State) {
     let queue = &mut state.queue;
     queue.releases = queue.releases.saturating_add(1);
     queue.durable.sweep = queue.durable.floor.filter(|floor| Some(*floor) < queue.cursor);
+    for mark in std::mem::take(&mut queue.durable.rejected_marks) {
+        queue.marks.remove(&mark);
+        queue.durable.history.remove(&mark);
+    }
     let rejected: Vec<_> = queue.durable.declined.extract_if(.., |_, known| known.why == Closing::Rejected).collect();
     for (id, Declined { time, reason, former, .. }) in rejected {
         let waiting = Waiting { time, reason, attempts: 1, ..resume(state, former) };
+        if waiting.task.is_some() {
+            super::questions::mark(state, &id);
+        }
         state.queue.waiting.insert(id, waiting);
-        super::questions::mark(state, &id);
+        super::questions::weigh(state, &id);
     }
 }
 
@@ -44,34 +51,54 @@ pub(super) fn decline(state: &mut State, id: QuestionId, declined: Declined) {
     queue.marks.remove(&id.mark());
     queue.durable.history.remove(&id.mark());
     queue.durable.declined.insert(id, declined);
-    // A sweep finds an unmarked event without this record, but would not know its former attempt.
     while state.queue.durable.declined.len() > max
         && let Some((oldest, declined)) = state.queue.durable.declined.pop_first()
     {
-        if declined.former.is_some() || !state.queue.has_passed(&oldest) {
-            super::questions::mark(state, &oldest);
-        }
+        keep_as_mark(state, oldest, &declined);
+    }
+}
+
+/// A sweep can find a rejected event again without its record, but would not know its former attempt.
+fn keep_as_mark(state: &mut State, id: QuestionId, declined: &Declined) {
+    super::questions::mark(state, &id);
+    if declined.why != Closing::Rejected || !is_enabled(state) {
+        return;
+    }
+    let max = state.settings.as_ref().map_or(0, Settings::max_marks);
+    if declined.former.is_none() && state.queue.durable.rejected_marks.len() < max {
+        state.queue.durable.rejected_marks.insert(id.mark());
+    } else {
+        super::questions::record_closing(state, id, declined.former.map(|former| former.index), Closing::Overflow);
     }
 }
 
 /// Keeps the marks that the cursor has passed on its way from `from`.
-pub(super) fn remember(state: &mut State, from: Option<Position>, mut marks: BTreeSet<Mark>) {
+pub(super) fn remember(state: &mut State, from: Option<Position>, marks: BTreeSet<Mark>) {
     if !is_enabled(state) {
         raise_floor(state, state.queue.cursor.unwrap_or_default());
         state.queue.durable.floor = None;
         return;
     }
     // Tasks from before the question queue have left no marks.
-    let is_complete = state.event_block == 0;
-    let first = from.or(is_complete.then(|| Position::start_of(state.start_block()))).or(state.queue.cursor);
-    let max = state.settings.as_ref().map_or(0, Settings::max_marks);
+    let is_complete = || {
+        state.event_block == state.start_block()
+            && !state.triggers.iter().any(|trigger| matches!(trigger, TriggerId::Event { .. }))
+    };
+    let first = from.or_else(|| is_complete().then(|| Position::start_of(state.start_block()))).or(state.queue.cursor);
     let durable = &mut state.queue.durable;
     durable.floor = durable.floor.or(first.min(state.queue.cursor));
-    durable.history.append(&mut marks);
-    if durable.history.len() > max
-        && let Some(&(block, log_index, _)) = durable.history.iter().nth(durable.history.len() - max)
-    {
-        raise_floor(state, Position { block, log_index });
+    durable.history.extend(marks);
+    trim_history(state);
+}
+
+/// Moves the floor past the marks that do not fit.
+pub(super) fn trim_history(state: &mut State) {
+    let max = state.settings.as_ref().map_or(0, Settings::max_marks);
+    let history = &state.queue.durable.history;
+    let last_dropped = history.len().checked_sub(max + 1).and_then(|at| history.iter().nth(at)).copied();
+    if let Some((block, log_index, _)) = last_dropped {
+        let next = log_index.checked_add(1).map(|log_index| Position { block, log_index });
+        raise_floor(state, next.unwrap_or(Position::start_of(block.saturating_add(1))));
     }
 }
 
@@ -84,7 +111,11 @@ pub(super) fn raise_floor(state: &mut State, to: Position) {
     let to = to.min(state.queue.cursor.unwrap_or_default());
     let durable = &mut state.queue.durable;
     durable.floor = durable.floor.map(|floor| floor.max(to));
-    durable.history = durable.history.split_off(&(to.block, to.log_index, 0));
+    for marks in [&mut durable.history, &mut durable.rejected_marks] {
+        while marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index)) {
+            marks.pop_first();
+        }
+    }
     advance(state, to);
 }
 

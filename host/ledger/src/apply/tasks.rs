@@ -1,7 +1,5 @@
 //! Rules for operator sets and for the task lifecycle.
 
-use std::collections::BTreeSet;
-
 use alloy_primitives::B256;
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
@@ -9,10 +7,11 @@ use eigenshift_types::{
 };
 
 use super::members::check_approvals;
+use super::retention::{drop_unused_set, forget_old_tasks, free_set};
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions, retries};
 use crate::cache::Cache;
 use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, PlanTask};
-use crate::queue::{Closing, QuestionId};
+use crate::queue::QuestionId;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
@@ -22,12 +21,8 @@ use crate::state::{
 };
 
 const MAX_PLANS: usize = 64;
-const MAX_LINKED_REQUESTS: usize = 4096;
 const MAX_FAULTS: usize = 256;
 const MAX_TRIGGER_NAME_BYTES: usize = 128;
-
-/// Maximum number of operator sets in the state. A set of 1,024 operators takes less than 600 KiB.
-const MAX_SETS: usize = 64;
 
 pub(super) fn operator_set(
     state: &mut State,
@@ -41,33 +36,11 @@ pub(super) fn operator_set(
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
     cache.check(&set, settings.scheme()).map_err(|error| Refusal::InvalidOperatorSet { why: error.to_string() })?;
-    // Every stake change on chain yields a new set, and every retained task pins its set. Evict the oldest ended tasks to free a slot.
-    while state.sets.len() >= MAX_SETS && (drop_waiting_set(state) || forget_oldest_task(state)) {}
-    if state.sets.len() >= MAX_SETS {
-        return Err(Refusal::TooManyTasks { open: u32::try_from(state.tasks.len()).unwrap_or(u32::MAX) });
-    }
+    free_set(state)?;
     let former = state.latest_set.replace(set.digest);
     state.sets.insert(set.digest, set);
     drop_unused_set(state, former);
     Ok(ACCEPTED)
-}
-
-/// Drops a set that only waiting tasks use. Their next attempt brings it back.
-fn drop_waiting_set(state: &mut State) -> bool {
-    if !state.rules().has_durable_questions() {
-        return false;
-    }
-    let others = state.tasks.values().filter(|task| task.is_unsettled() || state.queue.waiting_for(task).is_none());
-    let needed: BTreeSet<B256> = others.map(|task| task.spec.set_digest).chain(state.latest_set).collect();
-    let unused = state.sets.keys().copied().find(|digest| !needed.contains(digest));
-    unused.and_then(|digest| state.sets.remove(&digest)).is_some()
-}
-
-pub(super) fn drop_unused_set(state: &mut State, digest: Option<B256>) {
-    let Some(digest) = digest.filter(|digest| state.latest_set != Some(*digest)) else { return };
-    if !state.tasks.values().any(|task| task.spec.set_digest == digest) {
-        state.sets.remove(&digest);
-    }
 }
 
 /// Returns the question id of a trigger, or `None` if the queue does not track the trigger. `block` is the number of the task's reference
@@ -111,7 +84,6 @@ fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<T
         // An older slot does not replace a newer one. A new timer always gets an entry, so invented timers cannot lock it out.
         state.newest_slots.retain(|known| known.slot_of(name).is_none_or(|known| known > *start));
         push_bounded(&mut state.newest_slots, trigger.clone(), MAX_TIMERS);
-        retries::close_superseded(state);
     }
     let max = state.max_triggers();
     match question(state, &trigger, block) {
@@ -175,8 +147,7 @@ pub(super) fn close_plan(
             && let Some(key) = trigger.application_key()
             && state.rules().retries_slots_and_requests()
         {
-            let max = state.max_triggers().min(MAX_LINKED_REQUESTS);
-            push_bounded(&mut state.queue.durable.request_transactions, (key.to_owned(), plan.txs), max);
+            retries::link(state, key, plan.txs);
         }
         use_trigger(state, trigger, block, None);
     }
@@ -192,7 +163,7 @@ pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Re
     state.triggers.retain(stays);
     state.newest_slots.retain(stays);
     state.plans.retain(|trigger, _| stays(trigger));
-    retries::close_superseded(state);
+    state.queue.durable.retries.retain(|trigger, _| stays(trigger));
     Ok(ACCEPTED)
 }
 
@@ -278,6 +249,7 @@ pub(super) fn create(
     // Keep the transaction intents: a transaction from a reorged block can be mined again.
     let intents = moved.map(|moved| moved.intents.clone()).unwrap_or_default();
     let assignment_epoch = moved.map_or(0, |moved| moved.assignment_epoch.saturating_add(1));
+    let is_recycled = is_recycled(state, index, &trigger);
     let aggregator = begin_attempt(state, context, &spec, batch_size)?;
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
@@ -300,13 +272,31 @@ pub(super) fn create(
         disputed: false,
         batch_size,
     };
-    insert(state, task);
+    insert(state, task, is_recycled);
     drop_unused_set(state, former_set);
     Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
 }
 
-pub(super) fn insert(state: &mut State, task: Task) {
+/// What [`State::has_recycled_index`] will say about a new task.
+pub(super) fn is_recycled(state: &State, index: TaskIndex, trigger: &TriggerId) -> bool {
+    let is_same_event = |known: &Task| match (&known.trigger, trigger) {
+        (TriggerId::Event { tx: former, block_hash: before, .. }, TriggerId::Event { tx, block_hash, .. }) => {
+            known.trigger == *trigger || (former == tx && before != block_hash)
+        }
+        _ => known.trigger == *trigger,
+    };
+    match state.tasks.get(&index) {
+        _ if !state.rules().has_durable_questions() => false,
+        Some(known) => !is_same_event(known) || state.has_recycled_index(index),
+        None => state.unflagged(index) < state.index_floor,
+    }
+}
+
+pub(super) fn insert(state: &mut State, task: Task, is_recycled: bool) {
     let index = task.spec.index;
+    if is_recycled {
+        state.queue.durable.recycled.insert(index);
+    }
     state.next_index = state
         .unflagged(index)
         .saturating_add(1)
@@ -317,6 +307,7 @@ pub(super) fn insert(state: &mut State, task: Task) {
 
 pub(super) fn remove(state: &mut State, index: TaskIndex) -> Option<Task> {
     let task = state.tasks.remove(&index)?;
+    state.queue.durable.recycled.remove(&index);
     state.unsettled.remove(&index);
     state.ended.retain(|known| *known != index);
     state.complaints.retain(|known| known.task != Some(index));
@@ -379,7 +370,7 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
 ///
 /// A reorg can move an event to another block, or replace it with another event for the same index. The ledger cannot see the chain, so it
 /// relies on the voters (see [`contested_task`]), or before version 4 on the leader. Each operator verifies the event before signing.
-fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
+pub(super) fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
     // The cluster numbers the tasks of source chains. If another event could take such an index, the operators that have signed under it
     // would refuse the new task, while the others sign it, and neither group might be a majority.
@@ -393,6 +384,10 @@ fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId)
         // Events before the cursor are beyond the reach of reorgs.
         let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id) && !changes_source_event;
         return Some(known).filter(|_| has_moved || is_given_up(state, known));
+    }
+    // No contract has a claim to a flagged index.
+    if state.unflagged(index) != index && state.queue.waiting_for(known).is_some() {
+        return None;
     }
     match (&known.trigger, trigger) {
         (TriggerId::Event { block_hash: before, .. }, TriggerId::Event { block_hash: now, .. }) if before != now => {
@@ -425,9 +420,7 @@ pub(crate) fn contested_task(state: &State, index: TaskIndex, trigger: &TriggerI
 
 /// Removes a task that is being replaced, and all references to it.
 fn forget_task(state: &mut State, index: TaskIndex) {
-    if let Some(id) = state.tasks.get(&index).map(Task::id) {
-        retries::close(state, id, Closing::Rejected);
-    }
+    retries::displace(state, index);
     let Some(forgotten) = remove(state, index) else { return };
     // Another reorg may restore the original block.
     state.triggers.retain(|known| *known != forgotten.trigger);
@@ -735,35 +728,6 @@ fn record_end(state: &mut State, index: TaskIndex, outcome: Outcome) {
     state.unsettled.remove(&index);
     state.ended.push_back(index);
     state.ends = state.ends.saturating_add(1);
-}
-
-pub(super) fn forget_old_tasks(state: &mut State) {
-    let retention = state.settings.as_ref().map_or(0, |settings| settings.retention as usize);
-    while state.ended.len() > retention + state.queue.waiting.len() + state.queue.durable.retries.len()
-        && forget_oldest_task(state)
-    {}
-}
-
-/// Evicts the oldest quarter of the ended tasks. Returns false if none could be evicted.
-pub(crate) fn forget_quarter(state: &mut State) -> bool {
-    let count = state.ended.len().div_ceil(4);
-    (0..count).fold(false, |any, _| forget_oldest_task(state) || any)
-}
-
-/// Evicts the oldest ended task. Returns false if none can be evicted. Disputed tasks are evicted last, because their aggregator must
-/// resubmit. The task of a waiting question is never evicted.
-fn forget_oldest_task(state: &mut State) -> bool {
-    let may_go = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| state.queue.waiting_for(task).is_none());
-    let is_settled = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| !task.disputed);
-    let first = state.ended.iter().position(|index| is_settled(index) && may_go(index));
-    let first = first.or_else(|| state.ended.iter().position(may_go));
-    let Some(oldest) = first.and_then(|first| state.ended.remove(first)) else { return false };
-    if let Some(forgotten) = state.tasks.remove(&oldest) {
-        state.unsettled.remove(&oldest);
-        state.index_floor = state.index_floor.max(state.unflagged(oldest).saturating_add(1)).min(state.next_index);
-        drop_unused_set(state, Some(forgotten.spec.set_digest));
-    }
-    true
 }
 
 /// If leadership rotates, ends the leader's turn once the turn has reached the number of tasks that the rotation policy sets.

@@ -25,3 +25,5 @@ mod takeover;
 mod timers;
 mod units;
 mod version_4;
+mod version_5;
+mod version_5_properties;

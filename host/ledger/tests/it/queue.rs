@@ -22,7 +22,7 @@ fn cluster() -> Sim {
     sim
 }
 
-fn set_deadline(sim: &mut Sim, deadline_ms: u64) {
+pub fn set_deadline(sim: &mut Sim, deadline_ms: u64) {
     let settings = Box::new(sim.state().settings.clone().unwrap());
     let revision = sim.state().settings_revision + 1;
     let approvals = sim.approvals(Claim::settings(&settings, Some(deadline_ms), revision));
@@ -30,17 +30,17 @@ fn set_deadline(sim: &mut Sim, deadline_ms: u64) {
 }
 
 /// An event in block 10, the reference block of all tasks here.
-fn question(log_index: u32) -> QuestionId {
+pub fn question(log_index: u32) -> QuestionId {
     QuestionId { position: Position { block: 10, log_index }, block_hash: block(10).hash, tx: B256::ZERO }
 }
 
-fn create(sim: &mut Sim, index: TaskIndex) -> String {
+pub fn create(sim: &mut Sim, index: TaskIndex) -> String {
     let spec = TaskSpec { reference_block: block(10), ..sim.spec(index) };
     let create = CreateTask { trigger: question(index).trigger(service().chain_id), spec, submits: true };
     outcome(&sim.log_as(0, &Command::CreateTask(Box::new(create)))).to_owned()
 }
 
-fn expire(sim: &mut Sim, index: TaskIndex) {
+pub fn expire(sim: &mut Sim, index: TaskIndex) {
     let id = sim.state().tasks[&index].id();
     let Command::EndTask(mut end) = Command::ending(sim.state(), id, Outcome::Expired, None) else { panic!() };
     end.approvals = sim.approvals(Claim::Unanswered(id));
@@ -53,18 +53,18 @@ fn update(sim: &mut Sim, change: QueueChange, voters: usize) -> String {
     outcome(&sim.log_as(0, &Command::UpdateQueue { update, approvals })).to_owned()
 }
 
-fn retry(sim: &mut Sim, task: TaskIndex) -> String {
+pub fn retry(sim: &mut Sim, task: TaskIndex) -> String {
     let created_at = sim.state().tasks[&task].created_at;
     outcome(&sim.log_as(0, &Command::RetryTask { task, created_at })).to_owned()
 }
 
-fn reject(sim: &mut Sim, task: TaskIndex) {
+pub fn reject(sim: &mut Sim, task: TaskIndex) {
     let complaint =
         Command::Complaint { term: 1, kind: ComplaintKind::InvalidTask, task: Some(task), evidence: String::new() };
     (1..4).for_each(|operator| must(sim, operator, &complaint));
 }
 
-fn closings(sim: &Sim) -> Vec<(u32, Closing)> {
+pub fn closings(sim: &Sim) -> Vec<(u32, Closing)> {
     sim.state().queue.closed.iter().map(|closed| (closed.id.position.log_index, closed.why)).collect()
 }
 

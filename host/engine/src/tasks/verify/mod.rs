@@ -10,10 +10,12 @@
 //! - [`audit`]: accuses a leader that stalls tasks or does not fire timers.
 //! - [`backlog`]: counts questions without a task, and accuses a leader that withholds one.
 //! - [`endings`]: a voter's approval for ending a task without a result.
+//! - `progress`: reports which ended tasks this voter has checked.
 
 pub(crate) mod audit;
 pub(crate) mod backlog;
 pub(crate) mod endings;
+mod progress;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +41,7 @@ use crate::tasks::validate::check::{NoResponse, check_index, check_operator_set}
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
+use crate::tasks::verify::progress::Progress;
 
 /// Number of blocks after a receipt's block that this node waits before it complains that the receipt is missing.
 const RECEIPT_GRACE_BLOCKS: u64 = 2;
@@ -150,6 +153,7 @@ pub(crate) struct Verifier<'a> {
     audit: &'a Arc<Audit>,
     origins: &'a Arc<OriginChecker>,
     checked: CheckedEntries,
+    progress: Progress,
     /// Digests of operator sets that this node has verified through its own RPC endpoint.
     genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
@@ -157,7 +161,14 @@ pub(crate) struct Verifier<'a> {
 impl<'a> Verifier<'a> {
     pub fn new(audit: &'a Arc<Audit>, origins: &'a Arc<OriginChecker>) -> Self {
         let ctx = &audit.ctx;
-        Self { ctx, audit, origins, checked: ctx.ledger.read(CheckedEntries::all_of), genuine_sets: Arc::default() }
+        Self {
+            ctx,
+            audit,
+            origins,
+            checked: ctx.ledger.read(CheckedEntries::all_of),
+            progress: Progress::default(),
+            genuine_sets: Arc::default(),
+        }
     }
 
     pub fn check_new_entries(&mut self) {
@@ -169,6 +180,7 @@ impl<'a> Verifier<'a> {
         for task in tasks {
             self.check_task(&task);
         }
+        self.progress.report(ctx, self.checked.ends);
         if let Some((choice, set)) = choice {
             ctx.spawn(check_choice(Arc::clone(ctx), choice, set));
         }
@@ -188,18 +200,30 @@ impl<'a> Verifier<'a> {
         // The spawned checks inherit the span.
         let _span = ctx.task_span(task.spec.index, "verify").entered();
         if matches!(task.trigger, TriggerId::Event { .. }) && !self.origins.has_verified(task) {
-            ctx.spawn(check_question(Arc::clone(ctx), Arc::clone(self.origins), task.clone()));
+            self.progress.spawn(
+                self.audit,
+                task,
+                check_question(Arc::clone(ctx), Arc::clone(self.origins), task.clone()),
+            );
         }
         for subject in subjects {
             match subject {
                 Subject::Certificate { key, .. } => {
-                    ctx.spawn(check_certificate(Arc::clone(self.audit), task.clone(), key));
+                    self.progress.spawn(self.audit, task, check_certificate(Arc::clone(self.audit), task.clone(), key));
                     if !self.genuine_sets.lock().contains(&task.spec.set_digest) {
-                        ctx.spawn(check_set(Arc::clone(ctx), Arc::clone(&self.genuine_sets), task.spec.clone()));
+                        self.progress.spawn(
+                            self.audit,
+                            task,
+                            check_set(Arc::clone(ctx), Arc::clone(&self.genuine_sets), task.spec.clone()),
+                        );
                     }
                 }
                 Subject::Receipt { tx, block, .. } => {
-                    ctx.spawn(check_receipt(Arc::clone(self.audit), task.clone(), tx, block));
+                    self.progress.spawn(
+                        self.audit,
+                        task,
+                        check_receipt(Arc::clone(self.audit), task.clone(), tx, block),
+                    );
                 }
             }
         }
@@ -231,23 +255,31 @@ fn receipts_after(state: &State, number: u64) -> Vec<(Task, (B256, BlockRef))> {
 
 /// Verifies a task's operator set. With a fabricated set, a leader could certify its task alone, and end it before any operator has
 /// validated it.
-async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) {
-    if check_operator_set(&ctx, &spec).await.is_ok() {
+async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) -> bool {
+    let checked = check_operator_set(&ctx, &spec).await;
+    if checked.is_ok() {
         let mut genuine = genuine.lock();
         if genuine.len() >= PRUNE_THRESHOLD {
             genuine.clear();
         }
         genuine.insert(spec.set_digest);
     }
+    let Err(NoResponse::Invalid(why)) = checked else { return false };
+    // Unlike a complaint about the set, this one is repeated, and counts across terms.
+    let is_retained = |state: &State| state.tasks.get(&spec.index).is_some_and(|task| task.spec == spec);
+    if ctx.rules().retains_unverified_tasks() && ctx.ledger.read(is_retained) {
+        complain(&ctx, ComplaintKind::InvalidTask, Some(spec.index), why).await;
+    }
+    true
 }
 
 /// Verifies that a task matches its event. Otherwise a leader could mark a question as handled without answering it: the leader would
 /// create the question's task with the index, certificate and receipt of an earlier task, and end the new task before any operator has
 /// validated it.
-async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) {
+async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) -> bool {
     let ctx = &*ctx;
     let index = task.spec.index;
-    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.rules().has_binding_complaints()) else { return };
+    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.rules().has_binding_complaints()) else { return false };
     let mut backoff = ctx.timeouts.backoff();
     let deadline = ctx.now() + ctx.timeouts.overdue;
     // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.
@@ -267,20 +299,21 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
             Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if ctx.now() < deadline => {
                 ctx.env.clock.sleep(backoff.next_delay()).await;
             }
-            _ => return,
+            _ => return false,
         }
     };
     if ctx.ledger.read(|state| state.tasks.get(&index).is_some_and(|known| known.id() == task.id())) {
         complain(ctx, ComplaintKind::InvalidTask, Some(index), format!("task {index} is not valid: {why}")).await;
     }
+    true
 }
 
-async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
+async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) -> bool {
     let ctx = &audit.ctx;
     let spec = &task.spec;
-    let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
+    let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return false };
     if audit.own_responses.contains(task.id(), certificate) {
-        return;
+        return false;
     }
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
@@ -290,10 +323,11 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
         {
             format!("the result for key {key} does not follow from the task's observations")
         }
-        _ => return,
+        _ => return false,
     };
     audit.watch_invalid(&task);
     complain(ctx, ComplaintKind::Certificate, Some(spec.index), problem).await;
+    true
 }
 
 /// Whether this node's logic derives a different result from a task's observations. Skipped if this operator signed the certificate.
@@ -322,7 +356,7 @@ async fn propose_digest(ledger: LedgerClient, index: u64, digest: B256) {
 
 /// Polls for the receipt of the transaction that submitted a task's result. Complains if the receipt is still missing when this node's RPC
 /// endpoint should have it.
-async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) {
+async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) -> bool {
     let Audit { ctx, health, .. } = &*audit;
     let index = task.spec.index;
     let mut heads = ctx.chain.heads();
@@ -343,23 +377,24 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
                     let problem = format!("transaction {tx} is mined, but the contract has no answer to the task");
                     audit.watch_invalid(&task);
                     complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
-                    return;
+                    return true;
                 }
                 Ok(false) => {}
                 // An error is inconclusive.
-                Ok(true) | Err(_) => return,
+                Ok(true) | Err(_) => return false,
             },
             // A lagging endpoint may not have the receipt yet.
             Ok(_) if head >= last && !health.is_behind().await => break,
             _ => {}
         }
         if heads.changed().await.is_err() {
-            return;
+            return false;
         }
     }
     let problem = format!("transaction {tx} has no successful receipt, though this node sees block {last}");
     audit.watch_invalid(&task);
     complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
+    true
 }
 
 async fn check_choice(ctx: Arc<AvsContext>, choice: Choice, set: OperatorSet) {
