@@ -9,7 +9,7 @@ use std::fmt;
 
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::{frame, keccak256};
+use eigenshift_types::{TaskIndex, frame, keccak256};
 
 use crate::tasks::submit::submission::is_complete;
 
@@ -81,13 +81,18 @@ impl Position {
         let retained = state.ended.len();
         let unseen = usize::try_from(state.ends.saturating_sub(self.cursor.ends)).unwrap_or(usize::MAX);
         // The first eviction raises the floor. Before that, `ended` lacks only reopened tasks, which will end again.
-        let may_have_lost = state.index_floor > 0 && unseen > 0 && unseen > retained_without_gap(state);
+        let may_have_lost = state.index_floor > 0 && unseen > 0 && may_have_gap(state, unseen);
         if std::mem::take(&mut self.is_foreign) || may_have_lost {
             self.cursor.cluster = fingerprint(state);
             self.move_before_last(state, retained_without_gap(state));
             return Some(Step::ReportLoss);
         }
         let unseen = unseen.min(retained);
+        // A request that waits for another attempt will end again, even if it is given up.
+        let is_retried =
+            |task: &Task| task.trigger.application_key().is_some() && state.queue.waiting_for(task).is_some();
+        let next = state.ended.range(retained - unseen..);
+        let unseen = unseen - next.take_while(|index| state.tasks.get(*index).is_some_and(is_retried)).count();
         self.move_before_last(state, unseen.saturating_sub(1));
         let ended = state.ended.get(retained - unseen).and_then(|index| state.tasks.get(index));
         let task = ended.or_else(|| {
@@ -104,18 +109,28 @@ impl Position {
     }
 }
 
-/// How many of the last ended tasks have no evicted task among them. Eviction passes over disputed tasks and those of waiting questions.
+/// Eviction passes over disputed tasks and those of waiting questions.
+fn is_passed_over(state: &State, index: TaskIndex) -> bool {
+    state.tasks.get(&index).is_some_and(|task| task.disputed || state.queue.waiting_for(task).is_some())
+}
+
+/// How many of the last ended tasks have no evicted task among them.
 fn retained_without_gap(state: &State) -> usize {
-    let is_kept = |task: &Task| task.disputed || state.queue.waiting_for(task).is_some();
-    let passed_over = state.ended.iter().take_while(|index| state.tasks.get(*index).is_some_and(is_kept)).count();
-    state.ended.len() - passed_over
+    state.ended.len() - state.ended.iter().take_while(|index| is_passed_over(state, **index)).count()
+}
+
+/// Whether `count` exceeds [`retained_without_gap`]. It searches backwards, because thousands of old tasks may wait.
+fn may_have_gap(state: &State, count: usize) -> bool {
+    state.ended.iter().rev().skip(count.saturating_sub(1)).all(|index| is_passed_over(state, *index))
 }
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_ledger::TriggerId;
+    use eigenshift_ledger::queue::Waiting;
     use eigenshift_ledger::settings::Mode;
     use eigenshift_testing::ledger::Sim;
-    use eigenshift_types::{Epoch, TaskIndex};
+    use eigenshift_types::Epoch;
 
     use super::*;
 
@@ -154,6 +169,20 @@ mod tests {
 
     fn resume(position: &Position, state: &State) -> Option<Position> {
         Position::new(state, Some(Cursor::parse(&position.cursor.to_string()).unwrap()))
+    }
+
+    #[test]
+    fn a_request_between_two_attempts_is_not_delivered() {
+        let mut sim = cluster();
+        let mut position = Position::new(sim.state(), None).unwrap();
+        finish(&mut sim, &[0, 1, 2]);
+        let mut state = sim.state().clone();
+        for index in [0, 2] {
+            let trigger = TriggerId::Request { key: format!("application/{index}") };
+            state.tasks.get_mut(&index).unwrap().trigger = trigger.clone();
+            state.queue.durable.retries.insert(trigger, Waiting { task: Some(index), ..Waiting::default() });
+        }
+        assert_eq!(drain(&mut position, &state), [Some(1)]);
     }
 
     #[test]

@@ -126,9 +126,24 @@ impl ResultReader {
     /// have the task.
     pub async fn wait(&self, index: TaskIndex, wait: Duration) -> Option<Result<TaskResult, ResultError>> {
         let deadline = self.ctx.now() + wait;
-        let is_settled = |state: &State| state.tasks.get(&index).map_or(index < state.index_floor, is_complete);
+        // Between two attempts, an application's task has not ended.
+        let is_retried = |state: &State, task: &Task| {
+            state.rules().retries_slots_and_requests()
+                && matches!(state_of(task), ResultState::Expired | ResultState::Failed)
+                && state.deadline_ms().is_some()
+                && state.queue.waiting_for(task).is_some()
+                && self.ctx.application_tasks.contains(&task.trigger)
+        };
+        let is_settled = |state: &State| match state.tasks.get(&index) {
+            Some(task) if is_retried(state, task) => task.certificates.len() >= task.spec.keys_expected as usize,
+            Some(task) => is_complete(task),
+            None => state.unflagged(index) < state.index_floor,
+        };
         self.until(wait, |state| is_settled(state).then_some(())).await;
-        let task = self.ctx.ledger.read(|state| state.tasks.get(&index).cloned())?;
+        let task = self.ctx.ledger.read(|state| {
+            let task = state.tasks.get(&index)?.clone();
+            Some(if is_retried(state, &task) { Task { phase: Phase::Open, ..task } } else { task })
+        })?;
         Some(self.result_within(&task, deadline.saturating_sub(self.ctx.now())).await)
     }
 

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
-use eigenshift_types::B256;
 use eigenshift_types::logic::CallError;
 use tokio::sync::watch;
 
@@ -96,13 +95,13 @@ pub(crate) async fn run(sources: TriggerSources) {
 /// succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TriggerInputs {
-    bundle: B256,
+    activations: u64,
     members: usize,
 }
 
 impl TriggerInputs {
     fn of(state: &State) -> Self {
-        Self { bundle: state.bundle, members: state.members.len() }
+        Self { activations: state.activations, members: state.members.len() }
     }
 
     /// Waits until these values change. Returns none when this node stops applying entries.

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use eigenshift_env::Backoff;
 use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
-use eigenshift_ledger::{Command, State};
+use eigenshift_ledger::{Command, State, TriggerId};
 use eigenshift_types::logic::CallError;
 
 use crate::context::{AvsContext, Timeouts};
 use crate::health::Health;
 use crate::logic::{Schedule, Timer};
-use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
 use crate::tasks::sources::slots::{
     CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at,
@@ -64,6 +64,13 @@ const fn may_lack_state(error: &TriggerError) -> bool {
     !matches!(error, TriggerError::NotLeader | TriggerError::NoRoom(_) | TriggerError::Plugin(CallError::RetryAfter(_)))
 }
 
+/// Whether slots use less than half of the capacity. Beyond that they get no reservation, or a fast timer would starve
+/// events. With a single open task, slots and events take turns.
+fn is_below_share(state: &State) -> bool {
+    let max_open = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
+    state.live_tasks().filter(|task| matches!(task.trigger, TriggerId::Timer { .. })).count() < (max_open / 2).max(1)
+}
+
 /// The leader's in-memory state for timers and schedules. The maps are keyed by name.
 pub(super) struct Timers {
     /// Timers from the node's own configuration.
@@ -74,7 +81,11 @@ pub(super) struct Timers {
     retry_at: BTreeMap<String, Duration>,
     /// Start of the last block slot that failed at its own block, when that block was old.
     substituted: BTreeMap<String, u64>,
+    /// The value of [`State::activations`] to which the three maps belong.
+    activations: u64,
     is_waiting_for_capacity: bool,
+    /// Whether a slot's observations were being gathered at the last check.
+    is_gathering: bool,
     wants_blocks: bool,
     backoff: Backoff,
 }
@@ -86,7 +97,9 @@ impl Timers {
             last_handled: BTreeMap::new(),
             retry_at: BTreeMap::new(),
             substituted: BTreeMap::new(),
+            activations: 0,
             is_waiting_for_capacity: false,
+            is_gathering: false,
             wants_blocks: false,
             backoff: timeouts.backoff(),
         }
@@ -107,6 +120,16 @@ impl Timers {
         self.retry_at.clear();
     }
 
+    /// Offers the current slots to a new bundle, whatever the previous one said about them.
+    fn follow_activations(&mut self, activations: u64) {
+        if std::mem::replace(&mut self.activations, activations) != activations {
+            self.last_handled.clear();
+            self.retry_at.clear();
+            self.substituted.clear();
+            self.backoff.reset();
+        }
+    }
+
     /// Creates a task for each current slot that has none. Returns the delay until the next check, or none if nothing can fire.
     pub(super) async fn fire_all(
         &mut self,
@@ -115,12 +138,14 @@ impl Timers {
         health: &Health,
     ) -> Option<Duration> {
         free_timers(ctx, health.agreed_time()).await;
+        self.follow_activations(ctx.ledger.read(|state| state.activations));
         let logic = ctx.active_logic();
         let source = logic.as_ref().and_then(|logic| logic.source());
         let timers = source.map(|source| source.timers()).unwrap_or_default();
         let schedules = source.map(|source| source.schedules()).unwrap_or_default();
         let timers = all_timers(timers, &schedules, &self.own);
         self.is_waiting_for_capacity = false;
+        self.is_gathering = false;
         self.wants_blocks = schedules.iter().any(counts_blocks);
         let mut delays = Vec::new();
         // Schedules go first. If capacity is short, a fast timer would otherwise take all of it.
@@ -147,6 +172,10 @@ impl Timers {
             let due = is_due.then_some(Slot { name: timer.name, number, start, ready_block: None });
             delays.push(self.fire(ctx, creator, due, next).await);
         }
+        let may_reserve = (self.is_waiting_for_capacity || self.is_gathering) && ctx.ledger.read(is_below_share);
+        creator.creator.update_demand(|demand| {
+            demand.has_slot = may_reserve && (self.is_waiting_for_capacity || demand.has_slot);
+        });
         delays.into_iter().min()
     }
 
@@ -159,6 +188,10 @@ impl Timers {
         next: Duration,
     ) -> Duration {
         let Some(slot) = due.filter(|slot| self.last_handled.get(&slot.name) != Some(&slot.start)) else { return next };
+        // The slot stays due until somebody can pay for its transaction.
+        if ctx.ledger.read(lacks_funds).is_some() {
+            return next.min(CLOCK_CHECK_INTERVAL);
+        }
         if ctx.ledger.read(Capacity::of).available() == 0 {
             self.is_waiting_for_capacity = true;
             return ctx.timeouts.tick;
@@ -174,9 +207,14 @@ impl Timers {
             Ok(block) => creator.create(ctx, Firing::new(slot.id(), slot.trigger(), block)).await,
             Err(error) => Some(Err(TriggerError::not_now(error))),
         };
+        self.is_gathering |= created.is_none();
         let Some(created) = created else { return next.min(RESULT_POLL_INTERVAL) };
         if let Err(error) = created {
             ctx.counters.add(Counter::Timer, error.code());
+            if matches!(error, TriggerError::NoRoom(_)) {
+                self.is_waiting_for_capacity = true;
+                return ctx.timeouts.tick;
+            }
             if !is_substituted && slot.substitute_block().is_some() && may_lack_state(&error) {
                 tracing::warn!(
                     timer = slot.name,
@@ -201,7 +239,29 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_testing::ledger::Sim;
+
     use super::*;
+
+    #[test]
+    fn a_verdict_on_a_slot_lasts_until_the_next_activation() {
+        let mut timers = Timers::new(Vec::new(), &Timeouts::default());
+        timers.last_handled.insert("monthly".to_owned(), 1);
+        for (activations, verdicts) in [(0, 1), (1, 0)] {
+            timers.follow_activations(activations);
+            assert_eq!(timers.last_handled.len(), verdicts);
+        }
+    }
+
+    #[test]
+    fn a_slot_reserves_the_only_open_task_unless_a_slot_has_it() {
+        let mut sim = Sim::with(|settings| settings.max_open_tasks = 1);
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        assert!(is_below_share(&state));
+        state.tasks.get_mut(&0).unwrap().trigger = TriggerId::Timer { name: "fast".to_owned(), start: 1 };
+        assert!(!is_below_share(&state));
+    }
 
     #[test]
     fn a_plugins_timer_or_schedule_overrides_a_node_timer_with_the_same_name() {

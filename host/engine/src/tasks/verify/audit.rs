@@ -23,7 +23,7 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
-use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
@@ -119,6 +119,8 @@ struct AuditState {
     /// For each timer whose current slot is unused: the start of its last used slot, and the deadline.
     timers: BTreeMap<String, (Option<u64>, Deadline)>,
     schedules: BTreeMap<String, WatchedSchedule>,
+    /// When this value of [`State::activations`] changes, the new bundle may want the slots that were declined.
+    activations: u64,
     /// The open plans that this node has checked, with a deadline for each that it found wrong.
     plans: BTreeMap<TriggerId, Option<Deadline>>,
     /// A task that the leader should have closed.
@@ -183,6 +185,12 @@ impl Audit {
             let logic = ctx.active_logic();
             let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { continue };
             self.check_plans(&mut audit_state).await;
+            // An honest leader holds slots back while nobody can pay.
+            if ctx.ledger.read(lacks_funds).is_some() {
+                audit_state.timers.clear();
+                audit_state.schedules.clear();
+                continue;
+            }
             self.check_timers(source, &mut audit_state).await;
             self.check_schedules(source, &mut audit_state).await;
         }
@@ -316,6 +324,10 @@ impl Audit {
     async fn check_schedules(&self, source: &dyn TaskSource, audit_state: &mut AuditState) {
         let ctx = &self.ctx;
         let mut before = std::mem::take(&mut audit_state.schedules);
+        let activations = ctx.ledger.read(|state| state.activations);
+        if std::mem::replace(&mut audit_state.activations, activations) != activations {
+            before.retain(|_, watched| watched.deadline.is_some());
+        }
         let schedules = source.schedules();
         let progress = Progress::read(ctx, &schedules, self.health.agreed_time()).await;
         for schedule in &schedules {
