@@ -167,7 +167,9 @@ impl Intake {
                 creating: creating.len(),
                 is_contested,
             };
-            self.creator.admits(state, Work::Application(share)) && creating.insert(key.to_owned())
+            !state.is_request_quota_full()
+                && self.creator.admits(state, Work::Application(share))
+                && creating.insert(key.to_owned())
         });
         may_start.then(|| Creating(self, key))
     }
@@ -176,18 +178,33 @@ impl Intake {
     pub async fn run(self: Arc<Self>) {
         let ledger = &self.ctx.ledger;
         let mut changes = ledger.changes();
+        ledger.read(|state| self.note_closed_plans(state));
         let mut seen = ledger.read(|state| (state.applied, state.ends));
         while changes.changed().await.is_ok() {
             seen = ledger.read(|state| {
+                self.note_closed_plans(state);
                 self.note_since(state, seen);
                 (state.applied, state.ends)
             });
         }
     }
 
+    /// Notes the plans that have closed without this process seeing them, as before a restart.
+    fn note_closed_plans(&self, state: &State) {
+        let known = &self.ctx.application_tasks;
+        let links = &state.queue.durable.request_transactions;
+        let missed = links.iter().rev().take_while(|(_, txs)| !txs.iter().any(|tx| known.has_transaction(tx))).count();
+        for (key, txs) in links.iter().skip(links.len() - missed) {
+            for tx in txs {
+                known.note_transaction(*tx, key);
+            }
+        }
+    }
+
     fn note_since(&self, state: &State, (applied, ends): (u64, u64)) {
         let now = self.ctx.now();
-        let new_tasks = state.live_tasks().chain(state.ended_since(ends)).filter(|task| task.created_at > applied);
+        let new_tasks =
+            state.live_tasks().chain(state.ended_since(ends)).filter(|task| task.first_created_at > applied);
         for key in new_tasks.filter_map(|task| key_of(&task.trigger)) {
             self.recent.lock().note(key, now);
         }

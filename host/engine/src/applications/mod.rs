@@ -12,14 +12,27 @@
 pub(crate) mod intake;
 mod rate;
 
-use eigenshift_types::{B256, OperatorId, frame, keccak256};
+use std::collections::BTreeSet;
 
-use crate::context::applications::KEY_PREFIX;
+use eigenshift_ledger::durable::APPLICATION_PREFIX;
+use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::{Address, B256, OperatorId, frame, keccak256};
+
 use crate::rpc::requests::RequestError;
 
 /// The idempotency key in the ledger, of 78 bytes. Other members cannot predict it, and so cannot use it first, if `key` holds a secret.
-pub(crate) fn ledger_key(operator: OperatorId, key: B256) -> String {
-    format!("{KEY_PREFIX}{}", keccak256(frame::canonical(&(operator, key))))
+fn ledger_key(operator: OperatorId, key: B256) -> String {
+    format!("{APPLICATION_PREFIX}{}", keccak256(frame::canonical(&(operator, key))))
+}
+
+/// The key under which the ledger knows a request, or else the key for a new one. From version 5, that derives from the
+/// account, which outlives a signing key. Before, it derives from the signing key, so that a downgraded node finds it.
+pub(crate) fn request_key(state: &State, account: Address, operator: OperatorId, key: B256) -> String {
+    let former_ids = state.sets.values().filter_map(|set| Some(set.by_address(account)?.id));
+    let ids: BTreeSet<OperatorId> = former_ids.chain([operator]).collect();
+    let mut keys = ids.into_iter().map(|id| ledger_key(id, key));
+    let scope = if state.rules().retries_slots_and_requests() { OperatorId(account.into_word()) } else { operator };
+    keys.find(|key| state.is_used(&TriggerId::Request { key: key.clone() })).unwrap_or_else(|| ledger_key(scope, key))
 }
 
 /// Why an application's request returns no task.
@@ -40,6 +53,9 @@ pub enum ApplicationError {
     /// The applications of all operators together have reached `tasks-per-minute` in the AVS's `avs.toml`.
     #[error("applications have reached this AVS's limit of {per_minute} tasks per minute; retry in {seconds} s")]
     OverRate { per_minute: u32, seconds: u64 },
+    /// The cluster holds as many failed requests as it can, and is still retrying them.
+    #[error("too many earlier requests wait for another attempt; retry later, or ask the operators why they fail")]
+    QuotaFull,
     /// The plugin's `on-trigger` wants no task for this payload.
     #[error("the plugin creates no task for this request: {0}; correct the payload")]
     Ignored(String),
@@ -62,6 +78,7 @@ impl ApplicationError {
             Self::NotAllowed => "applications-not-allowed",
             Self::NoSpareCapacity => "no-spare-capacity",
             Self::OverRate { .. } => "cluster-rate-limit",
+            Self::QuotaFull => "request-quota-full",
             Self::Ignored(_) => "request-ignored",
             Self::Pending(_) => "task-pending",
             Self::KeyUsed => "idempotency-key-used",
@@ -74,7 +91,7 @@ impl ApplicationError {
     pub fn status(&self) -> u16 {
         match self {
             Self::NotAllowed | Self::NoSpareCapacity => 403,
-            Self::OverRate { .. } => 429,
+            Self::OverRate { .. } | Self::QuotaFull => 429,
             Self::Ignored(_) => 422,
             Self::Pending(_) | Self::KeyUsed => 409,
             Self::Request(error) if error.is_transient() => 503,
@@ -85,10 +102,24 @@ impl ApplicationError {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_ledger::TriggerId;
+    use eigenshift_testing::ledger::Sim;
 
     use super::*;
     use crate::context::applications::key_of;
+
+    #[test]
+    fn a_key_survives_a_new_signing_key_and_the_upgrade() {
+        for (before, after) in [(4, 4), (4, 5), (5, 5)] {
+            let sim = Sim::with(|settings| settings.ledger_version = before);
+            let operator = &sim.set.operators[0];
+            let mut state = sim.state().clone();
+            let key = request_key(&state, operator.address, operator.id, B256::ZERO);
+            assert_eq!(key == ledger_key(operator.id, B256::ZERO), before == 4);
+            state.triggers.push_back(TriggerId::Request { key: key.clone() });
+            state.settings.as_mut().unwrap().ledger_version = after;
+            assert_eq!(request_key(&state, operator.address, OperatorId(B256::ZERO), B256::ZERO), key);
+        }
+    }
 
     #[test]
     fn a_key_is_scoped_to_its_operator_and_fits_the_ledger() {

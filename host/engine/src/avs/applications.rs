@@ -8,7 +8,7 @@ use eigenshift_types::{B256, Bytes, TaskIndex};
 use tracing::Instrument;
 
 use super::AvsHandle;
-use crate::applications::{ApplicationError, ledger_key};
+use crate::applications::{ApplicationError, request_key};
 use crate::peers::bodies::{Admission, TaskRequest};
 use crate::peers::messages;
 use crate::results::{Cursor, Feed, ResultError, TaskResult};
@@ -37,7 +37,12 @@ impl AvsHandle {
         on_accepted: impl FnOnce(&Triggered) + Send + 'static,
     ) -> Result<TaskResult, ApplicationError> {
         let deadline = self.ctx.now() + wait;
-        let request = TaskRequest { key: ledger_key(self.ctx.operator_id, key), payload };
+        let key = self.ctx.ledger.read(|state| {
+            let account = state.members.get(&self.ctx.identity.node)?.operator();
+            Some(request_key(state, account, self.ctx.operator_id, key))
+        });
+        let key = key.ok_or_else(|| RequestError::not_now("this node's ledger does not list it as a member yet"))?;
+        let request = TaskRequest { key, payload };
         let key = request.key.clone();
         let handle = self.clone();
         // A client that disconnects drops this future. That must not interrupt the creation of a task or transaction.
@@ -77,6 +82,10 @@ impl AvsHandle {
 
     async fn send_to_leader(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
         self.check_applications()?;
+        let id = TriggerId::Request { key: request.key.clone() };
+        if self.ctx.ledger.read(|state| state.is_request_quota_full() && !state.is_used(&id)) {
+            return Err(ApplicationError::QuotaFull);
+        }
         let _permit = self.intake.turn_to_send().await.map_err(RequestError::from)?;
         let local = || self.intake.admit(&request.key, request.payload.clone());
         let admission = self.at_leader::<messages::ApplicationTask, _, _>(request, local).await?;
@@ -93,7 +102,7 @@ impl AvsHandle {
 
     /// Finds the task of a request by its trigger. The leader's reply serves only as a hint.
     fn task_of_request(&self, state: &State, key: &str, triggered: &Triggered) -> Option<TaskIndex> {
-        let txs = self.ctx.application_tasks.transactions(key);
+        let txs = self.ctx.application_tasks.transactions(state, key);
         let is_caused = |trigger: &TriggerId| match trigger {
             TriggerId::Request { key: known } => known == key,
             TriggerId::Event { tx, .. } => txs.contains(tx),
@@ -108,7 +117,7 @@ impl AvsHandle {
 
     fn missing_task(&self, key: &str, triggered: &Triggered) -> ApplicationError {
         let id = TriggerId::Request { key: key.to_owned() };
-        match self.ctx.application_tasks.transactions(key).last() {
+        match self.ctx.ledger.read(|state| self.ctx.application_tasks.transactions(state, key)).last() {
             Some(tx) => ApplicationError::Pending(format!("transaction {tx} has not created a task yet")),
             None if *triggered == Triggered::Used && self.read(|state| state.is_used(&id)) => ApplicationError::KeyUsed,
             None => ApplicationError::Pending("this node does not have its task yet".to_owned()),
