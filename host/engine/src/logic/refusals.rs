@@ -1,15 +1,17 @@
 //! Remembers why this node's plugin produced no result for a trigger. A delay that the plugin requested, or its rejection of the trigger,
-//! must still apply to later attempts.
+//! must still apply to later attempts under the same bundle.
 
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
-use eigenshift_types::logic::CallError;
+use eigenshift_types::B256;
+use eigenshift_types::logic::{Blame, CallError};
+use parking_lot::Mutex;
 
 use crate::util::cache::Cache;
 
 /// Maximum number of remembered triggers. It exceeds the number of questions that can be waiting or open at once with the default settings.
-const MAX_TRIGGERS: usize = 4096;
+const MAX_TRIGGERS: usize = 20_000;
 /// Longer delays are clamped to this.
 const MAX_DELAY: Duration = Duration::from_secs(86_400);
 
@@ -18,30 +20,54 @@ pub(crate) enum Refusal {
     /// The plugin asked not to be called again before this time (monotonic).
     Until(Duration),
     Invalid,
+    /// A trap or a similar fault of the plugin, which is likely to recur.
+    Failed,
     Other,
 }
 
-/// Each refusal with the time at which it occurred (monotonic).
 #[derive(Default)]
-pub(crate) struct Refusals(Cache<TriggerId, (Duration, Refusal), MAX_TRIGGERS>);
+pub(crate) struct Refusals {
+    /// Each bundle's refusals, with the time at which they occurred (monotonic).
+    known: Cache<(B256, TriggerId), (Duration, Refusal), MAX_TRIGGERS>,
+    /// The bundle of the methods that name none.
+    active: Mutex<B256>,
+}
 
 impl Refusals {
-    /// Records the outcome of a call to `observe` or `on-task-request`.
+    pub fn set_active(&self, bundle: B256) {
+        *self.active.lock() = bundle;
+    }
+
+    fn active(&self) -> B256 {
+        *self.active.lock()
+    }
+
+    /// Records the outcome of a call to the active bundle.
     pub fn note(&self, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
+        self.note_under(self.active(), trigger, error, now);
+    }
+
+    pub fn note_under(&self, bundle: B256, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
+        let key = (bundle, trigger.clone());
         let refusal = match error {
             None => {
-                self.0.lock().pop(trigger);
+                self.known.lock().pop(&key);
                 return;
             }
             Some(CallError::RetryAfter(delay)) => Refusal::Until(now.saturating_add((*delay).min(MAX_DELAY))),
             Some(CallError::InvalidTask(_)) => Refusal::Invalid,
+            Some(error) if error.blame() == Blame::Plugin => Refusal::Failed,
             Some(_) => Refusal::Other,
         };
-        self.0.put(trigger.clone(), (now, refusal));
+        self.known.put(key, (now, refusal));
+    }
+
+    pub fn under(&self, bundle: B256, trigger: &TriggerId) -> Option<(Duration, Refusal)> {
+        self.known.get(&(bundle, trigger.clone()))
     }
 
     pub fn get(&self, trigger: &TriggerId) -> Option<Refusal> {
-        self.0.get(trigger).map(|(_, refusal)| refusal)
+        self.under(self.active(), trigger).map(|(_, refusal)| refusal)
     }
 
     /// The remainder of the delay that the plugin requested.
@@ -52,13 +78,24 @@ impl Refusals {
 
     /// Whether the plugin has rejected the trigger as invalid within the last `span`.
     pub fn is_invalid(&self, trigger: &TriggerId, span: Duration, now: Duration) -> bool {
-        self.0.get(trigger).is_some_and(|(at, refusal)| refusal == Refusal::Invalid && now.saturating_sub(at) < span)
+        self.under(self.active(), trigger)
+            .is_some_and(|(at, refusal)| refusal == Refusal::Invalid && now.saturating_sub(at) < span)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_verdict_holds_only_for_its_bundle() {
+        let trigger = TriggerId::Request { key: String::new() };
+        let refusals = Refusals::default();
+        refusals.note(&trigger, Some(&CallError::OutOfFuel), Duration::ZERO);
+        assert_eq!(refusals.get(&trigger), Some(Refusal::Failed));
+        refusals.set_active(B256::repeat_byte(1));
+        assert_eq!(refusals.get(&trigger), None);
+    }
 
     #[test]
     fn a_delay_lasts_until_its_end_and_memory_stays_bounded() {
@@ -70,7 +107,7 @@ mod tests {
         for number in 1..2 * MAX_TRIGGERS {
             refusals.note(&trigger(number), Some(&CallError::Busy), Duration::from_secs(number as u64));
         }
-        assert!(refusals.0.lock().len() <= MAX_TRIGGERS);
+        assert!(refusals.known.lock().len() <= MAX_TRIGGERS);
         assert_eq!(
             [0, 2 * MAX_TRIGGERS - 1].map(|number| refusals.get(&trigger(number))),
             [None, Some(Refusal::Other)]

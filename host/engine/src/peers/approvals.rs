@@ -45,6 +45,7 @@ claims! {
     ApproveEnd(id, _) => Claim::Unanswered(*id),
     ApproveAnswered(id, _) => Claim::Answered(*id),
     ApproveReplacement(id, _) => Claim::Replaceable(*id),
+    ApproveAttempt(attempt, _) => Claim::Attempt(attempt),
     ApproveQueue(update, _) => Claim::Queue(update),
 }
 

@@ -22,6 +22,10 @@ pub(crate) struct Demand {
     events: BTreeMap<Option<u64>, Position>,
     /// Whether a question's retry is waiting. Capacity for one task is then reserved.
     pub has_retry: bool,
+    /// The same for a slot or an application's request.
+    pub has_trigger_retry: bool,
+    /// Whether a slot is due. Events and requests then leave capacity for its task.
+    pub has_slot: bool,
     /// Whether the last task that this node created came from a request.
     pub last_was_request: bool,
 }
@@ -112,11 +116,12 @@ impl Capacity {
 
 /// Whether the leader may start `work` now.
 pub(crate) fn admits(capacity: Capacity, demand: &Demand, work: Work) -> bool {
-    let has_unreserved = capacity.available() > usize::from(demand.has_retry);
+    let for_retries = usize::from(demand.has_retry || demand.has_trigger_retry);
+    let has_unreserved = capacity.available() > for_retries + usize::from(demand.has_slot);
     match work {
         Work::Replacement => true,
         Work::Retry => capacity.available() > 0,
-        Work::Timer => has_unreserved,
+        Work::Timer => capacity.available() > for_retries,
         // An older event of another chain goes first, or the voters would take it for withheld.
         Work::Event(own) => {
             has_unreserved
@@ -156,7 +161,10 @@ pub(super) fn is_previous(task: &Task, id: &TriggerId) -> bool {
 /// operator that joins later does not respond to earlier tasks.
 fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
     let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
-    Some(format!("too few operators have joined: {missing}"))
+    let absent =
+        set.operators.iter().map(|record| record.address).filter(|account| state.member_of(*account).is_none());
+    let absent: Vec<String> = absent.take(3).map(|account| account.to_string()).collect();
+    Some(format!("too few operators have joined: {missing}; not members: {}", absent.join(", ")))
 }
 
 /// Returns a message if the members, or the operators among them that are `up`, cannot reach the stake threshold in some quorum.
@@ -178,6 +186,13 @@ mod tests {
 
     const EIGHT: Capacity = Capacity { term: 2, max_open: 8, live: 0, is_transfer_due: false };
     const REQUEST: Work = Work::Request { has_task_source: true };
+
+    #[test]
+    fn a_due_slot_gets_the_last_task_before_events_and_requests() {
+        let demand = Demand { has_slot: true, ..Demand::default() };
+        let all = [Work::Timer, Work::Event(Position::start_of(1)), REQUEST];
+        assert_eq!(all.map(|work| admits(Capacity { live: 7, ..EIGHT }, &demand, work)), [true, false, false]);
+    }
 
     #[test]
     fn a_waiting_retry_gets_the_last_task_and_a_replacement_needs_none() {

@@ -100,8 +100,11 @@ async fn observed_request(
     // A task that cannot produce a result would occupy capacity until it expires.
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
     let combined = catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await;
-    combined.map_err(GatherError::Combine)?;
-    Ok(observed.encode())
+    match combined {
+        Err(error) if !ctx.counts_against_trial(trigger, &error) => Err(GatherError::Combine(error)),
+        // A rollback needs the failure reports of the other operators, who run `combine` only for a task.
+        _ => Ok(observed.encode()),
+    }
 }
 
 /// Queries all members that are up. Once the operators that replied reach the stake threshold, waits up to `wait` for the others.

@@ -3,24 +3,29 @@
 //! # Layout
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
+//! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
 //! - [`gather`](mod@gather): collects observations for a new task.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 //! - [`read_ahead`]: queries plugin and chain about the next events of a backlog.
 
 pub(crate) mod admission;
+mod attempt;
 mod error;
 pub(crate) mod gather;
 pub(crate) mod planned;
 pub(crate) mod read_ahead;
+pub(crate) mod standing;
+mod terms;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::{Error, revert};
 use eigenshift_ledger::command::{Cause, Command, CreateTask};
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
-use eigenshift_ledger::{Accepted, State, TriggerId};
-use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
+use eigenshift_ledger::{Accepted, Settings, State, TriggerId};
+use eigenshift_types::logic::{Blame, CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -40,9 +45,11 @@ use crate::tasks::create::error::LedgerRefusal;
 use crate::tasks::create::gather::{GatherError, gather};
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
 use crate::tasks::sources::assess::block_time;
+use crate::tasks::sources::numbering::{check_plugin_index, cluster_flag};
 use crate::tasks::submit::batch;
+use crate::tasks::validate::check::task_of_event;
 use crate::tasks::validate::observe::ObservationService;
-use crate::tasks::validate::origin::RecentTriggers;
+use crate::tasks::validate::origin::{OriginChecker, RecentTriggers};
 
 pub use error::TriggerError;
 
@@ -56,6 +63,17 @@ const EVENTS_ONLY: &str = "the leader has `events-only` set, so only contract ev
 
 /// Maximum number of requests handled concurrently. Further ones wait.
 const MAX_CONCURRENT_REQUESTS: usize = 64;
+
+/// Maximum number of attempts that a voter checks concurrently.
+const MAX_ATTEMPT_CHECKS: usize = 32;
+
+const INDEX_TAKEN: &str = "index-taken: another task has the plugin's index; let the cluster number the tasks";
+const INDEX_RESERVED: &str = "index-taken: the plugin's index contradicts `numbering` or `first-index` in avs.toml";
+
+fn batch_size(logic: &dyn Callbacks, settings: &Settings) -> u32 {
+    let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(settings).is_none());
+    batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE))
+}
 
 /// A trigger that has fired.
 pub(crate) struct Firing {
@@ -94,6 +112,9 @@ pub(crate) struct TaskCreator {
     set_proposal_lock: Arc<tokio::sync::Mutex<()>>,
     fresh_head: Arc<FreshHead>,
     pub causes: Arc<RecentTriggers>,
+    /// Checks attempts that are not in the ledger yet, so it shares no verdicts with the signer's checker.
+    origins: Arc<OriginChecker>,
+    attempt_checks: Arc<Semaphore>,
     /// Lock order: never read the ledger while borrowing this.
     demand: watch::Sender<Demand>,
 }
@@ -108,7 +129,10 @@ impl TaskCreator {
         health: Arc<Health>,
         observing: Arc<ObservationService>,
     ) -> Self {
+        let causes = Arc::<RecentTriggers>::default();
         Self {
+            origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health), Arc::clone(&causes))),
+            attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
             ctx,
             outbox,
             health,
@@ -117,7 +141,7 @@ impl TaskCreator {
             next_index: Arc::default(),
             set_proposal_lock: Arc::default(),
             fresh_head: Arc::default(),
-            causes: Arc::default(),
+            causes,
             demand: watch::Sender::default(),
         }
     }
@@ -132,7 +156,8 @@ impl TaskCreator {
     }
 
     pub(crate) fn admits(&self, state: &State, work: Work) -> bool {
-        admits(Capacity::of(state), &self.demand.borrow(), work)
+        !(matches!(work, Work::Event(_)) && state.is_intake_paused())
+            && admits(Capacity::of(state), &self.demand.borrow(), work)
     }
 
     /// Whether an event, timer or request is waiting for capacity.
@@ -226,11 +251,18 @@ impl TaskCreator {
         let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
         let mut prepared = prepared.filter(|prepared| prepared.is_current(&self.ctx, logic.as_ref()));
         let operators = prepared.as_mut().and_then(|prepared| prepared.operators.take());
+        let failed = |error: CallError| {
+            self.ctx.suspect_trigger(id, block.number, &error);
+            if error.blame() == Blame::Plugin && self.ctx.rules().has_durable_questions() {
+                self.ctx.refusals.note_under(logic.bundle_digest(), id, Some(&error), self.ctx.now());
+            }
+            TriggerError::Plugin(error)
+        };
         let plan = match (prepared, logic.source(), trigger) {
-            (Some(prepared), ..) => prepared.plan.map_err(TriggerError::Plugin)?,
-            (None, Some(source), _) => plan_unanswered(&self.ctx, logic.as_ref(), source, block, trigger, chain_id)
-                .await
-                .map_err(TriggerError::Plugin)?,
+            (Some(prepared), ..) => prepared.plan.map_err(failed)?,
+            (None, Some(source), _) => {
+                plan_unanswered(&self.ctx, logic.as_ref(), source, block, trigger, chain_id).await.map_err(failed)?
+            }
             (None, None, Trigger::Request(payload)) => {
                 TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
             }
@@ -246,6 +278,16 @@ impl TaskCreator {
                 if matches!(trigger, Trigger::Event(_)) {
                     self.check_question(block).await?;
                 }
+                if let Some(Err(error)) = task.index.map(|index| check_plugin_index(logic.as_ref(), index)) {
+                    tracing::warn!("the plugin's task breaks a rule: {error}");
+                    return Err(TriggerError::Invalid(INDEX_RESERVED));
+                }
+                if self.ctx.ledger.read(|state| {
+                    state.former_attempt(id, block.number).is_some() && !state.is_used_at(id, block.number)
+                }) {
+                    return Ok(Triggered::Task { index: self.next_attempt(id, block).await? });
+                }
+                self.check_not_displacing(&task).await?;
                 self.propose_task(id, trigger, task, block, logic.as_ref(), operators).await
             }
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
@@ -264,6 +306,31 @@ impl TaskCreator {
             }
             TriggerPlan::Ignore(reason) => Ok(Triggered::Ignored { reason }),
         }
+    }
+
+    /// The ledger would hand over the index of a declined question, which needs it again after the next activation.
+    async fn check_not_displacing(&self, task: &NewTask) -> Result<(), TriggerError> {
+        let declined = self.ctx.ledger.read(|state| {
+            let id = QuestionId::of_task(state.tasks.get(&task.index?)?)?;
+            state.queue.durable.declined.get(&id)?.former.map(|_| id)
+        });
+        let Some((id, logic)) = declined.zip(self.ctx.active_logic()) else { return Ok(()) };
+        // A leader may have forged the index of the declined task.
+        let own = task_of_event(&self.ctx, &id.trigger(self.ctx.service.chain_id), id.block(), logic.as_ref()).await;
+        if matches!(own, Ok(Some(own)) if own.index == task.index)
+            && self.ctx.chain.is_canonical(id.block()).await.map_err(TriggerError::chain)?
+        {
+            return Err(TriggerError::Invalid(INDEX_TAKEN));
+        }
+        Ok(())
+    }
+
+    async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
+        let flag = cluster_flag(&self.ctx, logic, id).await.map_err(TriggerError::Plugin)?;
+        let mut next = self.next_index.lock();
+        let index = self.ctx.ledger.read(|state| state.free_index(*next));
+        *next = index.saturating_add(1);
+        Ok(index | flag)
     }
 
     async fn wait_for_capacity(&self, id: &TriggerId, block: u64, timeout: Duration) -> Result<(), TriggerError> {
@@ -358,7 +425,7 @@ impl TaskCreator {
         }
         let operators = match operators {
             Some(operators) => Ok(operators),
-            None => ctx.operator_sets.at(&settings, &header).await,
+            None => ctx.operator_sets.for_attempt(&settings, &header).await,
         };
         let TaskOperators { set, table_time } = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
@@ -412,18 +479,15 @@ impl TaskCreator {
             self.propose_set(&set, block).await?;
         }
         // Take the index last, so that a failure leaves no gap in the task indexes.
-        let index = task.index.unwrap_or_else(|| {
-            let mut next = self.next_index.lock();
-            let index = ctx.ledger.read(|state| state.free_index(*next));
-            *next = index.saturating_add(1);
-            index
-        });
+        let index = match task.index {
+            Some(index) => index,
+            None => self.take_index(logic, id).await?,
+        };
         spec.index = index;
         if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
             self.causes.note(id, trigger, &spec);
         }
-        let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(&settings).is_none());
-        let batch_size = batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE));
+        let batch_size = batch_size(logic, &settings);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
         let command = approvals::creating(ctx, create, batch_size).await.map_err(TriggerError::not_now)?;
         let proposed = ctx.ledger.propose(&command).await;
@@ -458,10 +522,14 @@ impl TaskCreator {
                 if matches!(trigger, Trigger::Event(_))
                     && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
             {
-                TriggerError::not_now(message)
+                TriggerError::not_now(format_args!("index-taken: {message}"))
             }
             // The cluster assigned the index, so the next attempt takes another one.
             LedgerRefusal::IndexUsed if task.index.is_none() => TriggerError::not_now(&error),
+            LedgerRefusal::IndexUsed if matches!(trigger, Trigger::Event(_)) => {
+                tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
+                TriggerError::Invalid(INDEX_TAKEN)
+            }
             LedgerRefusal::IndexUsed | LedgerRefusal::InvalidTask => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
                 TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log")

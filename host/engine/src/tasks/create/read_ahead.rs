@@ -16,12 +16,12 @@ use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::TaskCreator;
-use crate::chain::feed::Event;
+use crate::chain::feed::{Event, question_of};
 use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::logic::{Callbacks, TaskSource};
 use crate::tasks::create::admission::Capacity;
-use crate::tasks::sources::assess::is_answered_before;
+use crate::tasks::sources::assess::{ALREADY_ANSWERED, is_answered_before};
 use crate::tasks::sources::feeds::plan_trigger;
 
 /// Maximum number of events that are read ahead. It leaves some of a plugin's 16 call slots to the open tasks.
@@ -58,10 +58,10 @@ pub(super) async fn plan_unanswered(
 ) -> Result<TriggerPlan, CallError> {
     let plan = plan_trigger(source, block, trigger, chain_id).await?;
     let head = ctx.chain.heads().borrow().block;
-    if let (TriggerPlan::Create(task), Trigger::Event(_)) = (&plan, trigger)
-        && is_answered_before(ctx, logic, task, block, head).await?
+    if let (TriggerPlan::Create(task), Trigger::Event(log)) = (&plan, trigger)
+        && is_answered_before(ctx, logic, task, &question_of(log, chain_id, block), head).await?
     {
-        return Ok(TriggerPlan::Ignore("the contract already has an answer".to_owned()));
+        return Ok(TriggerPlan::Ignore(ALREADY_ANSWERED.to_owned()));
     }
     Ok(plan)
 }
@@ -79,7 +79,7 @@ async fn prepare(ctx: Arc<AvsContext>, event: Event) -> Option<Box<Prepared>> {
         Err(CallError::Busy) => return None,
         Ok(TriggerPlan::Create(_)) => {
             let header = ctx.chain.header_by_hash(block.hash).await.ok()??;
-            ctx.operator_sets.at(&settings, &header).await.ok()
+            ctx.operator_sets.for_attempt(&settings, &header).await.ok()
         }
         _ => None,
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_ledger::{State, Task};
+use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{BlockRef, NodeId};
 use futures::future::join_all;
@@ -113,12 +113,34 @@ async fn has_answer(
         (Ok(Assessment::Answered), _) => Ok(true),
         // If the cluster assigns the indexes, the index is known only from the task.
         (_, Some(task)) => {
+            // A former bundle's `is-answered` may be the bug that the active one fixes.
+            if has_former_bundle(ctx, task) {
+                let active = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
+                if !is_answered(active.as_ref(), &ctx.task(&task.spec), at).await? {
+                    return Ok(false);
+                }
+            }
             let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
             let is_answered = is_answered(logic.as_ref(), &ctx.task(&task.spec), at).await?;
             Ok(is_answered && has_own_index(ctx, task).await?)
         }
         (assessed, None) => assessed.map(|_| false).map_err(StepError::Plugin),
     }
+}
+
+/// Whether the verdicts of a task's bundle no longer count.
+fn has_former_bundle(ctx: &AvsContext, task: &Task) -> bool {
+    ctx.ledger.read(|state| state.rules().has_durable_questions() && task.spec.bundle_digest != state.bundle)
+}
+
+/// Whether a reason is a bundle's verdict, which the next bundle may contradict.
+pub(super) fn is_verdict(ctx: &AvsContext, why: Closing) -> bool {
+    matches!(why, Closing::Rejected | Closing::Answered) && ctx.rules().has_durable_questions()
+}
+
+/// Why the active bundle has no result for a trigger.
+pub(super) fn refusal(ctx: &AvsContext, trigger: &TriggerId) -> Option<Refusal> {
+    ctx.refusals.under(ctx.ledger.read(|state| state.bundle), trigger).map(|(_, refusal)| refusal)
 }
 
 /// Whether a task's index can belong to its event. A leader may have reused the index of an answered question.
@@ -135,9 +157,12 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
         return Ok(true);
     }
     match task {
-        Some(task) => Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?),
+        Some(task) if !has_former_bundle(ctx, task) => {
+            Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?)
+        }
+        Some(task) if task.is_unsettled() || !task.certificates.is_empty() => Ok(false),
         // The queue may also hold events that only an earlier plugin bundle subscribed to. Those count as rejected.
-        None => match find_event(ctx, id).await? {
+        _ => match find_event(ctx, id).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;
                 Ok(assess(ctx, &event, head).await? == Assessment::Unwanted)
@@ -154,7 +179,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
 /// Whether operators whose stake meets the thresholds reject a question as invalid. This node asks each member directly.
 async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
     let trigger = id.trigger(ctx.service.chain_id);
-    let own = ctx.refusals.get(&trigger);
+    let own = refusal(ctx, &trigger);
     // A leader polls the others only if its own plugin has refused the question.
     if own.is_none() && ctx.leads() {
         return Ok(false);
@@ -184,7 +209,9 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
 async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, StepError> {
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;
-    let Some(submission) = logic.submission().filter(|_| is_complete) else { return Ok(false) };
+    // The next attempt restores a set that the ledger has dropped.
+    let has_set = ctx.ledger.read(|state| state.sets.contains_key(&task.spec.set_digest));
+    let Some(submission) = logic.submission().filter(|_| is_complete && has_set) else { return Ok(false) };
     for certificate in task.certificates.values() {
         if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await?.is_some() {
             return Ok(false);

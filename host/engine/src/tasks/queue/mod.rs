@@ -10,20 +10,29 @@
 //! - `schedule`: when each retry is due.
 //! - `closing`: whether a question is closed without a result.
 //! - [`cursor`]: the position up to which all questions are handled.
+//! - [`attempt`]: starts later attempts, and ends stalled ones.
+//! - [`sweep`]: shows a new bundle the unanswered events behind the cursor.
+//! - [`triggers`]: retries slots and the requests of applications.
 
+pub(crate) mod attempt;
 mod closing;
 pub(crate) mod cursor;
 pub(crate) mod retry;
 mod schedule;
+pub(crate) mod sweep;
+pub(crate) mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use eigenshift_ledger::Command;
 use eigenshift_ledger::queue::{
     Intake, MAX_CHANGES, Position, QuestionId, QueueChange, QueueUpdate, Waiting, short_reason,
 };
+use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Command, Task, TriggerId};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{NodeId, NodeSignature};
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -32,12 +41,16 @@ use tokio::sync::{Notify, Semaphore};
 use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::health::Health;
+use crate::logic::refusals::Refusal;
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
+use crate::util::cache::Cache;
+use attempt::Obstacle;
 use cursor::CursorProgress;
 use schedule::Schedule;
+use sweep::SweepProgress;
 
 /// If no deadline is configured, an event waits at least this long for its task to be created.
 const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -45,6 +58,13 @@ const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 const MAX_CONCURRENT_CHECKS: usize = 8;
 /// When this many failed questions are waiting to be recorded in the ledger, the leader stops reading events.
 const MAX_FAILED: usize = 4 * MAX_CHANGES;
+/// Exceeds the number of questions that can wait.
+const MAX_OBSTRUCTED: usize = 20_000;
+
+/// Shortens an error for the ledger. A cause that has a code comes first.
+fn public_reason(why: &str) -> String {
+    short_reason(why.find("index-taken:").and_then(|start| why.get(start..)).unwrap_or(why))
+}
 
 pub(crate) struct Queue {
     ctx: Arc<AvsContext>,
@@ -59,6 +79,12 @@ pub(crate) struct Queue {
     /// The block number of the oldest waiting question, if this node's endpoints do not have the state at that block.
     unreadable: Mutex<Option<u64>>,
     progress: tokio::sync::Mutex<CursorProgress>,
+    sweep: tokio::sync::Mutex<SweepProgress>,
+    obstacles: Cache<TriggerId, Obstacle, MAX_OBSTRUCTED>,
+    /// The tasks that were running when a member asked for a retry, as it does after an unlock.
+    urged: Mutex<BTreeSet<TaskId>>,
+    /// How often members have asked to retry everything.
+    retry_requests: AtomicU64,
     /// Limits the number of updates checked concurrently.
     checks: Semaphore,
     wake: Notify,
@@ -75,14 +101,18 @@ impl Queue {
             read_to: Mutex::default(),
             unreadable: Mutex::default(),
             progress: tokio::sync::Mutex::default(),
-            checks: Semaphore::new(2),
+            sweep: tokio::sync::Mutex::default(),
+            obstacles: Cache::default(),
+            retry_requests: AtomicU64::new(0),
+            urged: Mutex::default(),
+            checks: Semaphore::new(4),
             wake: Notify::new(),
         }
     }
 
     /// Reports that no task could be created for a question. It will be deferred or closed.
     pub(super) fn defer(&self, id: QuestionId, why: &str) {
-        self.failed.lock().insert(id, short_reason(why));
+        self.failed.lock().insert(id, public_reason(why));
         self.wake.notify_one();
     }
 
@@ -106,12 +136,42 @@ impl Queue {
         }
     }
 
+    /// Records whether this node's plugin has produced a response to a task.
+    pub(super) fn note_result(&self, task: &Task, error: Option<&CallError>) {
+        let ctx = &self.ctx;
+        // A task that cannot change its bundle speaks for its question.
+        let bundle = ctx
+            .ledger
+            .read(|state| if state.rules().has_durable_questions() { task.spec.bundle_digest } else { state.bundle });
+        // An overloaded node has not tried yet.
+        ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
+    }
+
+    /// Whether the active bundle rejects a trigger as invalid on this node.
+    pub fn rejects(&self, trigger: &TriggerId) -> bool {
+        closing::refusal(&self.ctx, trigger) == Some(Refusal::Invalid)
+    }
+
+    /// Why this node, as the leader, could not give a question's last attempt its terms.
+    pub fn obstacle(&self, id: &QuestionId) -> Option<String> {
+        self.obstacles.get(&id.trigger(self.ctx.service.chain_id)).map(|obstacle| obstacle.reason)
+    }
+
+    /// Whether the active bundle's failure on a question is likely to recur.
+    fn keeps_failing(&self, id: &QuestionId) -> bool {
+        self.ctx.refusals.get(&id.trigger(self.ctx.service.chain_id)) == Some(Refusal::Failed)
+    }
+
     /// Skips the backoff of the waiting question `id`, or of all waiting questions if `id` is none. Returns the number of questions
     /// affected.
     pub fn retry_now(&self, id: Option<QuestionId>) -> usize {
+        self.retry_requests.fetch_add(u64::from(id.is_none()), Ordering::Relaxed);
         let count = self.ctx.ledger.read(|state| {
+            self.ctx.refusals.set_active(state.bundle);
+            let running = state.live_tasks().filter(|task| id.is_none() || QuestionId::of_task(task) == id);
+            *self.urged.lock() = running.map(Task::id).collect();
             let mut schedule = self.schedule.lock();
-            schedule.see(state, self.ctx.now());
+            schedule.see(state, self.ctx.now(), |id| self.keeps_failing(id));
             // If no deadline is configured, a task gets no second attempt.
             let gets_attempt = |waiting: &Waiting| waiting.task.is_none() || state.deadline_ms().is_some();
             let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
@@ -159,6 +219,14 @@ impl Queue {
             QueueChange::Defer { id, time, .. } => {
                 Ok(find_event(ctx, id).await?.is_some() && block_time(ctx, id.block()).await? == *time)
             }
+            QueueChange::Sweep { activations, to } => sweep::confirms(self, *activations, *to).await,
+            QueueChange::Floor(to) => sweep::confirms_floor(self, *to).await,
+            QueueChange::CloseRetry { task, why } => triggers::confirms_close(self, *task, *why).await,
+            QueueChange::Decline { activations, id, why, time, .. } => Ok(closing::is_verdict(ctx, *why)
+                && ctx.ledger.read(|state| state.activations) == *activations
+                && block_time(ctx, id.block()).await? == *time
+                && closing::holds(ctx, id, *why).await?),
+            QueueChange::Close { why, .. } if closing::is_verdict(ctx, *why) => Ok(false),
             QueueChange::Close { id, why } => closing::holds(ctx, id, *why).await,
             // The leader may be censoring this node's complaint about a task.
             QueueChange::Advance(_) if self.health.accuses(leader) => Ok(false),

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Closing, Intake, MAX_CHANGES, QuestionId, QueueChange};
+use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Phase, State};
 use eigenshift_types::logic::CallError;
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
-use super::schedule::{MAX_RETRY_DELAY, NEGLECT_TIMEOUT};
+use super::attempt::{self, StalledTasks};
+use super::schedule::{MAX_RETRY_DELAY, NEGLECT_TIMEOUT, scan_interval};
 use super::{MAX_CONCURRENT_CHECKS, Queue, closing};
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
@@ -40,6 +42,10 @@ const MAX_CREATIONS: usize = 8;
 /// How many times the voters may refuse to defer a question before the leader stops proposing it. The [cursor](super::cursor) check later
 /// finds the question again.
 const MAX_REFUSALS: u32 = 5;
+/// Minimum time between two checks of a repeated task's terms.
+const TERMS_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A single finding proves nothing: the terms may have become outdated during the attempt.
+const MAX_OUTDATED_REPEATS: u32 = 3;
 
 struct Retries {
     queue: Arc<Queue>,
@@ -52,6 +58,11 @@ struct Retries {
     next_pass: Duration,
     next_probe: Duration,
     next_accusation: Duration,
+    next_overdue_scan: Duration,
+    next_terms_check: Duration,
+    /// How many checks in a row have found a task that the leader repeated under outdated terms.
+    outdated_repeats: u32,
+    stalled: StalledTasks,
     closing_failures: Failures,
     update_failures: Failures,
 }
@@ -68,16 +79,25 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         next_pass: Duration::ZERO,
         next_probe: Duration::ZERO,
         next_accusation: Duration::ZERO,
+        next_overdue_scan: Duration::ZERO,
+        next_terms_check: Duration::ZERO,
+        outdated_repeats: 0,
+        stalled: StalledTasks::default(),
         closing_failures: Failures::new(Counter::ClosingFailure, "failed to check whether a question is closed"),
         update_failures: Failures::new(Counter::QueueFailure, "questions not updated"),
     };
     loop {
         changes.borrow_and_update();
         let has_attempts = ctx.ledger.read(|state| {
-            queue.schedule.lock().see(state, ctx.now());
-            state.deadline_ms().is_some() && state.live_tasks().any(|task| QuestionId::of_task(task).is_some())
+            ctx.refusals.set_active(state.bundle);
+            queue.schedule.lock().see(state, ctx.now(), |id| queue.keeps_failing(id));
+            state.deadline_ms().is_some()
+                && state
+                    .live_tasks()
+                    .any(|task| QuestionId::of_task(task).is_some() || state.rules().retries_slots_and_requests())
         });
         retries.check_leader_and_endpoint().await;
+        retries.check_repeated_terms().await;
         let wants_capacity = ctx.leads() && retries.run_leader_pass().await;
         retries.creator.update_demand(|demand| demand.has_retry = wants_capacity);
         let has_work =
@@ -101,7 +121,7 @@ impl Retries {
     async fn check_leader_and_endpoint(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
         let now = ctx.now();
-        let neglected = self.queue.schedule.lock().neglected(now);
+        let neglected = self.queue.schedule.lock().neglected();
         if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_healthy()) {
             self.next_accusation = now + NEGLECT_TIMEOUT;
             health.accuse_recent(ctx.timeouts.overdue, &format!("question {id} has had no attempt for a long time"));
@@ -128,16 +148,53 @@ impl Retries {
         }
     }
 
+    /// Accuses a leader that keeps repeating tasks which need other terms. A plain retry needs no approval, so the
+    /// leader could otherwise withhold a fix until the deadline.
+    async fn check_repeated_terms(&mut self) {
+        let Queue { ctx, health, schedule, .. } = &*self.queue;
+        let repeated = schedule.lock().repeated.take();
+        let Some(id) = repeated.filter(|_| ctx.now() >= self.next_terms_check && !ctx.leads()) else { return };
+        let task = ctx.ledger.read(|state| {
+            let is_checked = state.rules().has_durable_questions() && state.voters.contains(&ctx.identity.node);
+            state.task_of(&id).filter(|_| is_checked).cloned()
+        });
+        let Some(task) = task else { return };
+        self.next_terms_check = ctx.now() + TERMS_CHECK_INTERVAL;
+        self.outdated_repeats = if self.creator.would_rebind(&task).await { self.outdated_repeats + 1 } else { 0 };
+        if self.outdated_repeats >= MAX_OUTDATED_REPEATS {
+            self.outdated_repeats = 0;
+            health.accuse_recent(ctx.timeouts.overdue, &format!("question {id} is retried under outdated terms"));
+        }
+    }
+
+    /// Whether new triggers wait that could use free capacity.
+    fn is_contested(&self) -> bool {
+        self.creator.is_contested() && !self.queue.ctx.ledger.read(State::is_intake_paused)
+    }
+
     /// Runs one pass of the leader's work. Returns whether to reserve capacity for a retry.
     async fn run_leader_pass(&mut self) -> bool {
         let queue = Arc::clone(&self.queue);
         let now = self.queue.ctx.now();
         self.creations.retain(|_, creation| !creation.is_finished());
+        let (activations, capacity) = queue.ctx.ledger.read(|state| (state.activations, Capacity::of(state)));
+        let max_open = queue.ctx.setting(|settings| settings.max_open_tasks as usize);
+        let is_retry_blocked = {
+            let schedule = queue.schedule.lock();
+            schedule.quota(max_open, false, now).min(capacity.free()) == 0 && !schedule.due(now).is_empty()
+        };
+        // Capacity for one retry and one slot may be reserved.
+        self.stalled.examine(&queue, is_retry_blocked || (capacity.free() <= 2 && self.creator.is_contested()));
         if now < self.next_pass {
             return !self.creations.is_empty();
         }
-        let failed: Vec<_> =
-            queue.failed.lock().iter().take(MAX_CHANGES / 2).map(|(id, why)| (*id, why.clone())).collect();
+        let failed: Vec<_> = queue.ctx.ledger.read(|state| {
+            let failed = queue.failed.lock();
+            // The ledger records no new question while intake is paused.
+            let recordable =
+                failed.iter().filter(|(id, _)| !state.is_intake_paused() || state.intake(id) != Intake::New);
+            recordable.take(MAX_CHANGES / 2).map(|(id, why)| (*id, why.clone())).collect()
+        });
         let mut examined: BTreeSet<QuestionId> = failed.iter().map(|(id, _)| *id).collect();
         examined.extend(self.closing_candidates(now).into_iter().take(MAX_CHANGES / 2));
         let (due, wants_capacity) = self.due(MAX_CHANGES - examined.len(), now).await;
@@ -157,7 +214,15 @@ impl Retries {
         for (&id, &why) in &closings {
             // No ledger entry is needed for an event that needs no task and has no record in the ledger.
             if why.leaves_unanswered() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
-                changes.insert(id, QueueChange::Close { id, why });
+                if !closing::is_verdict(ctx, why) {
+                    changes.insert(id, QueueChange::Close { id, why });
+                } else if let Ok(time) = block_time(ctx, id.block()).await {
+                    let reason = failed.iter().find(|(known, _)| *known == id).map(|(_, reason)| reason.clone());
+                    let reason =
+                        reason.or_else(|| ctx.ledger.read(|state| Some(state.queue.waiting.get(&id)?.reason.clone())));
+                    let reason = reason.unwrap_or_else(|| why.to_string());
+                    changes.insert(id, QueueChange::Decline { activations, id, why, time, reason });
+                }
             }
         }
         for (id, reason) in failed.iter().filter(|(id, _)| !closings.contains_key(id)).cloned() {
@@ -176,6 +241,10 @@ impl Retries {
         }
         if !refused.is_empty() {
             self.next_pass = ctx.now() + BLOCKED_PASS_DELAY;
+        }
+        // The schedule may list a closed question until its next scan.
+        for id in closings.keys().filter(|id| !refused.contains(*id)) {
+            queue.schedule.lock().postpone(id, ctx.now() + CLOSING_CHECK_INTERVAL);
         }
         // If the voters do not agree to close a question, it stays open.
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
@@ -196,6 +265,9 @@ impl Retries {
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
             // Skip tasks that have a recorded transaction: their aggregator checks the contract for an answer itself.
             found.retain(|id| open.get(id).is_some_and(|task| task.intents.is_empty()));
+            if now < self.next_overdue_scan {
+                return;
+            }
             let waiting = state
                 .queue
                 .waiting
@@ -209,6 +281,9 @@ impl Retries {
                 self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < CLOSING_CHECK_INTERVAL)
             };
             let (recent, others): (Vec<_>, Vec<_>) = overdue_ids.partition(is_recent);
+            if others.len() <= MAX_CHANGES / 4 {
+                self.next_overdue_scan = now + scan_interval(state.queue.waiting.len());
+            }
             let next: Vec<_> = others.into_iter().take(MAX_CHANGES / 4).collect();
             found.extend(&next);
             self.examined.see(recent.iter().copied(), now);
@@ -222,7 +297,9 @@ impl Retries {
         let ctx = &self.queue.ctx;
         let mut due = self.queue.schedule.lock().due(now);
         let gets_attempt = |state: &State, id: &QuestionId| {
-            state.queue.waiting.get(id).is_some_and(|waiting| waiting.task.is_none() || state.deadline_ms().is_some())
+            state.queue.waiting.get(id).is_some_and(|waiting| {
+                waiting.task.is_none_or(|task| state.deadline_ms().is_some() && !state.unsettled.contains(&task))
+            })
         };
         ctx.ledger.read(|state| due.retain(|id| gets_attempt(state, id) && !self.creations.contains_key(id)));
         if due.is_empty() {
@@ -233,7 +310,8 @@ impl Retries {
             return (Vec::new(), false);
         }
         let capacity = ctx.setting(|settings| settings.max_open_tasks as usize);
-        let quota = self.queue.schedule.lock().quota(capacity, self.creator.is_contested(), now);
+        let is_contested = self.is_contested();
+        let quota = self.queue.schedule.lock().quota(capacity, is_contested, now);
         let quota = quota.min(MAX_CREATIONS).saturating_sub(self.creations.len());
         let free = ctx.ledger.read(Capacity::of).available();
         due.truncate(quota.min(free).min(max));
@@ -275,6 +353,11 @@ impl Retries {
             self.creations.insert(id, creation);
             return;
         };
+        if ctx.rules().has_durable_questions() {
+            let job = ctx.spawn(restart(Arc::clone(&self.queue), self.creator.clone(), id, (task, created_at)));
+            self.creations.insert(id, job);
+            return;
+        }
         match ctx.ledger.propose(&Command::RetryTask { task, created_at }).await {
             Ok(_) => ctx.counters.add(Counter::Attempt, "repeated"),
             Err(error) => tracing::debug!(task, "no further attempt yet: {error}"),
@@ -300,6 +383,14 @@ async fn plugin_fails(ctx: &Arc<AvsContext>, id: &QuestionId) -> bool {
     let Some(source) = logic.source() else { return false };
     let Ok(Some(event)) = find_event(ctx, id).await else { return false };
     plan_event(source, &event).await.is_err()
+}
+
+async fn restart(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId, task: TaskId) {
+    let Err(error) = attempt::start(&queue, &creator, task).await else { return };
+    tracing::debug!(task = task.0, "no further attempt yet: {error}");
+    if matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader) {
+        queue.schedule.lock().postpone(&id, queue.ctx.now());
+    }
 }
 
 /// Tries to create the first task of a waiting question.

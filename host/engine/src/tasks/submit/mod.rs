@@ -15,8 +15,8 @@ use std::time::Duration;
 use eigenshift_chain::{Error, SignedTransaction, revert};
 use eigenshift_ledger::command::{Command, Intent, Intents};
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Phase, Task};
-use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_ledger::{Phase, State, Task, TriggerId};
+use eigenshift_types::logic::{Blame, SubmissionDecision};
 use eigenshift_types::{B256, BlockRef, Outcome, TaskIndex};
 use tokio::sync::watch;
 
@@ -38,6 +38,18 @@ use crate::tasks::submit::submission::{
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
+
+/// Whether another attempt follows if this one ends without a result.
+pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
+    let is_administrators =
+        matches!(task.trigger, TriggerId::Request { .. }) && task.trigger.application_key().is_none();
+    state.rules().has_durable_questions() && state.deadline_ms().is_some() && !is_administrators
+}
+
+/// Whether a task runs a former bundle, and its next attempt could run the active one.
+pub(crate) fn is_outdated(ctx: &AvsContext, task: &Task) -> bool {
+    ctx.ledger.read(|state| task.is_live() && task.spec.bundle_digest != state.bundle && is_disposable(state, task))
+}
 
 pub(crate) struct Submitter {
     pub ctx: Arc<AvsContext>,
@@ -65,6 +77,7 @@ impl Submitter {
             call: None,
             has_failed_in_batch: false,
             irreplaceable_batch: None,
+            is_stuck: false,
         }
         .work(progress)
         .await;
@@ -86,6 +99,8 @@ struct Submission<'a> {
     has_failed_in_batch: bool,
     /// A stuck batch that reverts now, or that this node cannot afford with a higher fee.
     irreplaceable_batch: Option<B256>,
+    /// Whether the last steps showed that the bundle does not get the result on chain.
+    is_stuck: bool,
 }
 
 impl Submission<'_> {
@@ -119,6 +134,11 @@ impl Submission<'_> {
             }
             let next = self.run_steps(&task).await;
             failures.record(&self.ctx.counters, self.ctx.now(), &next);
+            let has_trapped =
+                matches!(&next, Err(SubmitError::Step(StepError::Plugin(error))) if error.blame() == Blame::Plugin);
+            if std::mem::take(&mut self.is_stuck) || has_trapped {
+                self.yield_to_active_bundle(&task).await;
+            }
             let wakes_on_block = matches!(next, Ok(WakeUp::Block));
             let delay = match next {
                 Ok(WakeUp::Now) => Duration::ZERO,
@@ -139,6 +159,19 @@ impl Submission<'_> {
                 Ok(()) = heads.changed(), if wakes_on_block => {}
                 () = self.ctx.env.clock.sleep(delay) => {}
             }
+        }
+    }
+
+    /// Ends an attempt that a former bundle cannot submit. The next one keeps its certificates and intents.
+    async fn yield_to_active_bundle(&mut self, task: &Task) {
+        if !is_outdated(self.ctx, task) {
+            return;
+        }
+        let outcome =
+            Outcome::Failed { reason: "its result is certified, but its former bundle cannot submit it".to_owned() };
+        let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
+        if let Err(error) = approvals::propose_task_end(self.ctx, command).await {
+            tracing::debug!(task = self.index, "the attempt of a former bundle has not ended yet: {error}");
         }
     }
 
@@ -244,11 +277,13 @@ impl Submission<'_> {
                 let plugin_task = ctx.task(&task.spec);
                 let head = ctx.chain.head().await?.block;
                 let is_optional = self.state.reverted_since.is_some() || results.plugin.is_some();
-                results.is_answered = Some(match catch_panic(submission.is_answered(&plugin_task, head)).await {
-                    // A broken `is-answered` must not stop the retries after a revert, or override the plugin's decision.
-                    Err(error) if is_optional && !error.is_transient() => false,
-                    is_answered => is_answered?,
-                });
+                let is_answered = catch_panic(submission.is_answered(&plugin_task, head)).await;
+                results.is_answered =
+                    Some(match is_answered.inspect_err(|error| ctx.suspect_is_answered(task, error)) {
+                        // A broken `is-answered` must not stop the retries after a revert, or override the plugin's decision.
+                        Err(error) if is_optional && !error.is_transient() => false,
+                        is_answered => is_answered?,
+                    });
             }
             Query::BlockStatus(block) => {
                 results.block_status = Some(if is_confirmed(ctx, block).await? {
@@ -272,7 +307,9 @@ impl Submission<'_> {
         let head = head_from(self.ctx, task.spec.reference_block).await?;
         let certificates = certificates(self.ctx, task).await?;
         let plugin_task = self.ctx.task(&task.spec);
-        let decision = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head)).await?;
+        let decision = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head)).await;
+        let decision = decision.inspect_err(|error| self.ctx.suspect_submit(task, error))?;
+        self.is_stuck = task.phase == Phase::Submitting && matches!(decision, SubmissionDecision::NotYet);
         Ok(match decision {
             SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
                 Ok(call) => {
@@ -317,6 +354,8 @@ impl Submission<'_> {
                 if task.phase == Phase::Open {
                     self.answers.submitted(index, Some(&format!("the contract refuses the result: {why}")));
                 }
+                // By the second revert, the rules have checked that the contract has no answer.
+                self.is_stuck = task.phase == Phase::Open && self.state.reverted_since.is_some();
                 Ok(step_after_revert(task, &self.local_view(task), &mut self.state, &why))
             }
             Err(error) => {
@@ -367,7 +406,10 @@ impl Submission<'_> {
                 }
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
-            failed += usize::from(is_own);
+            // Those of an earlier attempt may be another bundle's.
+            let is_current =
+                intent.assignment_epoch == task.assignment_epoch || !self.ctx.rules().has_durable_questions();
+            failed += usize::from(is_own && is_current);
         }
         Ok(presumed.unwrap_or(Receipts::Failed(failed)))
     }
@@ -393,7 +435,8 @@ pub(crate) async fn is_result_on_chain(ctx: &AvsContext, task: &Task, block: Blo
     if head.number < block.number {
         return Err(StepError::FutureBlock(block));
     }
-    Ok(catch_panic(submission.is_answered(&ctx.task(&task.spec), head)).await?)
+    let is_answered = catch_panic(submission.is_answered(&ctx.task(&task.spec), head)).await;
+    Ok(is_answered.inspect_err(|error| ctx.suspect_is_answered(task, error))?)
 }
 
 /// Whether the contract had the task's result in `block`. Like [`is_result_on_chain`], true if the plugin does not submit results.

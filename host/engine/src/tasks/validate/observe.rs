@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::logic::{CallError, Question};
-use eigenshift_types::{B256, Bytes, NodeId, keccak256};
+use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::logic::{self, CallError, Question};
+use eigenshift_types::{B256, Bytes, NodeId, OperatorSet, Quorums, TaskSpec, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::logic::observed::{
-    Author, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
+    Author, Entry, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
 };
 use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -81,6 +81,99 @@ impl From<NoResponse> for RequestError {
     }
 }
 
+/// The bundles under which the observations of a later attempt may have been signed, the likeliest first.
+fn observing_bundles(state: &State, spec: &TaskSpec) -> Vec<B256> {
+    let others =
+        state.former_bundles.iter().rev().chain([&state.bundle]).filter(|_| state.rules().has_durable_questions());
+    [&spec.bundle_digest].into_iter().chain(others).copied().collect()
+}
+
+fn member_keys(state: &State) -> BTreeMap<NodeId, Author> {
+    state.members.iter().map(|(node, member)| (*node, (member.operator(), *member.key()))).collect()
+}
+
+/// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
+pub(crate) async fn carry_over(
+    ctx: &AvsContext,
+    observer: &dyn Observer,
+    old: &Task,
+    spec: &TaskSpec,
+    set: &Arc<OperatorSet>,
+) -> Result<Option<Bytes>, NoResponse> {
+    let Some(Observed { entries, .. }) = Observed::decode(&old.spec.request) else { return Ok(None) };
+    let (authors, bundles) = ctx.ledger.read(|state| (member_keys(state), observing_bundles(state, spec)));
+    // Positions are not signed, and differ between operator tables.
+    let relocate = |entry: Entry| {
+        let (account, _) = authors.get(&entry.node)?;
+        Some(Entry { position: set.operators.iter().position(|record| record.address == *account)?, ..entry })
+    };
+    let mut entries: Vec<Entry> = entries.into_iter().filter_map(relocate).collect();
+    entries.sort_by_key(|entry| entry.position);
+    let observed = Observed { request: spec.request.clone(), entries };
+    let query = ObservationRequest::of(&old.trigger, spec, spec.request.clone());
+    let check = Check::new(ctx, observer, query, bundles, spec, set, authors);
+    if check.fault(ctx, observed.entries.clone(), None).await?.is_some() {
+        return Ok(None);
+    }
+    let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
+    match catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await {
+        Err(error) if error.is_transient() => Err(NoResponse::later(error)),
+        combined => Ok(combined.is_ok().then(|| observed.encode())),
+    }
+}
+
+/// What a task's observations are validated against.
+struct Check {
+    /// All observations must be signed for the same one of these digests.
+    questions: Vec<B256>,
+    set: Arc<OperatorSet>,
+    quorums: Quorums,
+    max_bytes: u32,
+    authors: BTreeMap<NodeId, Author>,
+}
+
+impl Check {
+    fn new(
+        ctx: &AvsContext,
+        observer: &dyn Observer,
+        query: ObservationRequest,
+        bundles: Vec<B256>,
+        spec: &TaskSpec,
+        set: &Arc<OperatorSet>,
+        authors: BTreeMap<NodeId, Author>,
+    ) -> Self {
+        let digest = |bundle: B256| ObservationRequest { bundle, ..query.clone() }.digest(ctx.identity);
+        Self {
+            questions: bundles.into_iter().map(digest).collect(),
+            set: Arc::clone(set),
+            quorums: spec.quorums.clone(),
+            max_bytes: observer.settings().max_bytes,
+            authors,
+        }
+    }
+
+    /// Why the entries are invalid. Their age is checked only if `now` is given.
+    async fn fault(
+        self,
+        ctx: &AvsContext,
+        entries: Vec<Entry>,
+        now: Option<u64>,
+    ) -> Result<Option<String>, NoResponse> {
+        let Self { questions, set, quorums, max_bytes, authors } = self;
+        let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, MAX_LOGGED_AGE));
+        let validate = move || {
+            let mut first_fault = None;
+            for question in questions {
+                let rules = Rules { question, set: &set, quorums: &quorums, max_bytes, now, oldest };
+                let fault = rules.check(&entries, |node| authors.get(&node).copied()).err()?;
+                first_fault = first_fault.or(Some(fault.to_string()));
+            }
+            first_fault
+        };
+        ctx.bls_pool.run(validate).await.map_err(NoResponse::never)
+    }
+}
+
 impl ObservationService {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
         let calls = Semaphore::new(MAX_CONCURRENT_CALLS);
@@ -113,10 +206,20 @@ impl ObservationService {
         if is_name_too_long || query.request.len() > limit {
             return Err(not_observed_error("the request or the trigger's name is too long"));
         }
-        if ctx.ledger.read(|state| state.is_used_at(&query.trigger, query.reference_block.number)) {
+        // The next attempt of a waiting task may need new observations. The voters decide whether it gets them.
+        let waiting_bundle = ctx.ledger.read(|state| {
+            ctx.refusals.set_active(state.bundle);
+            let task = state.task_of_attempt(state.former_attempt(&query.trigger, query.reference_block.number)?)?;
+            let is_waiting = !task.is_unsettled() && state.queue.waiting_for(task).is_some();
+            (is_waiting && task.spec.reference_block == query.reference_block).then_some(task.spec.bundle_digest)
+        });
+        if waiting_bundle.is_none()
+            && ctx.ledger.read(|state| state.is_used_at(&query.trigger, query.reference_block.number))
+        {
             return Err(not_observed_error("the trigger already has a task"));
         }
         let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == query.bundle);
+        let logic = logic.or_else(|| ctx.versions.get(waiting_bundle.filter(|bundle| *bundle == query.bundle)?));
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer =
             logic.observer().ok_or_else(|| not_observed_error("the active bundle does not export `observe`"))?;
@@ -128,7 +231,7 @@ impl ObservationService {
         // The leader does not choose the block of an event or a block schedule, and operators check it before they sign.
         let schedule = logic.source().and_then(|source| schedule_of(source, &query.trigger));
         let is_block_slot = schedule.is_some_and(|(schedule, _)| counts_blocks(&schedule));
-        if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot {
+        if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot && waiting_bundle.is_none() {
             self.check_age(query.reference_block.number).await?;
         }
         let event_task = task_of_event(ctx, &query.trigger, query.reference_block, logic.as_ref()).await?;
@@ -185,6 +288,10 @@ impl ObservationService {
         let reference_time = query.reference_time;
         let mut all = self.kept.lock();
         if all.len() >= MAX_KEPT {
+            // Questions that have failed must not keep out the others.
+            all.retain(|_, kept| kept.value.initialized() || Arc::strong_count(kept) > 1);
+        }
+        if all.len() >= MAX_KEPT {
             return Err(RequestError::not_now("too many of its observations are waiting for their tasks"));
         }
         let new = || {
@@ -214,7 +321,10 @@ impl ObservationService {
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
         let value = catch_panic(observer.observe(&question)).await;
         self.ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
-        self.ctx.refusals.note(&query.trigger, value.as_ref().err(), self.ctx.now());
+        self.ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), self.ctx.now());
+        if let Err(error) = &value {
+            self.ctx.suspect_observe(query, error);
+        }
         let to_request_error = |error| match error {
             CallError::Busy => RequestError::not_now(error),
             CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),
@@ -229,8 +339,26 @@ impl ObservationService {
             if authors.len() >= MAX_AUTHORS {
                 authors.clear();
             }
-            authors.extend(state.members.iter().map(|(node, member)| (*node, (member.operator(), *member.key()))));
+            authors.extend(member_keys(state));
         });
+    }
+
+    /// Checks that `request` is that of `spec` with fresh observations.
+    pub(crate) async fn check_new(
+        &self,
+        observer: &dyn Observer,
+        trigger: &TriggerId,
+        spec: &TaskSpec,
+        request: &Bytes,
+        set: &Arc<OperatorSet>,
+    ) -> Result<(), NoResponse> {
+        let ctx = &self.ctx;
+        let observed = Observed::decode(request).filter(|observed| observed.request == spec.request);
+        let observed =
+            observed.ok_or_else(|| NoResponse::invalid("the attempt has no observations for its request"))?;
+        let query = ObservationRequest::of(trigger, spec, observed.request);
+        let check = Check::new(ctx, observer, query, vec![spec.bundle_digest], spec, set, ctx.ledger.read(member_keys));
+        check.fault(ctx, observed.entries, Some(self.time())).await?.map_or(Ok(()), |why| Err(NoResponse::Invalid(why)))
     }
 
     /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Proposes a complaint if they are invalid.
@@ -253,15 +381,15 @@ impl ObservationService {
         let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
         let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
         let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
-        let max_bytes = observer.settings().max_bytes;
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
         let first = times().min().unwrap_or_default();
         let last = times().max().unwrap_or_default();
         // The age of the observations is checked only for a task's first attempt. Had they been stale then, the voters would have rejected
-        // that attempt.
-        let (is_question, is_retry) = ctx.ledger.read(|state| {
+        // that attempt. They check the age of new observations before they approve a later attempt.
+        let (gets_retries, is_retry) = ctx.ledger.read(|state| {
             (
-                state.rules().has_question_queue() && QuestionId::of_task(task).is_some(),
+                (state.rules().has_question_queue() && QuestionId::of_task(task).is_some())
+                    || state.rules().retries_slots_and_requests(),
                 state.queue.waiting_for(task).is_some_and(|_| task.created_at != task.first_created_at),
             )
         });
@@ -269,21 +397,22 @@ impl ObservationService {
         let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
         let ran_at_observation_time = !is_retry && last.saturating_add(uptime) >= self.time();
         let authors = self.authors.lock().clone();
-        let trigger = task.trigger.clone();
-        let identity = ctx.identity;
-        let validate = move || {
-            let Some(Observed { request, entries }) = observed else { return Some("there are none".to_owned()) };
-            let question = ObservationRequest::of(&trigger, &spec, request).digest(identity);
-            let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_LOGGED_AGE };
-            rules.check(&entries, |node| authors.get(&node).copied()).err().map(|fault| fault.to_string())
+        let bundles =
+            if is_retry { ctx.ledger.read(|state| observing_bundles(state, &spec)) } else { vec![spec.bundle_digest] };
+        let fault = match observed {
+            Some(Observed { request, entries }) => {
+                let query = ObservationRequest::of(&task.trigger, &spec, request);
+                Check::new(ctx, observer, query, bundles, &spec, &set, authors).fault(ctx, entries, Some(now)).await?
+            }
+            None => Some("there are none".to_owned()),
         };
-        let Some(why) = ctx.bls_pool.run(validate).await.map_err(NoResponse::never)? else { return Ok(()) };
+        let Some(why) = fault else { return Ok(()) };
         let why = format!("the task's observations are invalid: {why}");
-        if is_question && !ran_at_observation_time {
+        if gets_retries && !ran_at_observation_time {
             return Err(NoResponse::Final(why));
         }
         complain(ctx, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
-        Err(if is_question { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
+        Err(if gets_retries { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
     }
 
     /// Evicts each value after a minute. Complains if the leader that requested a value is still the leader but has created no task from
@@ -302,10 +431,12 @@ impl ObservationService {
             let now = ctx.now();
             let expired: Vec<_> =
                 self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
-            let withheld = expired.iter().find(|((trigger, _), kept)| {
+            let withheld = expired.iter().find(|((trigger, bundle), kept)| {
                 let is_unreported = kept.term > last_complaint_term && kept.value.initialized();
                 is_unreported
-                    && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
+                    && ctx.ledger.read(|state| {
+                        state.term == kept.term && state.bundle == *bundle && !state.is_used_at(trigger, kept.block)
+                    })
             });
             if let Some((_, kept)) = withheld.filter(|_| !ctx.leads()) {
                 last_complaint_term = kept.term;

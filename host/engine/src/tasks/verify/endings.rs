@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
-use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_types::logic::{Blame, CallError, SubmissionDecision};
 use eigenshift_types::{NodeId, NodeSignature};
 use tokio::sync::Semaphore;
 
@@ -18,8 +18,10 @@ use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::create::standing::is_stalled;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
+use crate::tasks::submit::is_outdated;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
 use crate::tasks::validate::check::NoResponse;
 use crate::tasks::validate::origin::OriginChecker;
@@ -63,7 +65,9 @@ impl EndingApprover {
         let head = ctx.chain.heads().borrow().block.number;
         if !has_timed_out(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
-            if !self.cannot_finish(&task, &settings).await? {
+            let cannot_finish = self.cannot_finish(&task, &settings).await;
+            if !matches!(cannot_finish, Ok(true)) && !is_stalled(ctx, &task).await {
+                cannot_finish?;
                 return Err(RequestError::not_now("the task can still get a result"));
             }
         }
@@ -98,7 +102,7 @@ impl EndingApprover {
         let _check = self.checks.acquire().await;
         if self.is_genuine(&task).await? {
             return Err(RequestError::not_now(format_args!(
-                "task {index} belongs to another event that is still on the chain"
+                "index-taken: task {index} belongs to another event that is still on the chain"
             )));
         }
         Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &id))
@@ -150,6 +154,14 @@ impl EndingApprover {
         Ok(!task.certificates.is_empty())
     }
 
+    /// Whether the latest transaction of an unanswered task is mined. A wrong call may succeed without any effect.
+    async fn has_wasted_transactions(&self, task: &Task) -> bool {
+        let Some(latest) = task.intents.last().filter(|latest| latest.assignment_epoch == task.assignment_epoch) else {
+            return false;
+        };
+        matches!(self.outbox.receipt(latest.tx, latest.sender, latest.nonce).await, Ok(Some(_)))
+    }
+
     async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
         let ctx = &self.outbox.ctx;
         let newest = ctx.chain.head().await.map_err(RequestError::not_now)?;
@@ -175,31 +187,38 @@ impl EndingApprover {
             return Ok(false);
         }
         let plugin_task = ctx.task(&task.spec);
-        if catch_panic(submission.is_answered(&plugin_task, head)).await.map_err(RequestError::not_now)? {
+        // The active bundle may succeed where a former one fails.
+        let is_outdated = is_outdated(ctx, task);
+        let after_failure = |error: CallError| {
+            if is_outdated && error.blame() == Blame::Plugin { Ok(true) } else { Err(RequestError::not_now(error)) }
+        };
+        if catch_panic(submission.is_answered(&plugin_task, head)).await.or_else(after_failure)? {
             return Ok(true);
         }
         let is_final = (task.phase != Phase::Open && is_complete(task))
             || expires_soon(task, settings.expiry, ctx.age(task.id()), head.number, ctx.timeouts.final_call);
         let certificates = certificates(ctx, task).await.map_err(RequestError::not_now)?;
-        Ok(
-            match catch_panic(submission.submit(&plugin_task, &certificates, is_final, head))
-                .await
-                .map_err(RequestError::not_now)?
-            {
-                SubmissionDecision::Fail(_) => true,
-                SubmissionDecision::NotYet => false,
-                SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
-                    Err(error) => !error.is_operator_policy(),
-                    // A revert justifies failure only if the task is no longer open, because an open task will expire anyway. The grace
-                    // period must also have passed, because a contract may reject an answer in the first blocks after the question.
-                    Ok(()) => {
-                        task.phase != Phase::Open
-                            && head.number > reference.number.saturating_add(settings.reassign_grace)
-                            && self.outbox.reverts(transaction).await
-                    }
-                },
+        let decision = match catch_panic(submission.submit(&plugin_task, &certificates, is_final, head)).await {
+            Ok(decision) => decision,
+            Err(error) => return after_failure(error),
+        };
+        Ok(match decision {
+            SubmissionDecision::Fail(_) => true,
+            SubmissionDecision::NotYet => is_outdated && task.phase != Phase::Open && is_final,
+            SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
+                Err(error) => !error.is_operator_policy(),
+                Ok(()) if is_outdated => {
+                    self.outbox.reverts(transaction).await || self.has_wasted_transactions(task).await
+                }
+                // A revert justifies failure only if the task is no longer open, because an open task will expire anyway. The grace
+                // period must also have passed, because a contract may reject an answer in the first blocks after the question.
+                Ok(()) => {
+                    task.phase != Phase::Open
+                        && head.number > reference.number.saturating_add(settings.reassign_grace)
+                        && self.outbox.reverts(transaction).await
+                }
             },
-        )
+        })
     }
 }
 

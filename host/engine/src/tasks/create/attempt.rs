@@ -1,0 +1,121 @@
+//! Proposes and approves the later attempts of a question. Requires ledger version 5.
+
+use eigenshift_ledger::command::{Attempt, Command, CreateTask};
+use eigenshift_ledger::state::{MAX_INDEX_STEP, TaskId};
+use eigenshift_ledger::{Task, TriggerId};
+use eigenshift_types::{BlockRef, NodeId, NodeSignature, TaskIndex};
+
+use super::admission::lacks_stake;
+use super::error::LedgerRefusal;
+use super::gather::gather;
+use super::terms::{self, Terms};
+use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
+use crate::peers::{approvals, messages};
+use crate::replication::ledger::CommandError;
+use crate::rpc::requests::{RequestCode, RequestError};
+use crate::tasks::sources::numbering::cluster_flag;
+use crate::tasks::validate::check::NoResponse;
+
+fn explain(why: NoResponse) -> String {
+    RequestError::from(why).message
+}
+
+impl TaskCreator {
+    /// Starts the attempt that follows the trigger's former one. Returns its index.
+    #[eigenshift_env::boxed]
+    pub(crate) async fn next_attempt(&self, trigger: &TriggerId, block: BlockRef) -> Result<TaskIndex, TriggerError> {
+        let ctx = &self.ctx;
+        let Terms { mut attempt, set, is_unchanged, needs_observations, needs_index } =
+            terms::derive(self, trigger, block).await.map_err(explain).map_err(TriggerError::NotNow)?;
+        let spec = &mut attempt.create.spec;
+        if is_unchanged {
+            self.propose_set(&set, block).await?;
+            self.repeat((spec.index, attempt.previous)).await?;
+            return Ok(spec.index);
+        }
+        let up = ctx.reachable_operators();
+        let missing = ctx.ledger.read(|state| lacks_stake(state, &set, &up));
+        if let Some(missing) = missing.filter(|_| !attempt.keeps_certificates) {
+            return Err(TriggerError::NoOperators(missing));
+        }
+        if needs_observations || needs_index {
+            let logic = ctx.logic_of(spec).ok_or_else(|| TriggerError::not_now("the bundle is not loaded here yet"))?;
+            if let Some(observer) = logic.observer().filter(|_| needs_observations) {
+                let gathered = Box::pin(gather(ctx, &self.observing, observer, trigger, spec, &set)).await;
+                spec.request = gathered.map_err(|error| TriggerError::NotObserved(error.to_string()))?;
+            }
+            if needs_index {
+                spec.index = self.take_index(logic.as_ref(), trigger).await?;
+            }
+        }
+        let index = spec.index;
+        let approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
+        let approvals = approvals.map_err(TriggerError::not_now)?;
+        self.propose_set(&set, block).await?;
+        self.propose_attempt(Command::Attempt { attempt: Box::new(attempt), approvals }).await?;
+        Ok(index)
+    }
+
+    /// Runs a waiting task again as it is.
+    pub(crate) async fn repeat(&self, (task, created_at): TaskId) -> Result<(), TriggerError> {
+        self.propose_attempt(Command::RetryTask { task, created_at }).await
+    }
+
+    async fn propose_attempt(&self, command: Command) -> Result<(), TriggerError> {
+        let Err(error) = self.ctx.ledger.propose(&command).await else { return Ok(()) };
+        let CommandError::Refused { code, .. } = &error else { return Err(TriggerError::not_now(error)) };
+        Err(match LedgerRefusal::of(code) {
+            LedgerRefusal::Contention => TriggerError::NoRoom(CAPACITY_TIMEOUT),
+            LedgerRefusal::NotLeader => TriggerError::NotLeader,
+            LedgerRefusal::IndexUsed => TriggerError::Invalid(INDEX_TAKEN),
+            _ => TriggerError::not_now(&error),
+        })
+    }
+
+    /// Whether this node, as the leader, would change the terms of a waiting task.
+    #[eigenshift_env::boxed]
+    pub(crate) async fn would_rebind(&self, task: &Task) -> bool {
+        terms::derive(self, &task.trigger, task.spec.reference_block).await.is_ok_and(|terms| !terms.is_unchanged)
+    }
+
+    /// Signs an attempt if this node derives the same one.
+    #[eigenshift_env::boxed]
+    pub(crate) async fn approve_attempt(&self, from: NodeId, attempt: &Attempt) -> Result<NodeSignature, RequestError> {
+        let ctx = &self.ctx;
+        if ctx.group.leadership().borrow().leader != Some(from) {
+            return Err(RequestError::not_now("only the leader starts attempts"));
+        }
+        let _check = self
+            .attempt_checks
+            .try_acquire()
+            .map_err(|_| RequestError::not_now("it is busy checking other attempts"))?;
+        let refuse = |why: NoResponse| RequestCode::NotApproved.error(explain(why));
+        let CreateTask { trigger, spec, .. } = &attempt.create;
+        let mut own = terms::derive(self, trigger, spec.reference_block).await.map_err(refuse)?;
+        let own_spec = &mut own.attempt.create.spec;
+        if own.needs_observations || own.needs_index {
+            let logic = ctx.logic_of(own_spec).ok_or_else(|| refuse(NoResponse::NotLoaded))?;
+            if let Some(observer) = logic.observer().filter(|_| own.needs_observations) {
+                self.observing.check_new(observer, trigger, own_spec, &spec.request, &own.set).await.map_err(refuse)?;
+                own_spec.request = spec.request.clone();
+            }
+            if own.needs_index {
+                let flag = cluster_flag(ctx, logic.as_ref(), trigger).await.map_err(RequestError::not_now)?;
+                let is_unused = ctx.ledger.read(|state| {
+                    let number = state.unflagged(spec.index);
+                    (state.index_floor..state.next_index.saturating_add(MAX_INDEX_STEP)).contains(&number)
+                        && spec.index == (number | flag)
+                        && !state.tasks.contains_key(&spec.index)
+                });
+                if !is_unused {
+                    return Err(RequestCode::NotApproved.error("the attempt needs an unused index"));
+                }
+                own_spec.index = spec.index;
+            }
+        }
+        if own.attempt != *attempt {
+            return Err(RequestCode::NotApproved.error("it derives other terms for the question's next attempt"));
+        }
+        Ok(approvals::grant::<messages::ApproveAttempt>(ctx, attempt))
+    }
+}

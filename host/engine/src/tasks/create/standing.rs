@@ -1,0 +1,176 @@
+//! Asks the members what their operators can still sign for a task. The ledger knows neither locks nor failures.
+//!
+//! The leader and each voter poll for themselves. Every conclusion needs either the threshold's stake or enough stake
+//! to block it, so a malicious minority cannot force one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Phase, Task};
+use eigenshift_types::{Address, NodeId, OperatorSet, Quorums};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
+use crate::chain::operator_sets::missing_stake;
+use crate::context::AvsContext;
+use crate::logic::refusals::Refusal;
+use crate::peers::bodies::Standing;
+use crate::peers::{self, messages};
+use crate::rpc::requests::RequestError;
+use crate::tasks::signer::stance::{has_lost_guard, stance};
+use crate::tasks::submit::is_disposable;
+
+/// How this node's plugin has failed on a task. Once the attempt has ended, only a failure that would recur counts.
+pub(crate) fn own_failure(ctx: &AvsContext, task: &Task) -> Option<Refusal> {
+    let (at, refusal) = ctx.refusals.under(task.spec.bundle_digest, &task.trigger)?;
+    let now = ctx.now();
+    let applies = match refusal {
+        _ if !task.is_live() => matches!(refusal, Refusal::Failed | Refusal::Invalid),
+        Refusal::Until(until) => until > now,
+        _ => now.saturating_sub(at) <= ctx.age(task.id()),
+    };
+    applies.then_some(refusal)
+}
+
+/// This member's reply to a poll.
+pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, RequestError> {
+    let known = ctx.ledger.read(|state| {
+        let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
+        let is_guard_lost = has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, task.first_created_at);
+        Some((task.clone(), state.bundle, is_guard_lost))
+    });
+    let (task, active, is_guard_lost) = known.ok_or_else(|| RequestError::not_now("this node has no such task"))?;
+    let stance = stance(ctx, &task).await.map_err(RequestError::not_now)?;
+    // A former node of this operator may have taken the lock with it.
+    let may_have_signed = is_guard_lost && !task.certificates.is_empty();
+    let is_bound = if stance.is_locked { stance.bundle != Some(active) } else { may_have_signed };
+    Ok(Standing {
+        is_free: stance.is_unlocked || !is_bound,
+        is_locked: stance.is_locked,
+        is_unlocked: stance.is_unlocked,
+        has_failed: own_failure(ctx, &task).is_some(),
+        unlocked_table: stance.unlocked_table,
+    })
+}
+
+async fn ask(ctx: &AvsContext, node: NodeId, account: Address, id: TaskId) -> Option<(Address, Standing)> {
+    let standing = if node == ctx.identity.node {
+        own(ctx, id).await.ok()?
+    } else {
+        peers::ask::<messages::TaskStanding>(&ctx.group, node, &id).await.ok()?
+    };
+    Some((account, standing))
+}
+
+/// The members' replies, weighed by the stakes in `set`.
+#[derive(Clone)]
+pub(super) struct Poll {
+    pub set: Arc<OperatorSet>,
+    quorums: Quorums,
+    replies: BTreeMap<Address, Standing>,
+}
+
+impl Poll {
+    pub const fn new(set: Arc<OperatorSet>, quorums: Quorums) -> Self {
+        Self { set, quorums, replies: BTreeMap::new() }
+    }
+
+    /// Collects replies until `is_decided`, so that a silent member rarely causes a delay.
+    pub async fn run(&mut self, ctx: &AvsContext, id: TaskId, is_decided: fn(&Self) -> bool) {
+        // A member that is marked as down may still sign.
+        let members: Vec<(NodeId, Address)> =
+            ctx.ledger.read(|state| state.members.iter().map(|(node, member)| (*node, member.operator())).collect());
+        let mut pending = FuturesUnordered::new();
+        for (node, account) in members {
+            pending.push(ask(ctx, node, account, id));
+        }
+        while let Some(reply) = pending.next().await {
+            self.replies.extend(reply);
+            if is_decided(self) {
+                return;
+            }
+        }
+    }
+
+    /// Whether the operators with such a standing reach the thresholds.
+    pub fn reaches(&self, has: impl Fn(&Standing) -> bool) -> bool {
+        let accounts = self.replies.iter().filter(|(_, standing)| has(standing)).map(|(account, _)| *account);
+        missing_stake(&self.set, &self.quorums, accounts).is_none()
+    }
+
+    /// Whether the thresholds cannot be reached without the operators with such a standing.
+    fn blocks(&self, has: impl Fn(&Standing) -> bool) -> bool {
+        let accounts = self.set.operators.iter().map(|record| record.address);
+        let others = accounts.filter(|account| !self.replies.get(account).is_some_and(&has));
+        missing_stake(&self.set, &self.quorums, others).is_some()
+    }
+
+    /// Whether enough operators may sign whatever the active bundle answers.
+    pub fn is_free(&self) -> bool {
+        self.reaches(|standing| standing.is_free)
+    }
+
+    /// Whether enough operators have signed nothing.
+    pub fn is_unsigned(&self) -> bool {
+        self.reaches(|standing| !standing.is_locked)
+    }
+
+    /// Whether the task's bundle fails on too many operators.
+    pub fn has_failed(&self) -> bool {
+        self.blocks(|standing| standing.has_failed)
+    }
+
+    /// Whether unlocks have cleared the way for another answer.
+    pub fn is_released(&self) -> bool {
+        self.is_free() && self.blocks(|standing| standing.is_unlocked)
+    }
+
+    pub fn unlocked_tables(&self) -> BTreeSet<u32> {
+        self.replies.values().filter_map(|standing| standing.unlocked_table).collect()
+    }
+}
+
+/// Whether an open task should make way for its next attempt before it expires.
+pub(crate) async fn is_stalled(ctx: &AvsContext, task: &Task) -> bool {
+    let set = ctx.ledger.read(|state| {
+        state
+            .sets
+            .get(&task.spec.set_digest)
+            .filter(|_| task.phase == Phase::Open && is_disposable(state, task))
+            .cloned()
+    });
+    let Some(set) = set else { return false };
+    let mut poll = Poll::new(Arc::new(set), task.spec.quorums.clone());
+    poll.run(ctx, task.id(), |poll| poll.has_failed() || poll.is_released()).await;
+    poll.is_released() || (task.certificates.is_empty() && poll.has_failed())
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    #[test]
+    fn no_single_operator_decides_a_poll_and_silence_counts_for_nothing() {
+        let set = Arc::new(Sim::with(|_| {}).set);
+        let free = Standing { is_free: true, ..Standing::default() };
+        let failed = Standing { has_failed: true, ..free };
+        let locked = Standing { is_locked: true, ..Standing::default() };
+        let unlocked = Standing { is_free: true, is_unlocked: true, ..locked };
+        for (replies, expected) in [
+            (vec![free, free, failed, locked], [true, false, false]),
+            (vec![free, failed], [false, false, false]),
+            (vec![locked, locked, free, free], [false, false, false]),
+            (vec![locked, locked, failed, failed], [false, true, false]),
+            (vec![unlocked, free, free, free], [true, false, false]),
+            (vec![unlocked, unlocked, locked, locked], [false, false, false]),
+            (vec![unlocked, unlocked, free, locked], [true, false, true]),
+        ] {
+            let mut poll = Poll::new(Arc::clone(&set), Quorums { numbers: vec![0], thresholds: vec![67] });
+            poll.replies = set.operators.iter().map(|record| record.address).zip(replies).collect();
+            assert_eq!([poll.is_free(), poll.has_failed(), poll.is_released()], expected, "{:?}", poll.replies);
+        }
+    }
+}
