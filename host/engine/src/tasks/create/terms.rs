@@ -130,7 +130,10 @@ async fn poll_operators(
                 || poll.reaches(|standing| standing.is_locked && !standing.is_free))
     };
     poll.run(ctx, old.id(), is_decided).await;
-    for time in poll.unlocked_tables() {
+    let mut unlocked = poll.unlocked_tables();
+    // The chain may have moved past an unlocked table.
+    unlocked.retain(|time| Some(*time) > table_time);
+    for time in unlocked.into_iter().rev() {
         let Ok(operators) = ctx.operator_sets.of_table(settings, header, Some(time)).await else { continue };
         let mut other = poll.clone();
         other.set = operators.set;

@@ -202,7 +202,7 @@ impl Schedule {
         }
     }
 
-    /// Returns a question that has had no attempt for twice the longest backoff, and for longer than the queue explains.
+    /// Returns a question that has had no attempt for twice the longest backoff, plus its time in the queue.
     pub const fn neglected(&self) -> Option<QuestionId> {
         self.neglected
     }
