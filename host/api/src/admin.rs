@@ -3,6 +3,8 @@
 //!
 //! It listens on loopback only, and every request needs the node's admin token.
 
+mod questions;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -13,7 +15,6 @@ use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::settings::{Proposal, SettingsError};
 use eigenshift_engine::status::TaskStatus;
 use eigenshift_engine::{AvsHandle, Publication, RequestError, Shadow, Triggered};
@@ -29,6 +30,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use zeroize::Zeroizing;
 
+pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::openapi::{complete, require_admin_token};
@@ -167,20 +169,6 @@ pub struct Deployed {
     pub digest: B256,
 }
 
-/// The reply to `POST /v1/avs/{avs}/questions/retry`. A question is a contract event that becomes a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Retried {
-    /// How many questions will now be retried without waiting for their backoff.
-    pub questions: usize,
-}
-
-/// The reply to `POST /v1/avs/{avs}/questions/abandon`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Abandoned {
-    /// How many more voters must agree to abandon the question.
-    pub voters_missing: usize,
-}
-
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> Self {
         let status = if error.is_transient() { 503 } else { 422 };
@@ -199,8 +187,7 @@ fn all_routes() -> OpenApiRouter<Admin> {
         .routes(routes!(document))
         .routes(routes!(create_task))
         .routes(routes!(replacements))
-        .routes(routes!(retry_questions))
-        .routes(routes!(abandon_question))
+        .merge(questions::routes())
         .routes(routes!(rotate))
         .routes(routes!(remove_member))
         .routes(routes!(deploy))
@@ -506,52 +493,6 @@ async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) ->
     let avs = avs_handle(&admin, path)?;
     let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.remove_member(request.node).await?))
-}
-
-/// Skips the backoff of a waiting question, or of all if the body is `null`.
-///
-/// The command is `eigenshift task retry`.
-#[utoipa::path(
-    post,
-    path = "/v1/avs/{avs}/questions/retry",
-    operation_id = "retryQuestions",
-    request_body = Option<schemas::QuestionName>,
-    responses(
-        (status = 200, description = "The number of questions that are now due.", body = Retried),
-        (
-            status = 422,
-            description = "`unknown-question`: no such question waits, or the ledger version is below 4.",
-            body = ErrorBody
-        ),
-    )
-)]
-async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
-    let avs = avs_handle(&admin, path)?;
-    let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
-    Ok(Json(Retried { questions: avs.retry_questions(name).await? }))
-}
-
-/// Commits this voter's vote to abandon a waiting question.
-///
-/// The command is `eigenshift task abandon`.
-#[utoipa::path(
-    post,
-    path = "/v1/avs/{avs}/questions/abandon",
-    operation_id = "abandonQuestion",
-    request_body = schemas::QuestionName,
-    responses(
-        (status = 200, description = "The number of further voters that must abandon it.", body = Abandoned),
-        (
-            status = 422,
-            description = "`unknown-question`, or `invalid-question`: this node is not a voter, or the wait has just ended.",
-            body = ErrorBody
-        ),
-    )
-)]
-async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
-    let avs = avs_handle(&admin, path)?;
-    let name: QuestionName = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
-    Ok(Json(Abandoned { voters_missing: avs.abandon_question(name).await? }))
 }
 
 /// Transfers leadership, or the aggregator's role, to the next operator.

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use eigenshift_engine::counters::Counter;
-use eigenshift_engine::status::AvsStatus;
+use eigenshift_engine::status::{AvsStatus, Cause};
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
 use eigenshift_types::Amount;
@@ -37,7 +37,7 @@ pub(crate) fn text(avss: &Avss, report: &HealthReport, now: Duration) -> String 
 /// A per-AVS metric: name, help text and accessor.
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
-const GAUGES: [Metric<AvsStatus, u64>; 11] = [
+const GAUGES: [Metric<AvsStatus, u64>; 16] = [
     ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| {
         avs.proposed_settings.len() as u64
     }),
@@ -51,6 +51,17 @@ const GAUGES: [Metric<AvsStatus, u64>; 11] = [
     ("questions_oldest_age_seconds", "Time since the block of the oldest open question, or 0", |avs| {
         avs.questions.oldest_age_seconds.unwrap_or_default()
     }),
+    ("questions_declined", "Questions that the active plugin version rejects", |avs| avs.questions.declined as u64),
+    ("questions_intake_paused", "Whether so many questions wait that new ones stay on chain", |avs| {
+        u64::from(avs.questions.is_intake_paused)
+    }),
+    ("questions_logs_pruned", "Whether blocks with pruned logs may hold open questions", |avs| {
+        u64::from(avs.questions.has_pruned_logs)
+    }),
+    ("sweep_remaining_blocks", "Blocks that the running sweep has yet to check, or 0", |avs| {
+        avs.questions.sweep.and_then(|sweep| Some(sweep.cursor.saturating_sub(sweep.next?).max(1))).unwrap_or_default()
+    }),
+    ("triggers_waiting", "Slots and requests with a failed attempt", |avs| avs.questions.waiting_triggers as u64),
     ("plugin_unapproved", "Plugin versions awaiting approval by this node's operator", |avs| {
         avs.bundles.unapproved.len() as u64
     }),
@@ -77,7 +88,8 @@ const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
 ];
 
 /// Events with a metric of their own: counter, metric name, help text and label.
-const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 4] = [
+const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 5] = [
+    (Counter::TriggerGivenUp, "triggers_given_up", "Slots and requests that ended without a result", "kind"),
     (Counter::Reorg, "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across"),
     (
         Counter::Question,
@@ -162,6 +174,18 @@ impl Collector for NodeMetrics {
         for (name, help, read) in FLOAT_GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
         }
+        let blocked = statuses.iter().flat_map(|([avs], status)| {
+            Cause::ALL.map(|cause| {
+                let found = status.questions.blocked.iter().find(|blocked| blocked.cause == cause);
+                ([avs.clone(), ("cause", cause.name().to_owned())], found.map_or(0, |blocked| blocked.count as u64))
+            })
+        });
+        gauge(encoder, "questions_blocked", "Open questions that may need a person, by cause", blocked)?;
+        // Unlike its series in `events`, this one starts at 0, so an alert sees the first loss.
+        let losses = handles
+            .iter()
+            .map(|avs| ([avs_label(avs)], avs.counters().get(Counter::EventDropped.name(), "pruned-logs")));
+        counter(encoder, "pruned_ranges_given_up", "Block ranges skipped because their logs are pruned", losses)?;
         let balances = statuses.iter().filter_map(|(avs, status)| Some((avs.clone(), ether(status.spending.balance?))));
         gauge(encoder, "balance_ether", "Balance of the account that sends the AVS's transactions", balances)?;
         let silences = statuses.iter().flat_map(|([avs], status)| {

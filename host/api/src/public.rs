@@ -15,10 +15,10 @@ use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joine
 use eigenshift_engine::avs::statement::ProvenJoin;
 use eigenshift_engine::counters::Counter;
 use eigenshift_engine::evidence::Evidence;
-use eigenshift_engine::status::{AvsStatus, ObservationStatus, Questions, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, FilterStatus, ObservationStatus, Questions, TaskStatus};
 use eigenshift_engine::{Ack, Rejection};
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::{Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
+use eigenshift_types::{B256, Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
 use http::header;
 use serde::Deserialize;
 use tokio::sync::Mutex;
@@ -89,6 +89,7 @@ fn all_routes() -> Routes {
             .routes(routes!(task))
             .routes(routes!(observations))
             .routes(routes!(open_questions))
+            .routes(routes!(event_filters))
             .routes(routes!(certificates))
             .routes(routes!(evidence)),
         others: page::routes::<Public>()
@@ -195,10 +196,33 @@ async fn status(State(public): State<Public>, avs: AvsPath) -> ApiResult<AvsStat
     get,
     path = "/v1/avs/{avs}/questions",
     operation_id = "listQuestions",
-    responses((status = 200, description = "Both lists, oldest first.", body = Questions))
+    responses((status = 200, description = "Bounded lists, and a summary.", body = Questions))
 )]
 async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult<Questions> {
     Ok(Json(public.avss.get(&avs?)?.questions()))
+}
+
+/// Lists the contract events that a bundle subscribes to.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/filters/{bundle}",
+    operation_id = "listFilters",
+    params(("bundle" = String, Path, description = "The bundle's digest.", pattern = "^0x[0-9a-fA-F]{64}$")),
+    responses(
+        (
+            status = 200,
+            description = "Null if this node has not loaded the bundle, or the bundle fails.",
+            body = Option<Vec<FilterStatus>>
+        ),
+    )
+)]
+async fn event_filters(
+    State(public): State<Public>,
+    path: Result<Path<(String, B256)>, PathRejection>,
+) -> ApiResult<Option<Vec<FilterStatus>>> {
+    let Path((avs, bundle)) = path?;
+    let avs = public.avss.get(&avs)?;
+    Ok(Json(avs.event_filters(bundle).await))
 }
 
 /// Pagination: selects up to `limit` tasks with an index below `before`, newest first.

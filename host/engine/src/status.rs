@@ -1,5 +1,7 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
+pub(crate) mod blockers;
+mod questions;
 mod rollout;
 
 use std::collections::BTreeMap;
@@ -9,7 +11,6 @@ use eigenshift_chain::EndpointStatus;
 use eigenshift_chain::source::SourceStatus;
 use eigenshift_ledger::apply::bundles::dissents;
 use eigenshift_ledger::command::HealthIssue;
-use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::settings::Settings;
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
@@ -25,8 +26,13 @@ use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
 use crate::telemetry::counters::outcome_name;
 use crate::telemetry::times::{TaskTimes, millis};
+pub use blockers::{BlockedStatus, Cause, NeededOperator};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
-pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, ProposedStatus, Readiness};
+pub use questions::{
+    ClosedQuestion, ClosedTrigger, DeclinedQuestion, QuestionStatus, Questions, QuestionsStatus, SweepStatus,
+    WaitingTrigger, archive_advice,
+};
+pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
 
 /// Names of earlier releases. These types now derive their own schemas.
 #[doc(hidden)]
@@ -328,6 +334,10 @@ pub struct BundlesStatus {
     /// Members whose responses differed from the others' since the last activation, with the number of tasks.
     #[schema(value_type = BTreeMap<String, usize>)]
     pub disagreements: BTreeMap<NodeId, usize>,
+    /// Members that have not reported the active bundle as loaded. They sign nothing until they have loaded it.
+    #[serde(default)]
+    #[schema(value_type = BTreeMap<String, Readiness>)]
+    pub left_behind: BTreeMap<NodeId, Readiness>,
 }
 
 impl BundlesStatus {
@@ -338,6 +348,7 @@ impl BundlesStatus {
         };
         Self {
             active: state.bundle,
+            left_behind: rollout::left_behind(state, own, own_reasons.get(&state.bundle)),
             active_tasks: state.trial.tasks,
             activations: state.activations,
             former: state.former_bundles.iter().copied().collect(),
@@ -368,79 +379,6 @@ pub struct ProposedSettings {
     /// Why this node does not sign the proposal yet: a cooldown, or a blocked automatic upgrade. None if only the operator's approval
     /// is missing.
     pub waits: Option<String>,
-}
-
-/// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct QuestionStatus {
-    /// `BLOCK:LOG_INDEX` of its event.
-    pub id: String,
-    /// The transaction that emitted the event.
-    #[schema(value_type = schemas::Hex32)]
-    pub tx: B256,
-    /// The question's task. None until a task has been created for it.
-    #[schema(value_type = Option<u32>)]
-    pub task: Option<TaskIndex>,
-    /// Time since the block that contains its event.
-    pub age_seconds: u64,
-    /// Failed attempts.
-    pub attempts: u32,
-    /// Whether an attempt is in progress.
-    pub is_running: bool,
-    /// Why it has no result yet. The text may come from another member.
-    pub reason: String,
-    /// Voters whose operators want to abandon it.
-    #[schema(value_type = Vec<u64>)]
-    pub abandoned_by: Vec<NodeId>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ClosedQuestion {
-    /// `BLOCK:LOG_INDEX` of its event.
-    pub id: String,
-    #[schema(value_type = schemas::Hex32)]
-    pub tx: B256,
-    #[schema(value_type = Option<u32>)]
-    pub task: Option<TaskIndex>,
-    pub why: Closing,
-}
-
-/// Both lists are sorted oldest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Questions {
-    pub open: Vec<QuestionStatus>,
-    /// The last 256 questions that were closed without a result from this cluster.
-    pub closed: Vec<ClosedQuestion>,
-}
-
-/// Summary of the open questions: contract events that the plugin turns into tasks, and that have no result yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct QuestionsStatus {
-    /// Total number, including `waiting` and `backlog`.
-    pub open: usize,
-    /// Number of questions with a failed attempt.
-    pub waiting: usize,
-    /// Estimated number of questions that exist on chain but are not in the ledger yet. The estimate may be 30 seconds old, and may include
-    /// events that the plugin ignores.
-    pub backlog: usize,
-    pub oldest_age_seconds: Option<u64>,
-    /// Why the oldest open question has no result.
-    pub reason: Option<String>,
-    /// The ten oldest open questions in the ledger.
-    pub oldest: Vec<QuestionStatus>,
-    /// For how long after its block's timestamp a question keeps being retried. None if it gets a single attempt.
-    pub deadline_ms: Option<u64>,
-    /// The block of a waiting question, if none of this node's endpoints has that block's state.
-    pub unreadable_block: Option<u64>,
-}
-
-/// Advice for an operator whose endpoints lack the state of a question's block.
-#[must_use]
-pub fn archive_advice(block: u64) -> String {
-    format!(
-        "the plugin fails on a question of block {block}, whose state no endpoint of this node has: if it calls contracts at \
-         that block, add an archive endpoint to `rpc`"
-    )
 }
 
 /// One AVS on this node.

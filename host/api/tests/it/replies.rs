@@ -5,7 +5,7 @@ use std::path::Path;
 use eigenshift_api::admin::Deployed;
 use eigenshift_engine::avs::join::{Challenge, Joined};
 use eigenshift_engine::evidence::Evidence;
-use eigenshift_engine::status::{AvsStatus, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, Questions, QuestionsStatus, TaskStatus};
 use eigenshift_engine::{Ack, Triggered};
 use eigenshift_types::{B256, Certificate};
 use serde::Serialize;
@@ -133,7 +133,31 @@ fn bundles() -> Value {
         "shadows": { B256::repeat_byte(0x11).to_string(): shadow },
         "no_answers": { "4": "plugin-trap" },
         "disagreements": { "4": 2 },
+        "left_behind": { "4": { "state": "down" } },
     })
+}
+
+fn questions() -> Value {
+    let question = json!({
+        "id": "9:0", "tx": hash(), "task": 3, "age_seconds": 70, "attempts": 1, "is_running": false, "reason": "why",
+        "abandoned_by": [1], "cause": "locked-answer", "remedy": "how",
+    });
+    json!({
+        "open": 3, "waiting": 1, "backlog": 2, "oldest_age_seconds": 70, "reason": "why", "deadline_ms": 60_000,
+        "unreadable_block": 9, "oldest": [question], "sweep": { "floor": 1, "next": 5, "cursor": 9 },
+        "is_intake_paused": false, "has_pruned_logs": false, "ignored_events": 4, "declined": 1, "waiting_triggers": 2,
+        "blocked": [{ "cause": "locked-answer", "count": 1, "oldest": "9:0", "remedy": "how" }],
+        "needed_operators": [{ "operator": address(), "questions": 3, "indispensable": 1 }],
+    })
+}
+
+#[test]
+fn the_questions_of_release_0_3_are_still_read() {
+    let question = json!({
+        "id": "9:0", "tx": hash(), "age_seconds": 7, "attempts": 1, "is_running": false, "reason": "", "abandoned_by": [],
+    });
+    serde_json::from_value::<Questions>(json!({ "open": [question], "closed": [] })).unwrap();
+    serde_json::from_value::<QuestionsStatus>(json!({ "open": 0, "waiting": 0, "backlog": 0, "oldest": [] })).unwrap();
 }
 
 #[test]
@@ -160,12 +184,7 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
         "hand_over_due": null,
         "live_tasks": 1,
         "ended_tasks": 2,
-        "questions": {
-            "open": 3, "waiting": 1, "backlog": 2, "oldest_age_seconds": 70, "reason": "why", "deadline_ms": 60_000, "unreadable_block": 9,
-            "oldest": [
-                { "id": "9:0", "tx": hash(), "task": 3, "age_seconds": 70, "attempts": 1, "is_running": false, "reason": "why", "abandoned_by": [1] },
-            ],
-        },
+        "questions": questions(),
         "counters": { "join-refused/stale-block": 1 },
         "halted": null,
         "source_chains": [{ "id": 8453, "lag_seconds": 60, "head": 7, "head_time": 1000, "waiting": "why" }],

@@ -5,17 +5,25 @@ use std::time::Duration;
 use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::logic::{self, Observation, Usage};
-use eigenshift_types::{Bytes, TaskIndex};
+use eigenshift_types::{B256, Bytes, TaskIndex};
 use futures::FutureExt;
 use futures::future::join3;
 use tracing::Instrument;
 
 use super::AvsHandle;
+use crate::logic::catch_panic;
 use crate::logic::observed::Entry;
-use crate::status::{AvsStatus, BundlesStatus, ChannelStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
+use crate::status::{
+    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, TaskStatus, archive_advice,
+};
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::times::{Histogram, millis};
+
+/// Other queries of the public listener wait meanwhile.
+const FILTERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Anybody may ask for a bundle's filters, so the plugin is called at most this often.
+const FILTERS_TTL: Duration = Duration::from_secs(30);
 
 impl AvsHandle {
     /// Task latencies: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
@@ -76,6 +84,28 @@ impl AvsHandle {
     pub fn usage(&self) -> Option<Usage> {
         let versions = &self.ctx.versions;
         versions.digests().into_iter().find_map(|digest| versions.get(digest)?.usage())
+    }
+
+    /// The events that a bundle subscribes to. None if it is not loaded on this node, or fails to name them.
+    #[eigenshift_env::boxed]
+    pub async fn event_filters(&self, bundle: B256) -> Option<Vec<FilterStatus>> {
+        let versions = &self.ctx.versions;
+        let logic = versions.get(bundle)?;
+        let Some(source) = logic.source() else { return Some(Vec::new()) };
+        let now = self.ctx.now();
+        if versions.filters.get(&bundle).is_none_or(|(expiry, _)| expiry <= now) {
+            // Recorded before the call, because a client that disconnects cancels it.
+            versions.filters.put(bundle, (now + FILTERS_TTL, None));
+            let own = self.ctx.env.timeout(FILTERS_TIMEOUT, catch_panic(source.event_filters())).await;
+            versions.filters.put(bundle, (now + FILTERS_TTL, own.and_then(Result::ok)));
+        }
+        let own = versions.filters.get(&bundle)?.1?;
+        let mut all: Vec<_> = own.into_iter().map(|filter| FilterStatus::new(None, filter)).collect();
+        for id in logic.source_chains().iter().map(|chain| chain.id()) {
+            all.extend(source.chain_event_filters(id).into_iter().map(|filter| FilterStatus::new(Some(id), filter)));
+        }
+        all.extend(source.subscriptions().iter().filter_map(FilterStatus::of_subscription));
+        Some(all)
     }
 
     /// Returns the task that would be created from `request` now, with the newest block as its reference block.

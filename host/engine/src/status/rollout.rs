@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
-use eigenshift_types::{B256, NodeId, schemas};
+use eigenshift_types::logic::{EventFilter, Subscription};
+use eigenshift_types::{Address, B256, NodeId, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -34,6 +35,60 @@ pub enum Readiness {
     /// Also stands for a state that only a later release knows.
     #[serde(other)]
     Unreported,
+}
+
+impl Readiness {
+    /// Says why a member is not ready. The text is one line, and safe to print.
+    #[must_use]
+    pub fn describe(&self, node: NodeId) -> Option<String> {
+        match self {
+            Self::Ready => None,
+            Self::Waiting { why } => Some(format!("node {node} waits: {}", printable(why))),
+            Self::Refused { why } => Some(format!("node {node} refuses it: {}", printable(why))),
+            Self::Down => Some(format!("node {node} is down")),
+            Self::Unreported => Some(format!("node {node} has not reported")),
+        }
+    }
+}
+
+/// The members that are not ready for the active bundle. `own_wait` says why it waits on this node.
+pub(super) fn left_behind(state: &State, own: NodeId, own_wait: Option<&String>) -> BTreeMap<NodeId, Readiness> {
+    // Nobody reports on a cluster's first bundle.
+    if !state.bundle_reports.contains_key(&state.bundle) {
+        return BTreeMap::new();
+    }
+    let mut members = ProposedStatus::of(state, state.bundle, own, own_wait.map(|why| (own, why.clone()))).members;
+    members.retain(|_, readiness| *readiness != Readiness::Ready);
+    members
+}
+
+/// Contract events that a bundle subscribes to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FilterStatus {
+    /// None for the AVS's own chain.
+    pub chain: Option<u64>,
+    #[schema(value_type = schemas::Address)]
+    pub address: Address,
+    /// Values of the first topic. An empty list matches every event.
+    #[schema(value_type = Vec<schemas::Hex32>)]
+    pub topics: Vec<B256>,
+    /// An entry with this field selects nothing itself. It bounds the events that other entries select.
+    pub from_block: Option<u64>,
+}
+
+impl FilterStatus {
+    #[must_use]
+    pub fn new(chain: Option<u64>, filter: EventFilter) -> Self {
+        Self { chain, address: filter.address, topics: filter.topics0, from_block: None }
+    }
+
+    /// None for a subscription without a first block.
+    #[must_use]
+    pub fn of_subscription(subscription: &Subscription) -> Option<Self> {
+        let first = *subscription.blocks.start();
+        (first > 0)
+            .then(|| Self { from_block: Some(first), ..Self::new(subscription.chain_id, subscription.filter.clone()) })
+    }
 }
 
 /// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
@@ -93,13 +148,7 @@ impl ProposedStatus {
         // Release 0.2 lists only the refusals.
         let refusals = self.refused.iter().map(|(node, why)| (*node, Readiness::Refused { why: why.clone() }));
         let members: BTreeMap<NodeId, Readiness> = refusals.chain(self.members.clone()).collect();
-        parts.extend(members.into_iter().filter_map(|(node, readiness)| match readiness {
-            Readiness::Ready => None,
-            Readiness::Waiting { why } => Some(format!("node {node} waits: {}", printable(&why))),
-            Readiness::Refused { why } => Some(format!("node {node} refuses it: {}", printable(&why))),
-            Readiness::Down => Some(format!("node {node} is down")),
-            Readiness::Unreported => Some(format!("node {node} has not reported")),
-        }));
+        parts.extend(members.into_iter().filter_map(|(node, readiness)| readiness.describe(node)));
         parts.join("; ")
     }
 }
@@ -183,6 +232,16 @@ mod tests {
         state.bundle_reports.get_mut(&NEW).unwrap().waiting.insert(last, "no\nsecret".to_owned());
         let expected = format!("{stakes} (67 % if every member that is up is ready); node {last} waits: no secret");
         assert_eq!(progress(&state, None), expected);
+    }
+
+    #[test]
+    fn a_member_that_cannot_load_the_active_bundle_is_left_behind() {
+        let (mut state, last) = three_ready(4);
+        assert!(left_behind(&state, last, None).is_empty());
+        state.bundle = NEW;
+        let why = "no grant".to_owned();
+        state.bundle_reports.get_mut(&NEW).unwrap().waiting.insert(last, why.clone());
+        assert_eq!(left_behind(&state, last, None), BTreeMap::from([(last, Readiness::Waiting { why })]));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Logs and counts how each task ended and how long its steps took, so that an operator can reconstruct what happened.
 
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
-use eigenshift_ledger::{Phase, State, Task};
-use eigenshift_types::{OperatorId, Outcome, TaskIndex};
+use eigenshift_ledger::{Member, Phase, State, Task};
+use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
 use crate::status::Signers;
@@ -28,15 +28,17 @@ struct EndedTask {
 }
 
 impl EndedTask {
-    fn of(state: &State, task: &Task, own: OperatorId) -> Option<Self> {
+    fn of(state: &State, task: &Task, own: Option<Address>) -> Option<Self> {
         let Phase::Closed(outcome) = &task.phase else { return None };
         let signers = Signers::of(state, task)?;
+        // By account, because the set may list a retired key.
+        let position = signers.set.operators.iter().position(|record| Some(record.address) == own);
         Some(Self {
             index: task.spec.index,
             outcome: outcome.clone(),
             signers: signers.accounts().count(),
             operators: signers.set.operators.len(),
-            signed: signers.set.position(own).map(|position| signers.has_signed(position)),
+            signed: position.map(|position| signers.has_signed(position)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
             is_last_attempt: !state.rules().has_question_queue() && QuestionId::of_task(task).is_some(),
         })
@@ -86,28 +88,39 @@ impl EndedTask {
     }
 }
 
-/// The values of `State::ends` and `Queue::closings` up to which outcomes have been reported.
+/// The values of the ledger's counters up to which outcomes have been reported.
 pub(crate) struct Outcomes {
     ends: u64,
     closings: u64,
+    retry_closings: u64,
 }
 
 impl Outcomes {
     /// Starts from `state`: only tasks that end later are reported.
     pub const fn after(state: &State) -> Self {
-        Self { ends: state.ends, closings: state.queue.closings }
+        Self { ends: state.ends, closings: state.queue.closings, retry_closings: state.queue.durable.retry_closings }
     }
 
     /// Reports the tasks and questions that have ended since the last call.
     pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
-        let (ended, closed): (Vec<EndedTask>, Vec<Closed>) = ctx.ledger.read(|state| {
+        let (ended, closed, retries): (Vec<EndedTask>, Vec<Closed>, Vec<_>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
-            let ended = state.ended_since(before.ends).filter_map(|task| EndedTask::of(state, task, ctx.operator_id));
+            let own = state.members.get(&ctx.identity.node).map(Member::operator);
+            let ended = state.ended_since(before.ends).filter_map(|task| EndedTask::of(state, task, own));
             let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
-            (ended.collect(), state.queue.closed.iter().rev().take(count).copied().collect())
+            let closed = state.queue.closed.iter().rev().take(count).copied();
+            let count =
+                usize::try_from(self.retry_closings.saturating_sub(before.retry_closings)).unwrap_or(usize::MAX);
+            let retries = state.queue.durable.closed_retries.iter().rev().take(count).cloned();
+            (ended.collect(), closed.collect(), retries.collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
+        for (trigger, task, why) in retries.into_iter().rev().filter(|(.., why)| why.leaves_unanswered()) {
+            let kind = if trigger.application_key().is_some() { "request" } else { "slot" };
+            ctx.counters.add(Counter::TriggerGivenUp, kind);
+            tracing::warn!(task, "{kind} given up: {why}");
+        }
         for Closed { id, task, why } in closed.into_iter().rev() {
             ctx.counters.add(Counter::Question, why.name());
             if why.leaves_unanswered() {

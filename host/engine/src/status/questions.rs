@@ -1,0 +1,167 @@
+//! The open and the recently closed questions, as operators see them.
+
+use eigenshift_ledger::queue::Closing;
+use eigenshift_types::{B256, NodeId, TaskIndex, schemas};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::blockers::{BlockedStatus, Cause, NeededOperator};
+
+/// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuestionStatus {
+    /// `BLOCK:LOG_INDEX` of its event.
+    pub id: String,
+    /// The transaction that emitted the event.
+    #[schema(value_type = schemas::Hex32)]
+    pub tx: B256,
+    /// The question's task. None until a task has been created for it.
+    #[schema(value_type = Option<u32>)]
+    pub task: Option<TaskIndex>,
+    /// Time since the block that contains its event.
+    pub age_seconds: u64,
+    /// Failed attempts.
+    pub attempts: u32,
+    /// Whether an attempt is in progress.
+    pub is_running: bool,
+    /// Why it has no result yet. The text may come from another member.
+    pub reason: String,
+    /// Voters whose operators want to abandon it.
+    #[schema(value_type = Vec<u64>)]
+    pub abandoned_by: Vec<NodeId>,
+    /// Set if further attempts alone may not help.
+    #[serde(default)]
+    pub cause: Option<Cause>,
+    #[serde(default)]
+    pub remedy: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClosedQuestion {
+    /// `BLOCK:LOG_INDEX` of its event.
+    pub id: String,
+    #[schema(value_type = schemas::Hex32)]
+    pub tx: B256,
+    #[schema(value_type = Option<u32>)]
+    pub task: Option<TaskIndex>,
+    pub why: Closing,
+}
+
+/// A question that the active bundle rejects. The next activation reopens it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeclinedQuestion {
+    /// `BLOCK:LOG_INDEX` of its event.
+    pub id: String,
+    #[schema(value_type = schemas::Hex32)]
+    pub tx: B256,
+    /// The plugin's text, as the leader reported it.
+    pub reason: String,
+}
+
+/// A schedule's slot or an application's request, after a failed attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WaitingTrigger {
+    /// `slot START of NAME`, or `request`.
+    pub name: String,
+    #[schema(value_type = Option<u32>)]
+    pub task: Option<TaskIndex>,
+    pub attempts: u32,
+    pub reason: String,
+    pub cause: Option<Cause>,
+    pub remedy: Option<String>,
+}
+
+/// A slot or request that gets no further attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClosedTrigger {
+    pub name: String,
+    #[schema(value_type = u32)]
+    pub task: TaskIndex,
+    pub why: Closing,
+}
+
+/// After an activation, a sweep offers the new bundle the unanswered events from block `floor` to block `cursor`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SweepStatus {
+    pub floor: u64,
+    /// The block that the sweep has reached. None while no sweep runs.
+    pub next: Option<u64>,
+    pub cursor: u64,
+}
+
+/// The lists of questions are sorted oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Questions {
+    /// The 2,048 oldest open questions.
+    pub open: Vec<QuestionStatus>,
+    /// The last 256 questions that were closed without a result from this cluster.
+    pub closed: Vec<ClosedQuestion>,
+    /// Number of open questions in the ledger that `open` omits.
+    #[serde(default)]
+    pub unlisted: usize,
+    /// The newest 256.
+    #[serde(default)]
+    pub declined: Vec<DeclinedQuestion>,
+    /// At most 256, slots first.
+    #[serde(default)]
+    pub triggers: Vec<WaitingTrigger>,
+    /// The last 256.
+    #[serde(default)]
+    pub closed_triggers: Vec<ClosedTrigger>,
+    /// The same as `questions` in the status.
+    #[serde(default)]
+    pub summary: QuestionsStatus,
+}
+
+/// Summary of the open questions: contract events that the plugin turns into tasks, and that have no result yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuestionsStatus {
+    /// Total number, including `waiting` and `backlog`.
+    pub open: usize,
+    /// Number of questions with a failed attempt.
+    pub waiting: usize,
+    /// Estimated number of questions that exist on chain but are not in the ledger yet. The estimate may be 30 seconds old, and may include
+    /// events that the plugin ignores.
+    pub backlog: usize,
+    pub oldest_age_seconds: Option<u64>,
+    /// Why the oldest open question has no result.
+    pub reason: Option<String>,
+    /// The ten oldest open questions in the ledger.
+    pub oldest: Vec<QuestionStatus>,
+    /// For how long after its block's timestamp a question keeps being retried. None if it gets a single attempt.
+    pub deadline_ms: Option<u64>,
+    /// The block of a waiting question, if none of this node's endpoints has that block's state.
+    pub unreadable_block: Option<u64>,
+    /// None if an activation starts no sweep: before ledger version 5, or without a deadline.
+    #[serde(default)]
+    pub sweep: Option<SweepStatus>,
+    /// Whether so many questions wait that new ones stay on chain.
+    #[serde(default)]
+    pub is_intake_paused: bool,
+    /// Whether blocks whose logs this node's endpoints have pruned may hold open questions.
+    #[serde(default)]
+    pub has_pruned_logs: bool,
+    /// How often the plugin has ignored an event on this node, since the node started.
+    #[serde(default)]
+    pub ignored_events: u64,
+    /// Number of questions that the active bundle rejects. They do not count as open.
+    #[serde(default)]
+    pub declined: usize,
+    /// Number of slots and requests with a failed attempt.
+    #[serde(default)]
+    pub waiting_triggers: usize,
+    /// The questions, slots and requests that may need a person, by cause. A node knows only its own signing guard.
+    #[serde(default)]
+    pub blocked: Vec<BlockedStatus>,
+    #[serde(default)]
+    pub needed_operators: Vec<NeededOperator>,
+}
+
+/// Advice for an operator whose endpoints lack the state of a question's block.
+#[must_use]
+pub fn archive_advice(block: u64) -> String {
+    format!(
+        "the plugin fails on a question of block {block}, whose state no endpoint of this node has: if it calls contracts at \
+         that block, add an archive endpoint to `rpc`"
+    )
+}
