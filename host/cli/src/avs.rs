@@ -9,6 +9,7 @@ use eigenshift_node::{AvsEntry, Phase};
 use eigenshift_types::AvsId;
 
 use crate::client::{AdminClient, NodeArgs};
+use crate::leaving::{self, Step};
 use crate::{CliError, join};
 
 #[derive(Subcommand, Debug)]
@@ -100,12 +101,14 @@ pub async fn run(command: AvsCommand) -> Result<(), CliError> {
         AvsCommand::Describe(args) => join::describe(*args).await,
         AvsCommand::List(args) => list(&args).await,
         AvsCommand::Add(args) => start(&args.avs, add_operation(args.bootstrap)).await,
-        AvsCommand::Pause(args) => pause(&AdminClient::new(&args.node.config)?, &args.name).await,
+        AvsCommand::Pause(args) => pause(&args.node, &args.name).await,
         AvsCommand::Resume(args) => start(&args, "resume").await,
         AvsCommand::Remove(args) => {
             let NameArgs { name, node } = args.avs;
             let path = format!("/v1/avs/{name}/remove?force={}", args.force);
-            let () = AdminClient::new(&node.config)?.post(&path, &()).await?;
+            let admin = AdminClient::new(&node.config)?;
+            leaving::warn(&node.config, &name, None, Step::Remove).await;
+            let () = admin.post(&path, &()).await?;
             println!("{name} is removed; now delete its [[avs]] section from the configuration");
             Ok(())
         }
@@ -126,7 +129,10 @@ async fn list(args: &ListArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-pub async fn pause(admin: &AdminClient, avs: &AvsId) -> Result<(), CliError> {
+pub async fn pause(node: &NodeArgs, avs: &AvsId) -> Result<(), CliError> {
+    let admin = AdminClient::new(&node.config)?;
+    // A removal begins with a pause, which can still be undone.
+    leaving::warn(&node.config, avs, None, Step::Pause).await;
     let () = admin.post(&format!("/v1/avs/{avs}/pause"), &()).await?;
     println!("{avs} is paused");
     Ok(())

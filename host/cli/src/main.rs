@@ -18,6 +18,7 @@ mod forms;
 mod help;
 mod join;
 mod keys;
+mod leaving;
 mod logs;
 mod members;
 mod operator;

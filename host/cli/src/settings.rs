@@ -90,11 +90,16 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             propose(&avs, |current| apply_changes(current, &changes)).await.map(drop)
         }
         SettingsCommand::Upgrade(avs) => {
+            let mut has_deadline = false;
             let proposed = propose(&avs, |current| {
+                has_deadline = current.deadline_ms.is_some_and(|ms| ms > 0);
                 with_next_ledger_version(&current.settings).map(|next| Proposal::new(current.revision + 1, next))
             })
             .await?
             .ledger_version;
+            if Rules::of(proposed).has_durable_questions() {
+                describe_durable_questions(has_deadline);
+            }
             let newest = *LEDGER_VERSIONS.end();
             if !Rules::of(proposed).is_newest() {
                 println!(
@@ -115,6 +120,20 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             println!("this node approves no other settings");
             Ok(())
         }
+    }
+}
+
+fn describe_durable_questions(has_deadline: bool) {
+    println!(
+        "\nFrom ledger version 5, a new plugin version or a rollback gets the unanswered questions, including events \
+         that were ignored or rejected. A full queue pauses intake, and failed slots and requests are retried. \
+         Questions that were lost before the upgrade stay lost, and no node can return to release 0.3."
+    );
+    if !has_deadline {
+        crate::logs::warn(
+            "the cluster has no deadline, so each question gets one attempt, and no fix rescues it: after the upgrade, \
+             run `eigenshift cluster set deadline=24h`",
+        );
     }
 }
 

@@ -125,6 +125,9 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         if let Some(trouble) = &member.trouble {
             println!("              {trouble}");
         }
+        if let Some(why) = status.bundles.left_behind.get(&node).and_then(|readiness| readiness.describe(node)) {
+            println!("              left behind by the active plugin version: {why}");
+        }
     }
     if status.members.iter().all(|member| !member.fit) {
         println!("no member is healthy enough to lead, so leadership stays where it is; fix one of the members");

@@ -11,6 +11,7 @@ use eigenshift_service::operator::{Delivery, Operator, OperatorError, PUBLISH, s
 use eigenshift_service::{config, keys};
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
+use crate::leaving::{self, Step};
 use crate::{CliError, authorize, say};
 
 #[derive(Subcommand, Debug)]
@@ -25,7 +26,8 @@ pub enum OperatorCommand {
         /// URL of a public description of the operator, for EigenLayer's list of operators.
         #[arg(long, value_name = "URL", default_value = "")]
         metadata_url: String,
-        /// With an ECDSA stake registry: replace the registered signing key by the configured one. Open tasks still need the old key.
+        /// With an ECDSA stake registry: replace the registered signing key by the configured one. Open questions
+        /// still need the old key: keep it in `retired-signing-keys`.
         #[arg(long)]
         replace_key: bool,
         #[command(flatten)]
@@ -140,7 +142,11 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
     match command {
         OperatorCommand::Status(args) => status::run(&open(args.with_default_quorum()).await?).await,
         OperatorCommand::Register { operator, metadata_url, replace_key, delivery } => {
+            let config = operator.config.clone();
             let operator = Operator { replace_key, ..open(operator.with_default_quorum()).await? };
+            if replace_key {
+                leaving::warn(&config, &operator.avs.id, Some(operator.wallet.address()), Step::ReplaceKey).await;
+            }
             if delivery.dry_run {
                 let Some((what, request)) = operator.next_step(&metadata_url).await? else {
                     say("nothing is missing");
@@ -156,8 +162,12 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
         }
         OperatorCommand::Authorize(args) => authorize::run(args).await,
         OperatorCommand::Deregister(args) => {
+            let config = args.operator.config.clone();
             let operator = open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;
+            if step.is_some() {
+                leaving::warn(&config, &operator.avs.id, Some(operator.wallet.address()), Step::Deregister).await;
+            }
             let nothing_to_do = "The operator is in none of these quorums.";
             Ok(operator
                 .deliver(("leave the AVS", nothing_to_do), &operator.source, step, &args.delivery.into())

@@ -21,8 +21,10 @@ use super::PluginError;
 use super::artifact::{self, RegistryArgs};
 use super::list::status;
 use super::members::Members;
+use super::preview::{Preview, warn_of_left_behind};
 use super::release::{PublisherArgs, ShadowArgs, open_key};
 use super::rollout::{self, WaitArgs};
+use super::verdict::Target;
 use crate::CliError;
 use crate::client::{AvsArgs, NodeClient};
 use crate::keys::PasswordArgs;
@@ -60,6 +62,8 @@ pub struct RollbackArgs {
     digest: Option<B256>,
     #[command(flatten)]
     publisher: PublisherArgs,
+    #[command(flatten)]
+    waiting: WaitArgs,
 }
 
 #[derive(Args, Debug)]
@@ -95,16 +99,31 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     if let Some(Shadow { tasks, differences }) = shadow {
         path += &format!("&shadow_tasks={tasks}&shadow_differences={differences}");
     }
-    let urls = vec![format!("http://{}", node.config.node.http)];
+    let members = own_node(&node, &avs);
+    let mut preview = Preview::of(&release);
+    preview.read(&members, &members.ask().await).await;
     let deployed: Deployed = node.admin()?.post_bytes(&path, release.bundle.to_bytes()).await?;
     println!("proposed {}", deployed.digest);
     if let Ok(manifest) = Manifest::parse(release.bundle.manifest()) {
         print_needed_upgrades(&manifest, &status);
     }
-    if args.waiting.wait {
-        let members = Members { urls, avs, service: None, cluster_id: None };
-        return rollout::wait(&members, &rollout::target(&release, None)?, args.waiting.timeout).await;
+    follow(&members, &rollout::target(&release, None)?, preview, &args.waiting).await
+}
+
+fn own_node(node: &NodeClient, avs: &AvsId) -> Members {
+    let urls = vec![format!("http://{}", node.config.node.http)];
+    Members { urls, avs: avs.clone(), service: None, cluster_id: None }
+}
+
+/// Shows what a version that was just proposed will do. With `--wait`, follows it until it is active.
+async fn follow(members: &Members, target: &Target, mut preview: Preview, waiting: &WaitArgs) -> Result<(), CliError> {
+    if waiting.wait {
+        return rollout::wait(members, target, preview, waiting.timeout).await;
     }
+    let replies = members.ask().await;
+    preview.read(members, &replies).await;
+    preview.show();
+    warn_of_left_behind(&replies, target.digest);
     println!("it becomes active when enough operators have loaded it: `eigenshift plugin list` shows the progress");
     Ok(())
 }
@@ -184,9 +203,12 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let sequence = status.bundles.activations;
     let signature = wallet.sign_hash(activation_hash(&status.service, digest, sequence))?;
     let request = RollbackRequest { digest, sequence, signature };
+    let members = own_node(&node, &avs);
+    let mut preview = Preview::new(digest);
+    preview.read(&members, &members.ask().await).await;
     let () = node.admin()?.post(&format!("/v1/avs/{avs}/bundles/rollback"), &request).await?;
     println!("proposed the previous version {digest}");
-    Ok(())
+    follow(&members, &Target { digest, sequence, publisher: None }, preview, &args.waiting).await
 }
 
 pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {

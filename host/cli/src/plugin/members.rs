@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use eigenshift_engine::http::HttpClient;
-use eigenshift_engine::status::BundlesStatus;
+use eigenshift_engine::status::{BundlesStatus, FilterStatus, QuestionsStatus};
 use eigenshift_env::Env;
 use eigenshift_release::Descriptor;
-use eigenshift_types::{Address, AvsId, ClusterId, NodeId, Service};
+use eigenshift_types::{Address, AvsId, B256, ClusterId, NodeId, Service};
 use futures::future::join_all;
 use serde::Deserialize;
 
@@ -23,11 +23,14 @@ pub(super) struct View {
     pub members: Vec<MemberView>,
     pub settings: Option<SettingsView>,
     pub bundles: BundlesStatus,
+    #[serde(default)]
+    pub questions: QuestionsStatus,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct MemberView {
     pub node: NodeId,
+    pub operator: Option<Address>,
     pub down: bool,
 }
 
@@ -56,6 +59,13 @@ pub(super) struct Replies {
 }
 
 impl Replies {
+    /// The member with the median `key`, so that neither a lagging nor a malicious one is shown among enough others.
+    pub(super) fn median<K: Ord>(&self, key: impl Fn(&View) -> K) -> Option<&(String, View)> {
+        let mut views: Vec<_> = self.views.iter().collect();
+        views.sort_by_key(|(_, view)| key(view));
+        views.get(views.len() / 2).copied()
+    }
+
     /// Says what each member replied.
     pub(super) fn summary(&self) -> String {
         let numbers =
@@ -102,6 +112,13 @@ impl Members {
             }
         }
         replies
+    }
+
+    /// None if the member at `url` has not loaded the bundle, or does not reply.
+    pub(super) async fn filters(&self, url: &str, bundle: B256) -> Option<Vec<FilterStatus>> {
+        let path = format!("/v1/avs/{}/filters/{bundle}", self.avs);
+        let http = HttpClient::new(&Env::real());
+        http.get::<Option<Vec<FilterStatus>>>(url, &path, REPLY_TIMEOUT).await.ok()?
     }
 
     /// Returns what a member serves and what it should serve, if these differ.

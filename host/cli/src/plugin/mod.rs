@@ -3,6 +3,7 @@
 //! - A publisher needs no node: `release` signs, `transfer` pushes, pulls and inspects, and `rollout` watches. `members` reads the
 //!   members' public listeners, and `verdict` decides from their replies whether a rollout has ended.
 //! - An operator talks to its own node: `list`, and `deploy`, which also rolls back and approves.
+//! - `preview` tells both what an activation does to questions and operators.
 //! - `artifact` reads and writes the files, and `text` prints what others wrote.
 
 mod artifact;
@@ -10,6 +11,7 @@ mod deploy;
 mod error;
 mod list;
 mod members;
+mod preview;
 mod release;
 mod rollout;
 mod text;
@@ -63,8 +65,8 @@ pub async fn run(command: PluginCommand) -> Result<(), CliError> {
         PluginCommand::Deploy(args) => deploy::deploy(&args).await,
         PluginCommand::Rollback(args) => deploy::rollback(&args).await,
         PluginCommand::Pause(args) => {
-            let (node, id) = args.connect()?;
-            avs::pause(&node.admin()?, &id).await
+            let (_, id) = args.connect()?;
+            avs::pause(&args.node, &id).await
         }
         PluginCommand::Approve(args) => deploy::approve(&args).await,
     }

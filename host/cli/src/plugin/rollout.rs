@@ -12,6 +12,7 @@ use eigenshift_types::{AvsId, Service};
 use super::PluginError;
 use super::artifact::RegistryArgs;
 use super::members::{Members, Replies, View};
+use super::preview::{Preview, warn_of_left_behind};
 use super::text::excerpt;
 use super::verdict::{self, Target, Verdict};
 use crate::{CliError, join};
@@ -70,15 +71,17 @@ pub(super) async fn rollout(args: &RolloutArgs) -> Result<(), CliError> {
     let Some(source) = &args.release else { return watch_proposals(&members, &args.waiting).await };
     let release = args.registry.pull(source).await?.release;
     let target = target(&release, members.service.as_ref())?;
+    let mut preview = Preview::of(&release);
     members.service = Some(release.service);
     if args.waiting.wait {
-        return wait(&members, &target, args.waiting.timeout).await;
+        return wait(&members, &target, preview, args.waiting.timeout).await;
     }
     let replies = ask(&members).await?;
     if replies.views.is_empty() {
         return Err(PluginError::NoMember { replies: replies.summary() }.into());
     }
-    if let Some(why) = assess(&target, &replies)? {
+    preview.read(&members, &replies).await;
+    if let Some(why) = assess(&target, &replies, &mut preview)? {
         println!("waiting   {}  {why}", target.digest);
     }
     Ok(())
@@ -87,10 +90,7 @@ pub(super) async fn rollout(args: &RolloutArgs) -> Result<(), CliError> {
 /// Shows the active and the proposed versions. With `--wait`, waits for the only proposed one.
 async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), CliError> {
     let replies = ask(members).await?;
-    let mut views: Vec<_> = replies.views.iter().collect();
-    // Take the median, so that neither a lagging nor a malicious member is shown if there are enough others.
-    views.sort_by_key(|(_, view)| view.bundles.activations);
-    let Some((url, view)) = views.get(views.len() / 2) else {
+    let Some((url, view)) = replies.median(|view| view.bundles.activations) else {
         return Err(PluginError::NoMember { replies: replies.summary() }.into());
     };
     let bundles = &view.bundles;
@@ -99,7 +99,7 @@ async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), Cl
             return Err(PluginError::NoTarget { proposed: bundles.proposed.len() }.into());
         };
         let target = Target { digest: proposal.digest, sequence: bundles.activations, publisher: None };
-        return wait(members, &target, waiting.timeout).await;
+        return wait(members, &target, Preview::new(target.digest), waiting.timeout).await;
     }
     println!("member    {}", excerpt(url));
     println!("active    {}  {} activations so far", bundles.active, bundles.activations);
@@ -110,12 +110,19 @@ async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), Cl
 }
 
 /// Waits until the target is active. Prints what it waits for whenever that changes.
-pub(super) async fn wait(members: &Members, target: &Target, timeout: Duration) -> Result<(), CliError> {
+pub(super) async fn wait(
+    members: &Members,
+    target: &Target,
+    mut preview: Preview,
+    timeout: Duration,
+) -> Result<(), CliError> {
     let clock = Env::real().clock;
     let deadline = clock.monotonic().saturating_add(timeout);
     let mut shown = String::new();
     loop {
-        let Some(why) = assess(target, &ask(members).await?)? else { return Ok(()) };
+        let replies = ask(members).await?;
+        preview.read(members, &replies).await;
+        let Some(why) = assess(target, &replies, &mut preview)? else { return Ok(()) };
         let remaining = deadline.saturating_sub(clock.monotonic());
         if remaining.is_zero() {
             return Err(PluginError::Timeout { digest: target.digest, timeout, why }.into());
@@ -144,12 +151,17 @@ async fn ask(members: &Members) -> Result<Replies, PluginError> {
 }
 
 /// Returns what the target waits for. If it is active, prints that and returns None. Fails if it can no longer become active.
-fn assess(target: &Target, replies: &Replies) -> Result<Option<String>, ReleaseError> {
+fn assess(target: &Target, replies: &Replies, preview: &mut Preview) -> Result<Option<String>, ReleaseError> {
     let views: Vec<&View> = replies.views.iter().map(|(_, view)| view).collect();
     let sequence = target.sequence;
-    match verdict::decide(target, &views) {
+    let verdict = verdict::decide(target, &views);
+    if matches!(verdict, Verdict::Active | Verdict::Pending) {
+        preview.show();
+    }
+    match verdict {
         Verdict::Active => {
             println!("active    {}", target.digest);
+            warn_of_left_behind(replies, target.digest);
             Ok(None)
         }
         Verdict::Stale { activations } => Err(ReleaseError::Stale { sequence, activations }),

@@ -11,6 +11,7 @@ use tokio::task::block_in_place;
 
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::Members;
+use super::preview::Preview;
 use super::rollout::{self, WaitArgs};
 use crate::{CliError, join};
 
@@ -61,7 +62,9 @@ pub(super) async fn push(args: &PushArgs) -> Result<(), CliError> {
     let pinned = args.registry.client(&args.reference)?.push(&release, &args.reference).await?;
     println!("{pinned}");
     match members {
-        Some(members) if args.waiting.wait => rollout::wait(&members, &target, args.waiting.timeout).await,
+        Some(members) if args.waiting.wait => {
+            rollout::wait(&members, &target, Preview::of(&release), args.waiting.timeout).await
+        }
         _ => Ok(()),
     }
 }

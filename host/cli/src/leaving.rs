@@ -1,0 +1,96 @@
+//! Warns an operator that stops signing, or replaces its key, while open questions count on it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::status::{AvsStatus, NeededOperator};
+use eigenshift_env::Env;
+use eigenshift_service::config::{self, Config};
+use eigenshift_types::join::OUTBOUND_HTTP_URL;
+use eigenshift_types::{Address, AvsId};
+use futures::future::join_all;
+
+use crate::logs;
+
+/// A warning must not hold up the command.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    Pause,
+    Remove,
+    Deregister,
+    ReplaceKey,
+}
+
+/// Asks the operator's node. A paused AVS has no status, so the members in `join` come next.
+async fn fetch_status(config: &Config, avs: &AvsId) -> Option<AvsStatus> {
+    let section = config.avss.iter().find(|section| section.id == *avs)?;
+    let http = HttpClient::new(&Env::real());
+    let path = format!("/v1/avs/{avs}/status");
+    if let Ok(status) = http.get(&format!("http://{}", config.node.http), &path, REPLY_TIMEOUT).await {
+        return Some(status);
+    }
+    let replies = join_all(section.join.iter().map(|url| http.get::<AvsStatus>(url, &path, REPLY_TIMEOUT))).await;
+    replies.into_iter().flatten().max_by_key(|status| status.applied)
+}
+
+/// Without `account`, which may need a password, the node's URL identifies the operator. Outbound-only members share
+/// theirs, so the one that is needed most stands for all.
+pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, step: Step) {
+    let Ok(config) = config::read(config) else { return };
+    let status = fetch_status(&config, avs).await;
+    if let Some(status) = &status {
+        let node = &config.node;
+        let url = node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http));
+        let url = if node.outbound_only { OUTBOUND_HTTP_URL } else { url.as_str() };
+        let is_own = |operator: Address| match account {
+            Some(account) => operator == account,
+            None => status.members.iter().any(|member| member.operator == operator && member.http_url == url),
+        };
+        let own = status.questions.needed_operators.iter().filter(|needed| is_own(needed.operator));
+        if let Some(needed) = own.max_by_key(|needed| needed.indispensable) {
+            logs::warn(&warning(needed, step));
+        }
+    } else if step != Step::Pause {
+        logs::warn("no member replied, so it is unknown whether open questions depend on this operator");
+    }
+    if step == Step::ReplaceKey {
+        logs::warn(&key_advice(status.and_then(|status| status.questions.deadline_ms)));
+    }
+}
+
+fn warning(NeededOperator { questions, indispensable, .. }: &NeededOperator, step: Step) -> String {
+    let advice = match step {
+        Step::Pause => "resume the AVS, and do not remove it, until they are answered",
+        Step::Remove => "if they stay open, join again with `eigenshift avs add`",
+        Step::Deregister => "keep the node running until they are answered",
+        Step::ReplaceKey => "only the old key can sign them",
+    };
+    format!(
+        "open questions need this operator: its stake counts for {questions}, and the other members have too little \
+         for {indispensable} of them; {advice}"
+    )
+}
+
+fn key_advice(deadline_ms: Option<u64>) -> String {
+    let time = deadline_ms.map_or("until the questions asked before the replacement have expired".to_owned(), |ms| {
+        format!(
+            "for {} h after the replacement, until all earlier questions are past their deadline",
+            ms.div_ceil(3_600_000)
+        )
+    });
+    format!("keep the old key in `retired-signing-keys` {time}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_old_key_is_kept_for_at_least_the_deadline() {
+        assert!(key_advice(Some(86_400_000)).contains("for 24 h"));
+        assert!(key_advice(Some(60_000)).contains("for 1 h"));
+    }
+}
