@@ -217,19 +217,19 @@ tests:
           - exp_labels: {avs: "x", reason: "rejected"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: rejected"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "deadline"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: deadline"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "abandoned"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: abandoned"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "overflow"}
             exp_annotations:
               summary: "Questions of x were closed without an answer: overflow"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+              description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
   - interval: 1m
     input_series:
       - series: 'eigenshift_plugin_channel_up{avs="x",instance="a"}'
@@ -258,3 +258,111 @@ tests:
             exp_annotations:
               summary: "Questions and reads of chain 10 wait in x on a"
               description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_questions_blocked{avs="x",cause="locked-answer",instance="a"}'
+        values: 0x4 1x40
+      - series: 'eigenshift_questions_blocked{avs="x",cause="lost-guard",instance="a"}'
+        values: 0x4 1x40
+      - series: 'eigenshift_questions_blocked{avs="x",cause="departed-stake",instance="a"}'
+        values: 0x4 1x40
+      - series: 'eigenshift_questions_blocked{avs="x",cause="index-taken",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: EigenShiftQuestionsBlocked
+      - eval_time: 12m
+        alertname: EigenShiftQuestionsBlocked
+        exp_alerts:
+          - exp_labels: {avs: "x", cause: "locked-answer"}
+            exp_annotations:
+              summary: "Questions of x need a person: locked-answer"
+              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+          - exp_labels: {avs: "x", cause: "lost-guard"}
+            exp_annotations:
+              summary: "Questions of x need a person: lost-guard"
+              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+          - exp_labels: {avs: "x", cause: "departed-stake"}
+            exp_annotations:
+              summary: "Questions of x need a person: departed-stake"
+              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+          - exp_labels: {avs: "x", cause: "index-taken"}
+            exp_annotations:
+              summary: "Questions of x need a person: index-taken"
+              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_questions_intake_paused{avs="x",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftIntakePaused
+      - eval_time: 7m
+        alertname: EigenShiftIntakePaused
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "So many questions of x wait that new ones stay on chain"
+              description: "`eigenshift task questions` shows why they fail. Fix that, or have most voters run `eigenshift task abandon --before BLOCK`."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_sweep_remaining_blocks{avs="x",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 34m
+        alertname: EigenShiftSweepSlow
+      - eval_time: 37m
+        alertname: EigenShiftSweepSlow
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "The sweep of x has been running for 30 minutes"
+              description: "`eigenshift status` shows its progress. If it stands still, look for paused intake, or for endpoints that lack old logs."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_triggers_given_up_total{avs="x",kind="slot",instance="a"}'
+        values: 0x4 1x40
+      - series: 'eigenshift_triggers_given_up_total{avs="x",kind="request",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftTriggersGivenUp
+      - eval_time: 7m
+        alertname: EigenShiftTriggersGivenUp
+        exp_alerts:
+          - exp_labels: {avs: "x", kind: "slot"}
+            exp_annotations:
+              summary: "A slot of x was given up without a result"
+              description: "`eigenshift task questions` lists it, and `eigenshift status` shows why attempts fail. An application must send a new request."
+          - exp_labels: {avs: "x", kind: "request"}
+            exp_annotations:
+              summary: "A request of x was given up without a result"
+              description: "`eigenshift task questions` lists it, and `eigenshift status` shows why attempts fail. An application must send a new request."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_questions_logs_pruned{avs="x",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: EigenShiftLogsPruned
+      - eval_time: 12m
+        alertname: EigenShiftLogsPruned
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "Blocks with pruned logs may hold open questions of x"
+              description: "Add an endpoint that serves old logs to `rpc` before their deadline. /readyz names the blocks and the time left."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_pruned_ranges_given_up_total{avs="x",instance="a"}'
+        values: 0x4 1x40
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftQuestionsLost
+      - eval_time: 7m
+        alertname: EigenShiftQuestionsLost
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "Blocks of x were skipped because their logs are pruned"
+              description: "The log names the blocks. Users with unanswered questions there must ask again. Add an endpoint that serves old logs to `rpc`."

@@ -40,7 +40,40 @@ groups:
         expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow"}[15m])) > 0
         annotations:
           summary: "Questions of {{ $labels.avs }} were closed without an answer: {{ $labels.reason }}"
-          description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+          description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+      - alert: EigenShiftQuestionsBlocked
+        expr: max by (avs, cause) (eigenshift_questions_blocked) > 0
+        for: 5m
+        annotations:
+          summary: "Questions of {{ $labels.avs }} need a person: {{ $labels.cause }}"
+          description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+      - alert: EigenShiftIntakePaused
+        expr: max by (avs) (max_over_time(eigenshift_questions_intake_paused[2m])) > 0
+        annotations:
+          summary: "So many questions of {{ $labels.avs }} wait that new ones stay on chain"
+          description: "`eigenshift task questions` shows why they fail. Fix that, or have most voters run `eigenshift task abandon --before BLOCK`."
+      - alert: EigenShiftSweepSlow
+        expr: min by (avs) (eigenshift_sweep_remaining_blocks) > 0
+        for: 30m
+        annotations:
+          summary: "The sweep of {{ $labels.avs }} has been running for 30 minutes"
+          description: "`eigenshift status` shows its progress. If it stands still, look for paused intake, or for endpoints that lack old logs."
+      - alert: EigenShiftTriggersGivenUp
+        expr: sum by (avs, kind) (increase(eigenshift_triggers_given_up_total[15m])) > 0
+        annotations:
+          summary: "A {{ $labels.kind }} of {{ $labels.avs }} was given up without a result"
+          description: "`eigenshift task questions` lists it, and `eigenshift status` shows why attempts fail. An application must send a new request."
+      - alert: EigenShiftLogsPruned
+        expr: max by (avs) (eigenshift_questions_logs_pruned) > 0
+        for: 5m
+        annotations:
+          summary: "Blocks with pruned logs may hold open questions of {{ $labels.avs }}"
+          description: "Add an endpoint that serves old logs to `rpc` before their deadline. /readyz names the blocks and the time left."
+      - alert: EigenShiftQuestionsLost
+        expr: sum by (avs) (increase(eigenshift_pruned_ranges_given_up_total[15m])) > 0
+        annotations:
+          summary: "Blocks of {{ $labels.avs }} were skipped because their logs are pruned"
+          description: "The log names the blocks. Users with unanswered questions there must ask again. Add an endpoint that serves old logs to `rpc`."
       - alert: EigenShiftDeepReorg
         expr: sum by (avs) (increase(eigenshift_deep_reorgs_total[15m])) > 0
         annotations:
