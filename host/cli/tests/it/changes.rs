@@ -2,6 +2,7 @@
 
 mod ecdsa;
 mod go;
+mod rescue;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,7 @@
 //! All operators have the same stake, and a certificate needs three of four. So while one node is down, each other node must sign.
 
 mod configuration;
+mod rescue;
 pub mod workspace;
 
 use std::collections::BTreeSet;

@@ -39,6 +39,7 @@ mod publishing;
 mod questions;
 mod recording;
 mod requests;
+mod rescue;
 mod service;
 mod shipping;
 mod source_chains;

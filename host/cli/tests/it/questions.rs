@@ -20,6 +20,46 @@ const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
 /// Questions in one transaction. They take about 13 million gas.
 const PER_TRANSACTION: usize = 250;
 
+pub async fn deploy_squares(workspace: &Workspace) -> Address {
+    let code =
+        std::fs::read_to_string(root().join("plugins/templates/onchain-squares/rust/contracts/out/Squares.json"))
+            .unwrap();
+    let owner = development_wallet().unwrap();
+    setup(&workspace.chain, &workspace.env, &owner)
+        .deploy(&code, workspace.registry.into_word().as_slice())
+        .await
+        .unwrap()
+}
+
+/// Asks `count` questions, with creation code that calls `ask` in a loop. Each transaction's numbers count down to 1.
+pub async fn ask_squares(workspace: &Workspace, contract: Address, count: usize) {
+    let selector = hex::encode(&keccak256("ask(uint256)")[..4]);
+    let from = development_wallet().unwrap().address();
+    // Anvil can choose a used nonce while it mines a block.
+    let next_nonce = workspace.chain.pending_count(from).await.unwrap();
+    for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
+        let many = PER_TRANSACTION.min(count - first);
+        let to = hex::encode(contract);
+        let data = format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
+        workspace
+            .chain
+            .raw_request(
+                "eth_sendTransaction",
+                json!([{ "from": from, "nonce": format!("{nonce:#x}"), "data": data, "gas": "0xf42400" }]),
+            )
+            .await
+            .unwrap();
+    }
+}
+
+/// Returns the commands in a section of the page *Troubleshoot*.
+pub fn troubleshooting_commands(heading: &str) -> Vec<String> {
+    let page = std::fs::read_to_string(root().join("docs/operators/troubleshoot.md")).unwrap();
+    let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+    let blocks = markdown::blocks(section).into_iter().filter(|block| block.info == "sh");
+    blocks.flat_map(|block| block.lines).map(String::from).collect()
+}
+
 struct Squares {
     cluster: Cluster,
     contract: Address,
@@ -43,14 +83,7 @@ impl Squares {
     }
 
     async fn start_at(workspace: Workspace, settings: &str) -> Self {
-        let code =
-            std::fs::read_to_string(root().join("plugins/templates/onchain-squares/rust/contracts/out/Squares.json"))
-                .unwrap();
-        let owner = development_wallet().unwrap();
-        let contract = setup(&workspace.chain, &workspace.env, &owner)
-            .deploy(&code, workspace.registry.into_word().as_slice())
-            .await
-            .unwrap();
+        let contract = deploy_squares(&workspace).await;
         let mut manifest: toml::Table =
             std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
         // Only the test asks.
@@ -78,23 +111,8 @@ impl Squares {
         self.cluster.workspace.chain.raw_request(method, parameters).await.unwrap()
     }
 
-    /// Asks so many questions, with creation code that calls `ask` in a loop.
     async fn ask(&mut self, count: usize) {
-        let selector = hex::encode(&keccak256("ask(uint256)")[..4]);
-        let from = development_wallet().unwrap().address();
-        // Anvil can choose a used nonce while it mines a block.
-        let next_nonce = self.cluster.workspace.chain.pending_count(from).await.unwrap();
-        for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
-            let many = PER_TRANSACTION.min(count - first);
-            let to = hex::encode(self.contract);
-            let data =
-                format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
-            self.rpc(
-                "eth_sendTransaction",
-                json!([{ "from": from, "nonce": format!("{nonce:#x}"), "data": data, "gas": "0xf42400" }]),
-            )
-            .await;
-        }
+        ask_squares(&self.cluster.workspace, self.contract, count).await;
         self.asked += count;
     }
 
@@ -260,9 +278,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         workspace.set(number, "cluster-id", id.clone());
         operators.insert(number, workspace.start(number));
     }
-    let page = std::fs::read_to_string(root().join("docs/operators/troubleshoot.md")).unwrap();
-    let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
-    assert_eq!(blocks.flat_map(|block| block.lines).map(String::from).collect::<BTreeSet<_>>(), done);
+    assert_eq!(BTreeSet::from_iter(troubleshooting_commands("Recover from a lost majority")), done);
 
     squares.ask(1).await;
     squares.until_all_answered().await;

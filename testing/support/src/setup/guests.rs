@@ -121,6 +121,20 @@ const GUESTS: &[Guest] = &[
         exports: &["task-lifecycle", "task-source", "task-submission"],
         leftover: None,
     },
+    Guest {
+        name: "test-faults",
+        imports: &["chain", "config", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission"],
+        leftover: None,
+    },
+    Guest {
+        name: "test-faults-observer",
+        imports: &["chain", "config", "http", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        leftover: None,
+    },
 ];
 
 /// Everything that the components depend on, besides the compiler's standard library.

@@ -71,14 +71,17 @@ pub struct Workspace {
 
 impl Workspace {
     pub async fn with_operator_set() -> Self {
+        Self::with_max_table_age(MAX_TABLE_AGE_SECONDS).await
+    }
+
+    pub async fn with_max_table_age(seconds: u32) -> Self {
         let testbed = AvsTestbed::new("squares").await;
         let owner = setup(&testbed.chain, &testbed.env, &testbed.owner);
         let contracts = eigenshift_testing::chain::eigenlayer();
         let deployer = Deployer::new(&owner, &contracts).await.unwrap();
         let source = Source::deploy(&deployer).await.unwrap();
         let verifier = Verifier::deploy(&deployer).await.unwrap().for_ecdsa();
-        let set =
-            source.create_set(&deployer, verifier, 5, vec![source.core.strategy], MAX_TABLE_AGE_SECONDS).await.unwrap();
+        let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], seconds).await.unwrap();
         let checker = owner.deploy(CHECKER, &(set.verifier, set.avs, set.id).abi_encode_params()).await.unwrap();
         let squares = owner.deploy(SQUARES, &checker.abi_encode()).await.unwrap();
         Self::new(testbed, source.core, Avs::OperatorSet { set, verifier, squares })
