@@ -110,8 +110,28 @@ async fn long_on_version_3_more_events_than_the_ledger_remembers_get_one_task_ea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_logic_is_asked_once_about_an_event_that_it_ignores_or_refuses() {
-    let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(Plan::of(1)).await;
+async fn a_refused_event_is_declined_with_the_plugins_reason_and_an_ignored_one_is_counted() {
+    // With the default expiry, the cluster has a deadline.
+    let settings = |settings: &mut Settings| settings.expiry = Settings::new(settings.registry).expiry;
+    let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(Plan { settings, ..Plan::of(1) }).await;
+    probe.on_triggers(move |trigger| match trigger {
+        Trigger::Event(event) if event.address == ignored => Some(Ok(TriggerPlan::Ignore("not ours".to_owned()))),
+        _ => Some(Err(CallError::InvalidTrigger("as the test asked".to_owned()))),
+    });
+    let txs = emit(&cluster, &[ignored, refused]).await;
+    let first_declined = |state: &State| {
+        state.queue.durable.declined.first_key_value().map(|(id, declined)| (id.tx, declined.reason.clone()))
+    };
+    let (tx, reason) = wait(cluster.handle(0), "a declined question", first_declined).await;
+    assert!(tx == txs[1] && reason.contains("as the test asked"), "{tx}: {reason}");
+    assert!(cluster.handle(0).counters().get("event-ignored", "ignored") > 0);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_version_4_the_logic_is_asked_once_about_an_event_that_it_ignores_or_refuses() {
+    let plan = Plan { settings: |settings| settings.ledger_version = 4, ..Plan::of(1) };
+    let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(plan).await;
     probe.on_triggers(move |trigger| match trigger {
         Trigger::Event(event) if event.address == ignored => Some(Ok(TriggerPlan::Ignore("not ours".to_owned()))),
         _ => Some(Err(CallError::InvalidTrigger("as the test asked".to_owned()))),

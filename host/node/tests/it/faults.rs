@@ -39,7 +39,8 @@ async fn one_byzantine_failing_or_panicking_operator_stops_nobody() {
         assert_eq!(task.certificates[&logic::key()].payload, logic::payload(index, 0, order), "{what}: the truth");
         assert_eq!(cluster.signers(&task), [0, 1, 2], "{what}");
     }
-    assert_eq!(counters.get("no-answer", "given-up"), 2, "a refusal is final");
+    // On a slow machine, a trap may also use up its attempt's calls.
+    assert!(counters.get("no-answer", "given-up") >= 2, "a refusal is final");
     assert!(counters.get("no-answer", "will-retry") >= 4, "a trap or a panic is not, and is counted");
     cluster.end().await;
 }
