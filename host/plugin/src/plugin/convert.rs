@@ -78,12 +78,23 @@ pub(super) fn from_candidate(candidate: &Candidate) -> wit_rotation::Candidate {
     }
 }
 
+/// Up to release 0.3, the Go SDK recovers from a panic, and returns `panic: MESSAGE (FILE:LINE)` as an ordinary error.
+fn is_recovered_panic(why: &str) -> bool {
+    let line = || why.strip_prefix("panic: ")?.strip_suffix(')')?.rsplit_once(".go:")?.1.parse::<u32>().ok();
+    line().is_some() || why == "the callback called runtime.Goexit"
+}
+
+fn other_error(why: &str, formatter: &ErrorFormatter<'_>) -> CallError {
+    let text = formatter.text(why);
+    if is_recovered_panic(why) { CallError::Trap(text) } else { CallError::Guest(text) }
+}
+
 pub(super) fn task_error(error: wit::TaskError, formatter: &ErrorFormatter<'_>) -> CallError {
     formatter.hint.blame(match error {
         wit::TaskError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
         wit::TaskError::NotApplicable(why) => CallError::NotApplicable(formatter.text(&why)),
         wit::TaskError::InvalidTask(why) => CallError::InvalidTask(formatter.text(&why)),
-        wit::TaskError::Other(why) => CallError::Guest(formatter.text(&why)),
+        wit::TaskError::Other(why) => other_error(&why, formatter),
     })
 }
 
@@ -91,21 +102,21 @@ pub(super) fn source_error(error: wit_source::SourceError, formatter: &ErrorForm
     formatter.hint.blame(match error {
         wit_source::SourceError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
         wit_source::SourceError::InvalidTrigger(why) => CallError::InvalidTrigger(formatter.text(&why)),
-        wit_source::SourceError::Other(why) => CallError::Guest(formatter.text(&why)),
+        wit_source::SourceError::Other(why) => other_error(&why, formatter),
     })
 }
 
 pub(super) fn submission_error(error: wit_submission::SubmissionError, formatter: &ErrorFormatter<'_>) -> CallError {
     formatter.hint.blame(match error {
         wit_submission::SubmissionError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
-        wit_submission::SubmissionError::Other(why) => CallError::Guest(formatter.text(&why)),
+        wit_submission::SubmissionError::Other(why) => other_error(&why, formatter),
     })
 }
 
 pub(super) fn directory_error(error: wit_directory::DirectoryError, formatter: &ErrorFormatter<'_>) -> CallError {
     formatter.hint.blame(match error {
         wit_directory::DirectoryError::Unavailable(why) => CallError::Unavailable(formatter.text(&why)),
-        wit_directory::DirectoryError::Other(why) => CallError::Guest(formatter.text(&why)),
+        wit_directory::DirectoryError::Other(why) => other_error(&why, formatter),
     })
 }
 
@@ -172,4 +183,17 @@ pub(super) fn decision(value: wit_submission::Decision, redactor: &Redactor) -> 
         wit_submission::Decision::NotYet => SubmissionDecision::NotYet,
         wit_submission::Decision::Fail(why) => SubmissionDecision::Fail(redactor.text(&why)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_that_an_older_go_sdk_recovered_is_told_from_an_error() {
+        assert!(is_recovered_panic("panic: runtime error: index out of range [3] (claims/logic/claim.go:41)"));
+        for why in ["panic: sell", "panic: sell (at 10:30)", "the service said: panic: no price (main.go:3)", ""] {
+            assert!(!is_recovered_panic(why), "{why}");
+        }
+    }
 }

@@ -8,8 +8,10 @@ import (
 	"strings"
 )
 
-// Run calls callback. A panic becomes an error with its message, file and line.
+// Run calls callback. A panic traps with its message, file and line, so that the host blames the plugin and drops the
+// instance. Outside a component, it becomes an error.
 func Run[T any](callback func() (T, error)) (value T, err error) {
+	returned := false
 	supervise(func() {
 		defer func() {
 			if cause := recover(); cause != nil {
@@ -19,7 +21,12 @@ func Run[T any](callback func() (T, error)) (value T, err error) {
 		// This stays if the callback calls runtime.Goexit.
 		err = errExited
 		value, err = callback()
+		returned = true
 	})
+	if !returned && runtime.GOOS == "wasip1" {
+		// The host quotes only one line, and the place comes last.
+		Abort(strings.ReplaceAll(err.Error(), "\n", " "))
+	}
 	return value, err
 }
 

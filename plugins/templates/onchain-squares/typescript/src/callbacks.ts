@@ -9,13 +9,19 @@ import * as tasks from './tasks.js';
 const CHAIN_RETRY_MS = 1000;
 
 /** Logs an unexpected error before it ends the call. Otherwise the operator would only see that the call failed. */
+function report(error: unknown): never {
+  if (error instanceof Error) emit('error', `${error}\n${error.stack}`);
+  throw error;
+}
+
+/** Wraps a callback, which may be `async`, so that `report` gets its errors. */
 export function reported<A extends unknown[], R>(callback: (...parameters: A) => R): (...parameters: A) => R {
   return (...parameters) => {
     try {
-      return callback(...parameters);
+      const result = callback(...parameters);
+      return result instanceof Promise ? (result.catch(report) as R) : result;
     } catch (error) {
-      if (error instanceof Error) emit('error', `${error}\n${error.stack}`);
-      throw error;
+      return report(error);
     }
   };
 }

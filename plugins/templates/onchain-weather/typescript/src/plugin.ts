@@ -22,7 +22,7 @@ function apiKey(): string {
 }
 
 export const observer = {
-  async observe({ request }: Question): Promise<Uint8Array> {
+  observe: reported(async ({ request }: Question): Promise<Uint8Array> => {
     const [, , station] = decodeRequest(request);
     const headers = { authorization: `Bearer ${apiKey()}` };
     try {
@@ -34,7 +34,7 @@ export const observer = {
     }
     // Unlike `other`, this error is not retried.
     throw { tag: 'invalid-task', val: `the service has no station ${station}` } satisfies TaskError;
-  },
+  }),
 
   combine: reported((task: Task, observations: Observation[]) => {
     decodeRequest(task.request);
