@@ -11,6 +11,8 @@
 //!
 //! Both ways of reading yield the same digest, so the nodes of a cluster need not use the same one.
 
+mod tables;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -123,11 +125,20 @@ impl History {
 
     /// Like [`table::usable`]. Read from the history, a table also fails if it has been disabled since.
     pub async fn table(&self, chain: &dyn Chain, registry: &Registry, at: &Header) -> Result<Table, Error> {
+        table::check_usable(self.newest_table(chain, registry, at).await?, registry, at.timestamp)
+    }
+
+    /// Like [`table::newest`].
+    pub async fn newest_table(
+        &self,
+        chain: &dyn Chain,
+        registry: &Registry,
+        at: &Header,
+    ) -> Result<Option<Table>, Error> {
         let set = registry.tables().ok_or(Error::NoTable)?;
         let direct = table::newest(chain, &set, at.block.hash);
         let historic = self.past_table(chain, &set, at);
-        let newest = self.either(chain, at.block, Box::pin(direct), Box::pin(historic)).await?;
-        table::check_usable(newest, registry, at.timestamp)
+        self.either(chain, at.block, Box::pin(direct), Box::pin(historic)).await
     }
 
     /// Drops the cached events, unless a search is using them. Call it if an endpoint may have omitted some.

@@ -44,6 +44,12 @@ pub struct Table {
 }
 
 impl Table {
+    /// Returns whether the verifier accepts the table's certificates in a block with the timestamp `now`.
+    #[must_use]
+    pub fn is_accepted(&self, now: u64) -> bool {
+        !self.is_disabled && !self.is_stale(now)
+    }
+
     /// Returns whether the table is too old in a block with the timestamp `now`.
     #[must_use]
     pub fn is_stale(&self, now: u64) -> bool {
@@ -65,8 +71,9 @@ pub async fn usable(chain: &dyn Chain, registry: &Registry, at: B256, now: u64) 
     check_usable(newest(chain, &set, at).await?, registry, now)
 }
 
-pub(super) fn check_usable(table: Option<Table>, registry: &Registry, now: u64) -> Result<Table, Error> {
-    let table = table.filter(|table| !table.is_disabled && !table.is_stale(now));
+/// Fails unless the verifier accepts the table at the time `now`, and its keys are of the scheme that `registry` states.
+pub fn check_usable(table: Option<Table>, registry: &Registry, now: u64) -> Result<Table, Error> {
+    let table = table.filter(|table| table.is_accepted(now));
     let table = table.ok_or(Error::NoTable)?;
     if table.ecdsa.is_some() == registry.kind().is_ecdsa() {
         Ok(table)

@@ -5,6 +5,7 @@ use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_aggregation::{Operators, contract_parts};
 use eigenshift_bls::{Curve, SecretKey, Signature};
 use eigenshift_chain::deploy::Setup;
+use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::verify::Proof;
@@ -264,6 +265,31 @@ async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
     let forged = Table { root: B256::ZERO, ..table };
     let refused = table::operators(avs.world.chain(), &set, &forged).await;
     assert_eq!(refused, Err(Error::OtherTable { block: table.source_block }));
+}
+
+#[tokio::test]
+async fn a_question_without_an_accepted_table_gets_the_oldest_later_one() {
+    let avs = Avs::start(1).await;
+    let set = avs.set(0, 1, NEVER_STALE).await;
+    let before_first = avs.world.head().await.number;
+    let first = avs.transport(&[set]).await;
+    let after_first = avs.world.head().await.number;
+    let second = avs.transport(&[set]).await;
+    avs.transport(&[set]).await;
+    let chain = avs.world.chain();
+    let history = History::default();
+    let in_force = async |asked: u64, own: Option<u32>| {
+        let last_change = avs.world.head().await.number;
+        while chain.finalized().await.unwrap().block.number < last_change {
+            avs.world.mine().await;
+        }
+        let head = chain.head().await.unwrap();
+        history.table_in_force(chain, &set, asked, own, &head).await.unwrap().map(|table| table.time)
+    };
+    assert_eq!(in_force(before_first, None).await, Some(first));
+    assert_eq!(in_force(after_first, Some(first)).await, Some(first));
+    eigenshift_testing::chain::disable_root(avs.verifier, &avs.world.setup(), first).await;
+    assert_eq!(in_force(after_first, Some(first)).await, Some(second));
 }
 
 #[tokio::test]

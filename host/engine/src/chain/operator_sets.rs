@@ -9,7 +9,7 @@ use eigenshift_aggregation::Operators;
 use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{Chain, Error, Header, registry};
-use eigenshift_ledger::{Settings, State};
+use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{Address, B256, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
@@ -19,6 +19,9 @@ use crate::util::cache::Cache;
 
 /// Capacity of each cache.
 const MAX_CACHED: usize = 32;
+/// For how many seconds of the chain's time a table is assumed not to have been disabled since it was read. A wrong
+/// assumption costs one attempt, whose certificate the contract refuses.
+const TABLE_RECHECK_SECONDS: u64 = 60;
 
 /// Returns a message about the first quorum in which the combined stake of `operators` is below the threshold. None if they reach the
 /// threshold in every quorum.
@@ -55,6 +58,14 @@ pub(crate) struct TaskOperators {
     pub table_time: Option<u32>,
 }
 
+/// The table that was in force at `head`.
+#[derive(Clone)]
+struct TableChoice {
+    registry: Registry,
+    head: Header,
+    table: Table,
+}
+
 /// Reads operator sets from the chain, and caches them.
 pub(crate) struct OperatorSets {
     chain: Arc<dyn Chain>,
@@ -65,6 +76,10 @@ pub(crate) struct OperatorSets {
     /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
     latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     history: History,
+    /// The newest table of a block, by the block's hash.
+    own_tables: Cache<B256, (Registry, Option<Table>), MAX_CACHED>,
+    /// Keyed by a question's own table, so that a backlog shares one search.
+    choices: Cache<u32, TableChoice, MAX_CACHED>,
     tables: TableStore,
     replica: Replica,
     /// Keyed by the digest of the operator set.
@@ -78,6 +93,8 @@ impl OperatorSets {
             source,
             replica,
             history: History::default(),
+            own_tables: Cache::default(),
+            choices: Cache::default(),
             tables,
             by_location: Cache::default(),
             latest_reply: Mutex::default(),
@@ -101,15 +118,7 @@ impl OperatorSets {
         let quorums = &settings.quorums.numbers;
         if let Some(registry) = settings.registry.tables() {
             let table = self.history.table(self.chain.as_ref(), &settings.registry, block).await?;
-            let set = self.read_table(&registry, &table).await?;
-            let has_quorum = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
-            if !quorums.iter().all(has_quorum) {
-                return Err(Error::InvalidInput(format!(
-                    "the cluster has the quorums {quorums:?}, but the operator table has {} weight types",
-                    set.quorums.len()
-                )));
-            }
-            return Ok(TaskOperators { set, table_time: Some(table.time) });
+            return self.table_operators(settings, &registry, &table).await;
         }
         let key = (settings.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
@@ -138,10 +147,88 @@ impl OperatorSets {
         Ok(TaskOperators { set, table_time: None })
     }
 
+    /// Like [`Self::at`], with the table under which a task of this block is signed now. The result changes when a table
+    /// expires, at slightly different times on each node, so a task with another table proves no fault.
+    #[eigenshift_env::boxed]
+    pub async fn for_attempt(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
+        let Some(registry) = settings.registry.tables() else { return self.at(settings, block).await };
+        let own = self.own_table(settings, block).await?;
+        let polled = *self.chain.heads().borrow();
+        let head = if polled.block.number > block.block.number { polled } else { *block };
+        let still_holds = |table: &Table, read_at: &Header| {
+            head.timestamp.abs_diff(read_at.timestamp) <= TABLE_RECHECK_SECONDS && table.is_accepted(head.timestamp)
+        };
+        // Without locks, a question that may have signatures under its own table must stay with it.
+        let is_pinned =
+            |table: &Table| !Rules::of(settings.ledger_version).locks_answers() && table.is_accepted(block.timestamp);
+        let own_time = own.as_ref().map(|table| table.time);
+        let mut table = own.filter(|table| still_holds(table, block) || is_pinned(table)).or_else(|| {
+            let known = self.choices.get(&own_time?)?;
+            (known.registry == settings.registry && still_holds(&known.table, &known.head)).then_some(known.table)
+        });
+        if table.is_none() {
+            let asked = block.block.number;
+            table = self.history.table_in_force(self.chain.as_ref(), &registry, asked, own_time, &head).await?;
+            if let Some((time, table)) = own_time.zip(table.clone()) {
+                self.choices.put(time, TableChoice { registry: settings.registry, head, table });
+            }
+        }
+        let table = table::check_usable(table, &settings.registry, block.timestamp)?;
+        self.table_operators(settings, &registry, &table).await
+    }
+
+    /// Reads the operators of the table `time`, accepted or not, if it is the block's newest or a later one. Otherwise
+    /// returns those of another table, so the caller must compare the result with its task.
+    #[eigenshift_env::boxed]
+    pub async fn of_table(
+        &self,
+        settings: &Settings,
+        block: &Header,
+        time: Option<u32>,
+    ) -> Result<TaskOperators, Error> {
+        let Some(registry) = settings.registry.tables() else { return self.at(settings, block).await };
+        let mut table = self.own_table(settings, block).await?;
+        let own_time = table.as_ref().map(|table| table.time);
+        if let Some(time) = time.filter(|time| Some(*time) > own_time) {
+            let head = self.chain.head().await?.block.hash;
+            table = table::of_time(self.chain.as_ref(), &registry, time, head).await?.or(table);
+        }
+        self.table_operators(settings, &registry, &table.ok_or(Error::NoTable)?).await
+    }
+
+    async fn own_table(&self, settings: &Settings, block: &Header) -> Result<Option<Table>, Error> {
+        let known = self.own_tables.get(&block.block.hash).filter(|(registry, _)| *registry == settings.registry);
+        if let Some((_, table)) = known {
+            return Ok(table);
+        }
+        let table = self.history.newest_table(self.chain.as_ref(), &settings.registry, block).await?;
+        self.own_tables.put(block.block.hash, (settings.registry, table.clone()));
+        Ok(table)
+    }
+
+    async fn table_operators(
+        &self,
+        settings: &Settings,
+        registry: &TableRegistry,
+        table: &Table,
+    ) -> Result<TaskOperators, Error> {
+        let quorums = &settings.quorums.numbers;
+        let set = self.read_table(registry, table).await?;
+        let has_quorum = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
+        if !quorums.iter().all(has_quorum) {
+            return Err(Error::InvalidInput(format!(
+                "the cluster has the quorums {quorums:?}, but the operator table has {} weight types",
+                set.quorums.len()
+            )));
+        }
+        Ok(TaskOperators { set, table_time: Some(table.time) })
+    }
+
     /// Drops the cached set of a block. An endpoint that is importing the next block can reply with that block's state, and a wrong set in
     /// the cache would keep this operator from signing any attempt for the block's questions.
     pub fn forget(&self, block: B256) {
         self.by_location.lock().retain(|(_, known), _| *known != block);
+        self.own_tables.lock().pop(&block);
         self.history.forget();
     }
 
