@@ -16,8 +16,9 @@ use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
 use super::attendance::down_members;
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
+use super::rollback::RollbackView;
 use super::shadow::{Shadows, Verdict};
-use super::sources::obstacle;
+use super::sources::{check_former_lags, obstacle};
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::context::AvsContext;
@@ -52,6 +53,7 @@ struct LocalState {
     verdicts: BTreeMap<B256, Verdict>,
     /// See [`History::rolled_back`].
     rolled_back: BTreeSet<B256>,
+    rollback: RollbackView,
 }
 
 impl LocalState {
@@ -176,8 +178,9 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
         return None;
     }
     // Prefer a proposed bundle to a rollback: it may contain the fix. `rollback_target` scans all retained tasks, so it runs last.
-    let fails = || !state.former_bundles.is_empty() && rules::active_bundle_fails(state, set);
-    let roll_back = || fails().then(|| rollback_target(state, &local.rolled_back)).flatten();
+    let fails = || !state.former_bundles.is_empty() && local.rollback.objection(state, set).is_none();
+    let is_allowed = |target: &B256| local.rollback.objection_to(state, *target).is_none();
+    let roll_back = || fails().then(|| rollback_target(state, &local.rolled_back)).flatten().filter(is_allowed);
     // This comes last: the voters may still reach a member that is marked as down, and their objection must not block a rollback.
     let ready_without_down_members = || {
         let down = state.members.iter().filter(|(node, member)| member.down && **node != local.node);
@@ -347,6 +350,7 @@ impl Driver {
             in_shadow_run: self.bundles.shadows.digests(),
             verdicts: self.bundles.shadows.verdicts(),
             rolled_back: ctx.versions.rolled_back.lock().clone(),
+            rollback: ctx.ledger.read(|state| RollbackView::of(ctx, state)),
         };
         let actions = ctx.ledger.read(|state| next(state, &local));
         let mut all_done = true;
@@ -503,6 +507,7 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
     if let Some(why) = obstacle(ctx, digest) {
         return Err(RequestCode::NotApproved.error(why));
     }
+    check_former_lags(bundles, digest).await?;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let down = down_members(ctx, digest, &set).await;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
@@ -510,6 +515,12 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
     let checked = ctx.ledger.read(|state| {
         rules::check_activation_without(state, digest, &set, &down)?;
         if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_rolled_back) {
+            return Err(Refusal::InvalidBundle { why });
+        }
+        let rollback = RollbackView::of(ctx, state);
+        if !state.proposals.contains_key(&digest)
+            && let Some(why) = rollback.objection(state, &set).or_else(|| rollback.objection_to(state, digest))
+        {
             return Err(Refusal::InvalidBundle { why });
         }
         bundles.record_failure(state);

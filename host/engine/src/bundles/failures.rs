@@ -1,15 +1,21 @@
-//! Reports to the cluster that the active plugin bundle failed to produce a response to a task on this node.
+//! Reports to the cluster that the active plugin bundle failed to produce a response to a task on this node, and
+//! compares such failures with the previous version. From ledger version 5 on, `tasks::suspects` reports those of a trial.
 
 use std::sync::Arc;
 
 use eigenshift_ledger::Command;
-use eigenshift_types::TaskSpec;
-use eigenshift_types::logic::Blame;
+use eigenshift_types::logic::{Blame, CallError, Question, Task};
+use eigenshift_types::{B256, TaskSpec};
 
 use super::sources::are_readable;
 use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
+use crate::context::AvsContext;
+use crate::context::trial::Suspect;
+use crate::logic::catch_panic;
+use crate::logic::observed::ObservationRequest;
 use crate::logic::signer::SignError;
+use crate::logic::versions::ShadowLogic;
 use crate::telemetry::counters::Counter;
 
 /// Reports a plugin failure to the cluster, unless the previous version also fails on the task. Once operators with a third of the stake
@@ -24,14 +30,16 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     };
     let node = ctx.identity.node;
     let digest = spec.bundle_digest;
-    let is_unreported = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
-    if !plugin_failed || !is_unreported {
+    let task = ctx.ledger.read(|state| state.tasks.get(&spec.index).cloned());
+    let Some(task) = task.filter(|_| plugin_failed) else { return };
+    let trial = ctx.trial_of(digest, &task.trigger, Some(&task));
+    if let Some(activations) = trial.filter(|_| previous_version(ctx).is_some()) {
+        return ctx.trial.add(activations, Suspect::Response(Box::new(spec.clone()), error.to_string()));
+    }
+    if ctx.ledger.read(|state| state.bundle != digest || state.no_answers.contains_key(&node)) {
         return;
     }
-    let is_requested = ctx
-        .ledger
-        .read(|state| state.tasks.get(&spec.index).is_some_and(|task| ctx.application_tasks.contains(&task.trigger)));
-    if is_requested {
+    if ctx.application_tasks.contains(&task.trigger) {
         return ctx.counters.add(Counter::NoAnswer, "application");
     }
     let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
@@ -46,7 +54,12 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         if !are_readable(ctx, digest, time).await {
             return ctx.counters.add(Counter::NoAnswer, "source-chain");
         }
-        if !previous_version_responds(&bundles, &spec).await {
+        // From version 5 on, this report only informs people. Before, nodes of older releases act on it.
+        let is_binding = !ctx.rules().bounds_automatic_rollback();
+        if is_binding && ctx.logic_of(&spec).is_some_and(|logic| !logic.allows_rollback()) {
+            return;
+        }
+        if is_binding && !previous_version_responds(&bundles, &spec).await {
             return ctx.counters.add(Counter::NoAnswer, "as-before");
         }
         ctx.counters.add(Counter::NoAnswer, "reported");
@@ -60,21 +73,77 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
 /// the failure is reported. Returns false if the comparison is rate-limited.
 async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     let ctx = &bundles.ctx;
-    let rolled_back = ctx.versions.rolled_back.lock().clone();
-    let (Some(store), Some(previous)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back)))
-    else {
-        return true;
-    };
     // Rate-limit comparisons: anyone can create tasks that make the plugin fail, and each comparison loads a plugin.
-    if !ctx.versions.may_compare(ctx.now()) {
+    if previous_version(ctx).is_some() && !ctx.versions.may_compare(ctx.now()) {
         return false;
     }
-    // Load the previous version as a shadow: its responses are never signed, and its writes go to a disposable copy of its state.
-    match store.load_shadow(previous, false).await {
-        Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.observations(spec)).await.is_ok(),
-        Err(why) => {
-            tracing::debug!(bundle = %previous, "cannot load the previous version for comparison: {why}");
-            true
+    let Some(previous) = load_previous(bundles).await else { return true };
+    previous.answers_to_observed(&ctx.task(spec), &ctx.observations(spec)).await.is_ok()
+}
+
+/// The version that a rollback would activate.
+pub(crate) fn previous_version(ctx: &AvsContext) -> Option<B256> {
+    let rolled_back = ctx.versions.rolled_back.lock().clone();
+    ctx.ledger.read(|state| rollback_target(state, &rolled_back))
+}
+
+/// Loads the previous version as a shadow: its responses are never signed, and it writes to a copy of its state.
+async fn load_previous(bundles: &Bundles) -> Option<Arc<dyn ShadowLogic>> {
+    let previous = previous_version(&bundles.ctx)?;
+    let loaded = bundles.store.as_ref()?.load_shadow(previous, false).await;
+    loaded.inspect_err(|why| tracing::debug!(bundle = %previous, "cannot load the previous version: {why}")).ok()
+}
+
+pub(crate) enum Comparison {
+    /// Only the active version fails, with this error.
+    Regression(String),
+    AsBefore,
+    NoEvidence,
+}
+
+impl Comparison {
+    fn of(previous_error: Option<CallError>, why: &str) -> Self {
+        match previous_error {
+            None => Self::Regression(why.to_owned()),
+            Some(error) if error.blame() == Blame::Node => Self::NoEvidence,
+            Some(_) => Self::AsBefore,
         }
     }
+}
+
+/// Whether a source chain is unreadable. A plugin may trap on a read that failed.
+async fn is_excused(ctx: &AvsContext, bundle: B256, time: u64) -> bool {
+    let is_excused = !are_readable(ctx, bundle, time).await;
+    if is_excused {
+        ctx.counters.add(Counter::NoAnswer, "source-chain");
+    }
+    is_excused
+}
+
+/// The failure `why` also counts if this node cannot load the previous version.
+pub(crate) async fn compare_response(bundles: &Bundles, spec: &TaskSpec, why: &str) -> Comparison {
+    let ctx = &bundles.ctx;
+    if is_excused(ctx, spec.bundle_digest, spec.reference_time).await {
+        return Comparison::NoEvidence;
+    }
+    let Some(previous) = load_previous(bundles).await else { return Comparison::of(None, why) };
+    Comparison::of(catch_panic(previous.answers_to_observed(&ctx.task(spec), &ctx.observations(spec))).await.err(), why)
+}
+
+/// Like [`compare_response`]. A previous version that does not observe must respond to the question instead.
+pub(crate) async fn compare_observe(bundles: &Bundles, query: &ObservationRequest, why: &str) -> Comparison {
+    let ctx = &bundles.ctx;
+    let ObservationRequest { request, reference_block, reference_time, bundle, .. } = query.clone();
+    if is_excused(ctx, bundle, reference_time).await {
+        return Comparison::NoEvidence;
+    }
+    let Some(previous) = load_previous(bundles).await else { return Comparison::of(None, why) };
+    let service = ctx.service.clone();
+    let error = if let Some(observer) = previous.shadow_observer() {
+        catch_panic(observer.observe(&Question { request, service, reference_block, reference_time })).await.err()
+    } else {
+        let index = ctx.ledger.read(|state| state.next_index);
+        catch_panic(previous.answers(&Task { index, request, service, reference_block, reference_time })).await.err()
+    };
+    Comparison::of(error, why)
 }

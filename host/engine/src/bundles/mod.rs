@@ -11,6 +11,7 @@
 //! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when the bundle produces no
 //!   response.
 //! - [`trial`]: whether a new bundle performs worse than its predecessor, and why the current bundle became active.
+//! - `rollback`: when an automatic rollback is allowed.
 //! - `clean_up`: finds the bundles that may be deleted from disk.
 
 pub(crate) mod activate;
@@ -21,15 +22,17 @@ pub(crate) mod failures;
 pub(crate) mod fetch;
 mod load;
 pub(crate) mod propose;
+mod rollback;
 pub(crate) mod shadow;
 mod sources;
 pub(crate) mod trial;
 pub(crate) mod trust;
 pub(crate) mod waiting;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eigenshift_ledger::State;
+use eigenshift_ledger::{Phase, State};
 use eigenshift_types::B256;
 use parking_lot::Mutex;
 
@@ -85,17 +88,30 @@ impl Bundles {
 }
 
 /// The ledger accepts a reason of up to 1 KiB, and a character takes up to four bytes.
-const MAX_REASON_CHARS: usize = 256;
+pub(crate) const MAX_REASON_CHARS: usize = 256;
 
 /// Number of previously active bundles that stay loaded, so that a rollback does not wait for compilation.
 const MAX_PREVIOUS_LOADED: usize = 3;
+
+/// Number of replaced bundles that stay loaded for their tasks, which may await finality through many activations.
+/// Further ones stay on disk until earlier tasks settle, as do those of waiting tasks.
+const MAX_LOADED_FOR_TASKS: usize = 12;
+
+/// The replaced bundles of unsettled tasks. Open tasks come first, because they expire.
+fn needed_by_tasks(state: &State) -> Vec<B256> {
+    let mut tasks: Vec<_> = state.unsettled_tasks().filter(|task| task.spec.bundle_digest != state.bundle).collect();
+    tasks.sort_by_key(|task| (task.phase != Phase::Open, task.created_at));
+    let mut seen = BTreeSet::new();
+    let digests = tasks.into_iter().map(|task| task.spec.bundle_digest);
+    digests.filter(|digest| seen.insert(*digest)).take(MAX_LOADED_FOR_TASKS).collect()
+}
 
 /// Bundles that must be loaded, the most urgent first.
 fn wanted(state: &State) -> Vec<B256> {
     let previous = state.former_bundles.iter().rev().take(MAX_PREVIOUS_LOADED);
     let mut wanted = Vec::new();
     let all = std::iter::once(state.bundle)
-        .chain(state.unsettled_tasks().map(|task| task.spec.bundle_digest))
+        .chain(needed_by_tasks(state))
         .chain(proposed(state).into_iter().filter(|digest| !is_revoked(state, *digest)))
         .chain(previous.copied());
     for digest in all {
@@ -130,4 +146,26 @@ fn proposed(state: &State) -> Vec<B256> {
         state.proposals.iter().map(|(digest, proposal)| (proposal.proposed_at, *digest)).collect();
     proposed.sort_unstable();
     proposed.into_iter().map(|(_, digest)| digest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_ledger::settings::Mode;
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    #[test]
+    fn frequent_swaps_bound_the_loaded_bundles_and_keep_all_on_disk() {
+        let mut sim = Sim::with(|settings| (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 20));
+        for index in 0..20 {
+            sim.log_as(0, &sim.create(index, false));
+        }
+        let mut state = sim.state().clone();
+        for (task, number) in state.tasks.values_mut().zip(1..) {
+            task.spec.bundle_digest = B256::with_last_byte(number);
+        }
+        assert_eq!(needed_by_tasks(&state).len(), MAX_LOADED_FOR_TASKS);
+        assert_eq!(clean_up::References::of(&state).used_by_tasks.len(), 21);
+    }
 }

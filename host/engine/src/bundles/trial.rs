@@ -73,7 +73,9 @@ impl History {
 /// from this node's [`History`]. For activations that predate that history, the order is derived from the retained tasks.
 pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Option<B256> {
     let mut runs: BTreeMap<B256, BTreeSet<u64>> = BTreeMap::new();
-    for task in state.tasks.values() {
+    // A later attempt may run a bundle that was not active when its question was first attempted.
+    let may_rebind = state.rules().has_durable_questions();
+    for task in state.tasks.values().filter(|task| !may_rebind || task.created_at == task.first_created_at) {
         runs.entry(task.spec.bundle_digest).or_default().insert(task.first_created_at);
     }
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
@@ -174,6 +176,26 @@ mod tests {
             [&[1, 2][..], &[1, 2, 1], &[1, 2, 1, 3], &[1, 2, 1, 2, 3], &[1, 0]].map(after),
             [Some(1), Some(0), Some(1), Some(2), None]
         );
+    }
+
+    #[test]
+    fn a_rescued_question_does_not_make_the_previous_version_look_rolled_back() {
+        let mut sim = Sim::with(|settings| {
+            settings.ledger_version = 5;
+            settings.rotation.mode = Mode::Assignment;
+            settings.max_open_tasks = 8;
+        });
+        for index in 0..3 {
+            sim.log_as(0, &sim.create(index, false));
+        }
+        let [old, new] = [1, 2].map(B256::repeat_byte);
+        let mut state = sim.state().clone();
+        for (task, bundle) in state.tasks.values_mut().zip([new, old, new]) {
+            task.spec.bundle_digest = bundle;
+        }
+        state.tasks.get_mut(&0).unwrap().created_at += 100;
+        state.former_bundles.push_back(old);
+        assert_eq!(rollback_target(&state, &BTreeSet::new()), Some(old));
     }
 
     fn is_worse(differing: u64, tasks: u64, before: (u64, u64)) -> bool {

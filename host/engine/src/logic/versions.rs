@@ -11,7 +11,7 @@ use eigenshift_types::{B256, Bytes, schemas};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
-use super::Callbacks;
+use super::{Callbacks, Observer};
 
 /// The loaded versions, by the digest of their bundle. Native logic has one version, which never changes.
 #[derive(Default)]
@@ -111,6 +111,11 @@ pub trait ShadowLogic: Send + Sync + 'static {
     /// Returns what the version would sign for a task that may have observations. The engine calls only this method.
     async fn answers_to_observed(&self, task: &Task, _seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
         self.answers(task).await
+    }
+
+    /// Like [`Callbacks::observer`].
+    fn shadow_observer(&self) -> Option<&dyn Observer> {
+        None
     }
 }
 

@@ -10,8 +10,9 @@ use super::members::check_approvals;
 use super::{ACCEPTED, Context, agreed, check_text};
 use crate::Settings;
 use crate::command::{Claim, ProposeBundle, Publication};
+use crate::failure::{FailedCall, FailureReport};
 use crate::reply::{Refusal, Reply};
-use crate::state::{BundleTrial, Phase, Proposal, State, push_bounded};
+use crate::state::{BundleTrial, Phase, Proposal, State, TriggerId, push_bounded};
 
 const MAX_FORMER_BUNDLES: usize = 16;
 const MAX_UNCERTIFIED: usize = 1024;
@@ -204,6 +205,22 @@ pub(super) fn no_answer(
     Ok(ACCEPTED)
 }
 
+/// Replaces the member's previous report. Reports are accepted after the trial, because its last tasks fail later.
+pub(super) fn failure(state: &mut State, context: Context, report: FailureReport) -> Result<Reply, Refusal> {
+    check_text(&report.reason, "the reason")?;
+    if let Some(FailedCall::Trigger { id, .. }) = &report.call
+        && let TriggerId::Timer { name, .. } | TriggerId::Request { key: name } = id
+    {
+        check_text(name, "the trigger's name")?;
+    }
+    if report.activations != state.activations {
+        return Err(invalid("the report is about another activation"));
+    }
+    state.no_answers.insert(context.author, report.reason.clone());
+    state.trial.failures.insert(context.author, (context.index, report));
+    Ok(ACCEPTED)
+}
+
 pub(super) fn disagreement(
     state: &mut State,
     context: Context,
@@ -365,12 +382,27 @@ pub fn known_set(state: &State) -> Option<&OperatorSet> {
 /// [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
 #[must_use]
 pub fn active_bundle_fails(state: &State, set: &OperatorSet) -> bool {
+    fails_for_a_third(state, set, &state.no_answers.keys().copied().collect())
+}
+
+/// Like [`active_bundle_fails`], but from version 5 on, a failure counts only with a [`FailureReport`] that has not
+/// expired. Voters check this in addition to [`check_activation`].
+#[must_use]
+pub fn active_bundle_fails_at(state: &State, set: &OperatorSet, unix_ms: u64) -> bool {
+    if !state.rules().bounds_automatic_rollback() {
+        return active_bundle_fails(state, set);
+    }
+    let current = state.trial.failures.iter().filter(|(_, (_, report))| report.counts_at(unix_ms));
+    fails_for_a_third(state, set, &current.map(|(node, _)| *node).collect())
+}
+
+fn fails_for_a_third(state: &State, set: &OperatorSet, reporters: &BTreeSet<NodeId>) -> bool {
     let Some(settings) = &state.settings else { return false };
     let needed = settings.trial.disagreements as usize;
     let reaches_one_third = |stakes: QuorumStakes| {
         let dissents = dissents(state, |node| stakes.weigh(node));
         let differing = dissents.iter().filter(|(_, tasks)| tasks.len() >= needed).map(|(node, _)| node);
-        let failed: BTreeSet<&NodeId> = differing.chain(state.no_answers.keys()).collect();
+        let failed: BTreeSet<&NodeId> = differing.chain(reporters).collect();
         let failed = stakes.sum(failed);
         failed > U256::ZERO && failed.saturating_mul(U256::from(3)) >= stakes.total.get()
     };

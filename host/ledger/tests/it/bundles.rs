@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use alloy_primitives::B256;
-use eigenshift_ledger::apply::bundles::{check_activation, check_activation_without};
+use eigenshift_ledger::apply::bundles::{active_bundle_fails_at, check_activation, check_activation_without};
 use eigenshift_ledger::command::{Claim, ProposeBundle, Publication, Shadow, activation_hash, shadow_hash};
+use eigenshift_ledger::failure::{FailedCall, FailureReport, REPORT_LIFETIME_MS};
 use eigenshift_ledger::settings::{Mode, TrialSettings};
-use eigenshift_ledger::{Command, Machine};
+use eigenshift_ledger::{Command, Machine, TriggerId};
 use eigenshift_testing::ledger::{Sim, digest, key, outcome, service, sign_hash};
 use eigenshift_types::Outcome;
 use proptest::prelude::*;
@@ -457,5 +458,36 @@ fn from_version_4_the_members_that_are_up_suffice_if_all_are_ready_and_reach_the
         must(&mut sim, 0, &Command::Down { node });
         let down: BTreeSet<_> = down.iter().map(|operator| sim.operators[*operator].node).collect();
         assert_eq!(check_activation_without(sim.state(), NEW, &sim.set, &down).is_ok(), expected, "{name}");
+    }
+}
+
+fn failure(unix_ms: u64) -> FailureReport {
+    FailureReport { activations: 0, unix_ms, call: None, reason: "a trap".into() }
+}
+
+#[test]
+fn failures_far_apart_do_not_add_up_to_a_rollback() {
+    let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+    let later = 1000 * REPORT_LIFETIME_MS;
+    for (operator, time, fails) in [(1, 0, false), (2, later, false), (2, later, false), (1, later, true)] {
+        must(&mut sim, operator, &Command::BundleFailure(Box::new(failure(time))));
+        assert_eq!(active_bundle_fails_at(sim.state(), &sim.set, time), fails);
+    }
+    assert!(!active_bundle_fails_at(sim.state(), &sim.set, later + REPORT_LIFETIME_MS));
+    assert!(!active_bundle_fails_at(sim.state(), &sim.set, 0), "the reports are dated in the future");
+}
+
+#[test]
+fn a_failure_report_is_bounded_and_needs_version_5_and_the_current_activation() {
+    let call = FailedCall::Trigger { id: TriggerId::Request { key: "x".repeat(1025) }, block: 0 };
+    for (version, report) in [
+        (4, failure(0)),
+        (5, FailureReport { activations: 1, ..failure(0) }),
+        (5, FailureReport { reason: "x".repeat(1025), ..failure(0) }),
+        (5, FailureReport { call: Some(call), ..failure(0) }),
+    ] {
+        let mut sim = Sim::with(|settings| settings.ledger_version = version);
+        assert_ne!(outcome(&sim.log_as(1, &Command::BundleFailure(Box::new(report)))), "accepted");
+        assert!(sim.state().trial.failures.is_empty() && sim.state().no_answers.is_empty());
     }
 }

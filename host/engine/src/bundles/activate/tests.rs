@@ -1,5 +1,6 @@
 use eigenshift_ledger::Member;
 use eigenshift_ledger::command::Publication;
+use eigenshift_ledger::failure::FailureReport;
 use eigenshift_ledger::state::Proposal;
 use eigenshift_ledger::window::Window;
 use eigenshift_types::{Address, BlockRef, Bytes, ClusterId, Join, NodePublicKey, Service, SignedJoin};
@@ -32,6 +33,11 @@ fn local(loaded: &[B256]) -> LocalState {
         in_shadow_run: BTreeSet::new(),
         verdicts: BTreeMap::new(),
         rolled_back: BTreeSet::new(),
+        rollback: RollbackView {
+            is_trial_open: true,
+            allowing: loaded.iter().copied().collect(),
+            ..RollbackView::default()
+        },
     }
 }
 
@@ -226,7 +232,7 @@ fn the_leader_rolls_back_only_when_the_active_bundle_fails_and_no_proposed_one_i
     let proposals = std::mem::take(&mut state.proposals);
     state.former_bundles.push_back(former);
     assert_eq!(leaders_action(&state, &leader), None);
-    state.no_answers = state.voters.iter().map(|node| (*node, Default::default())).collect();
+    report_failures(&mut state);
     assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(former)));
     state.proposals = proposals;
     assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(NEW)));
@@ -317,6 +323,29 @@ fn from_version_4_the_leader_activates_without_a_member_that_is_down_unless_a_ro
     let mut state = one_unready(4, true);
     assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(NEW)));
     state.former_bundles.push_back(former);
-    state.no_answers = state.voters.iter().map(|node| (*node, Default::default())).collect();
+    report_failures(&mut state);
     assert_eq!(leaders_action(&state, &leader), Some(Action::Activate(former)));
+}
+
+fn report_failures(state: &mut State) {
+    let report = FailureReport { activations: state.activations, unix_ms: 0, call: None, reason: String::new() };
+    state.trial.failures = state.voters.iter().map(|node| (*node, (1, report.clone()))).collect();
+    state.no_answers = state.voters.iter().map(|node| (*node, Default::default())).collect();
+}
+
+#[test]
+fn version_5_rolls_back_only_during_the_trial_and_on_current_reports() {
+    let former = B256::repeat_byte(3);
+    for (version, is_trial_open, unix_ms, rolls_back) in
+        [(5, true, 0, true), (5, false, 0, false), (5, true, u64::MAX, false), (4, false, u64::MAX, true)]
+    {
+        let mut state = ready_on(version);
+        state.proposals.clear();
+        state.former_bundles.push_back(former);
+        report_failures(&mut state);
+        let mut leader = leading(&[former, OLD]);
+        leader.rollback.is_trial_open = is_trial_open;
+        leader.rollback.unix_ms = unix_ms;
+        assert_eq!(leaders_action(&state, &leader), rolls_back.then_some(Action::Activate(former)));
+    }
 }
