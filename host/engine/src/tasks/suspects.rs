@@ -132,8 +132,9 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
                 ctx.counters.add(Counter::NoAnswer, "as-before");
                 return true;
             }
-            Some(Comparison::NoEvidence) => return false,
-            None => {}
+            Some(Comparison::NoEvidence) if call.is_some() => return false,
+            // A service that the previous version reads may have failed by chance.
+            Some(Comparison::NoEvidence) | None => {}
         }
         ctx.env.clock.sleep(RETRY_INTERVAL).await;
     }
