@@ -56,6 +56,9 @@ pub struct Options {
     /// Give every seed bursts of questions and long outages [default: every fourth seed]
     #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary"])]
     outages: bool,
+    /// Change releases, keys, members and settings while questions are open; the seed also chooses the features
+    #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary", "outages", "batch", "source_chain", "fees", "nodes"])]
+    changes: bool,
     /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -86,6 +89,9 @@ impl Options {
 /// Cargo arguments for an optimised build of only the simulator.
 const OPTIMISED_BUILD_ARGS: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
 
+/// These have so many questions that they need an optimised build.
+const BACKLOG_SCENARIOS: [&str; 3] = ["backlog-beyond-the-quota", "backlog-of-3000", "backlog-of-5000-failing"];
+
 /// Builds the simulator from the sources in `root`, and returns its path.
 fn build(workspace: &Workspace, root: &Path, arguments: &[&str]) -> Result<PathBuf> {
     let mut cargo = if root == workspace.root { workspace.cargo(root) } else { workspace.cargo_in_copy(root) };
@@ -102,7 +108,8 @@ fn nodes(seed: u64) -> u64 {
 fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     let mut run = Command::new(program);
     run.arg("--seed").arg(seed.to_string());
-    let is_default_mode = options.scenario.is_none() && !options.versions && !options.adversary && !options.outages;
+    let is_default_mode =
+        options.scenario.is_none() && !options.versions && !options.adversary && !options.outages && !options.changes;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
     // If there is an adversary, 1 of 4 operators is malicious, or 2 of 7 in every fifth seed.
@@ -131,11 +138,15 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     if has_outages {
         run.arg("--outages");
     }
+    if options.changes {
+        run.args(["--changes", "--limit", "600"]);
+    }
     if options.verbose {
         run.arg("--verbose");
     }
     if let Some(name) = &options.scenario {
-        run.args(["--scenario", name, "--limit", "600"]);
+        let limit = if BACKLOG_SCENARIOS.contains(&name.as_str()) { "3600" } else { "600" };
+        run.args(["--scenario", name, "--limit", limit]);
     }
     if options.versions {
         run.args(["--versions", "--limit", "300"]);
@@ -236,7 +247,7 @@ const NEW_SEEDS: u64 = 4;
 /// The same for ECDSA. Four consecutive seeds cover faults, the adversary and outages.
 const FIXED_ECDSA_SEEDS: u64 = 4;
 const NEW_ECDSA_SEEDS: u64 = 2;
-/// The seeds with batches, moving fees or a source chain are fixed. They use ECDSA, which is faster.
+/// The seeds with batches, moving fees, changes or a source chain are fixed. They use ECDSA, which is faster.
 const FEATURE_SEEDS: u64 = 4;
 
 /// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
@@ -251,15 +262,19 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())?;
     println!("sim: ECDSA seeds 0 to {}, and {first} to {}", FIXED_ECDSA_SEEDS - 1, first + NEW_ECDSA_SEEDS - 1);
     check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())?;
-    println!("sim: ECDSA seeds 0 to {} with batches, with moving fees, and with a source chain", FEATURE_SEEDS - 1);
+    println!(
+        "sim: ECDSA seeds 0 to {} with each of batches, moving fees, changes and a source chain",
+        FEATURE_SEEDS - 1
+    );
     check(&program, 0..FEATURE_SEEDS, &Options { batch: true, ..Options::ecdsa() })?;
     check(&program, 0..FEATURE_SEEDS, &Options { fees: true, ..Options::ecdsa() })?;
+    check(&program, 0..FEATURE_SEEDS, &Options { changes: true, ..Options::ecdsa() })?;
     check(&program, 0..FEATURE_SEEDS, &Options { source_chain: true, ..Options::ecdsa() })
 }
 
 /// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then, in
 /// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, 300 with both, 1,000 with moving fees (the last 400 of
-/// them with batches), and 1,000 with a source chain.
+/// them with batches), and 1,000 with a source chain. Finally, 1,000 seeds with changes, and the large backlogs.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
@@ -269,5 +284,9 @@ pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 300, batch: true, ..Options::ecdsa() })?;
     command(workspace, &Options { seeds: 600, fees: true, ..Options::default() })?;
     command(workspace, &Options { from: 600, seeds: 400, fees: true, batch: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, source_chain: true, ..Options::default() })
+    command(workspace, &Options { seeds: 1_000, source_chain: true, ..Options::default() })?;
+    command(workspace, &Options { seeds: 1_000, changes: true, ..Options::default() })?;
+    BACKLOG_SCENARIOS.into_iter().try_for_each(|name| {
+        command(workspace, &Options { seeds: 1, scenario: Some(name.to_owned()), ..Options::default() })
+    })
 }

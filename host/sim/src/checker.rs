@@ -106,9 +106,33 @@ impl Checker {
     /// Starts asking questions and watching the chain. Returns once the first question is answered.
     pub async fn start(cluster: &Arc<Cluster>, malicious: &[u64], dice: &Dice) -> Arc<Self> {
         cluster.settled().await;
+        let checker = Self::new(cluster, malicious);
+        tokio::spawn(Arc::clone(&checker).keep_asking(dice.clone()));
+        tokio::spawn(Arc::clone(&checker).watch());
+        let is_unanswered = || checker.record().answers.is_empty().then(String::new);
+        until("a healthy cluster answers tasks", Duration::from_secs(60), is_unanswered).await;
+        checker
+    }
+
+    /// Only keeps the record up to date, for the adversary of a run that has its own questions and judges.
+    pub fn passive(cluster: &Arc<Cluster>, malicious: &[u64]) -> Arc<Self> {
+        let checker = Self::new(cluster, malicious);
+        let weak = Arc::downgrade(&checker);
+        tokio::spawn(async move {
+            while let Some(checker) = weak.upgrade() {
+                if let Ok(record) = checker.read_chain().await {
+                    *checker.record.lock() = Arc::new(record);
+                }
+                sleep(BLOCK_INTERVAL).await;
+            }
+        });
+        checker
+    }
+
+    fn new(cluster: &Arc<Cluster>, malicious: &[u64]) -> Arc<Self> {
         let honest = cluster.operators.iter().filter(|operator| !malicious.contains(&operator.number));
         let honest = honest.map(|operator| (operator.number, operator.avs().identity().node)).collect();
-        let checker = Arc::new(Self {
+        Arc::new(Self {
             cluster: Arc::clone(cluster),
             honest,
             record: Mutex::default(),
@@ -117,12 +141,7 @@ impl Checker {
             next_number: tokio::sync::Mutex::default(),
             is_finishing: AtomicBool::new(false),
             loss: Mutex::default(),
-        });
-        tokio::spawn(Arc::clone(&checker).keep_asking(dice.clone()));
-        tokio::spawn(Arc::clone(&checker).watch());
-        let is_unanswered = || checker.record().answers.is_empty().then(String::new);
-        until("a healthy cluster answers tasks", Duration::from_secs(60), is_unanswered).await;
-        checker
+        })
     }
 
     pub fn record(&self) -> Arc<Record> {
@@ -278,8 +297,16 @@ impl Checker {
     fn check_closings(&self, state: &State) {
         let record = self.record();
         let now = self.cluster.chain.heads().borrow().timestamp;
+        let settings = &self.cluster.settings;
+        let is_durable = state.rules().has_durable_questions();
+        // Running attempts may still fail after intake has paused.
+        let max_waiting = if is_durable {
+            settings.max_open_questions() + settings.max_open_tasks as usize
+        } else {
+            settings.max_waiting()
+        };
         // Attempts in progress stay in the queue.
-        if state.queue.waiting.len() > self.cluster.settings.max_waiting() + state.unsettled.len() {
+        if state.queue.waiting.len() > max_waiting + state.unsettled.len() {
             fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
         }
         let mut known = self.closed.lock();
@@ -296,7 +323,7 @@ impl Checker {
                         || self.deadline().is_some_and(|deadline| question.time + deadline <= now)
                 }
                 // The queue need not be full any more: some waiting questions may have been answered since the overflow.
-                Closing::Overflow => state.queue.waiting.len() * 2 >= self.cluster.settings.max_waiting(),
+                Closing::Overflow => !is_durable && state.queue.waiting.len() * 2 >= max_waiting,
                 _ => false,
             };
             if !holds {
@@ -306,7 +333,7 @@ impl Checker {
         }
     }
 
-    /// The main invariant of ledger version 4: each question is answered on chain, or was explicitly abandoned. A question on which the
+    /// The main invariant from ledger version 4: each question is answered on chain, or was explicitly abandoned. A question on which the
     /// logic traps stays open until its deadline.
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
@@ -369,7 +396,7 @@ impl Checker {
         }
     }
 
-    /// On ledger version 4, no member can end the task of an open question early.
+    /// From ledger version 4, no member can end the task of an open question early.
     fn check_task(&self, state: &State, task: &Task) {
         let mut tasks = self.tasks.lock();
         let seen = tasks.entry(task.id()).or_insert_with(|| Some(Instant::now()));
@@ -395,6 +422,9 @@ impl Checker {
                 && task.spec.request == question.request.abi_encode()
                 && !is_of_another(question)
         };
+        // From version 5, the voters may let a stalled attempt expire early.
+        let is_early =
+            is_early && !(state.rules().has_durable_questions() && task.phase == Phase::Closed(Outcome::Expired));
         let must_be_answered = is_early || self.cluster.attack.is_some_and(|attack| attack.has_honest_leader);
         // The voters may end an attempt whose operator set is fabricated.
         let is_invented = |known: &Complaints| {

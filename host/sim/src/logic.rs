@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
 use crate::observer::ObserverMode;
+use crate::releases::Plugin;
 
 /// The correct price for a task.
 pub fn price(task: TaskIndex) -> u64 {
@@ -237,6 +238,8 @@ impl ShadowLogic for Oracle {
 /// Loads versions of the logic from bundles on the operator's disk.
 pub struct Versions {
     pub oracle: Oracle,
+    /// If set, the bundles stand for its releases. A shadow is still the oracle, so an earlier release always responds.
+    pub plugin: Option<Plugin>,
 }
 
 /// While this file exists, the operator lacks a secret that all versions but the first one need.
@@ -289,6 +292,9 @@ impl BundleStore for Versions {
         let lacks_secret = matches!(self.oracle.env.disk.read(LACKS_SECRET.as_ref(), 1), Ok(Some(_)));
         if lacks_secret && digest != version(0).digest() {
             return Err(LoadFailure::Waiting("a secret is not set".to_owned()));
+        }
+        if let Some(plugin) = &self.plugin {
+            return Ok(Arc::new(plugin.load(digest)));
         }
         Ok(Arc::new(Oracle { digest, ..self.oracle.clone() }))
     }

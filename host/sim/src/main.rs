@@ -10,6 +10,7 @@
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
+//! - `changes`: releases, keys, members and settings change while questions are open. `releases`: the logic for that.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
@@ -23,6 +24,7 @@
 
 mod adversary;
 mod batches;
+mod changes;
 mod checker;
 mod cluster;
 mod contract;
@@ -40,6 +42,7 @@ mod ports;
 mod questions;
 mod recorder;
 mod registry;
+mod releases;
 mod replacements;
 mod report;
 mod rollouts;
@@ -64,7 +67,8 @@ use eigenshift_ledger::settings::Mode;
 use eigenshift_types::logic::BatchSettings;
 
 use adversary::scripts;
-use cluster::limits::FeeSettings;
+use changes::Row;
+use cluster::limits::{FeeSettings, Limits};
 use cluster::{Attack, Cluster, Features, Kind};
 use questions::Style;
 use scenarios::{SCENARIOS, Scenario};
@@ -88,6 +92,8 @@ struct Options {
     adversary: bool,
     /// Whether to run bursts of questions and long outages instead of random faults.
     outages: bool,
+    /// The changes to play instead of random faults.
+    row: Option<Row>,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// If set, the run only counts round trips, in this rotation mode.
@@ -138,6 +144,7 @@ fn options() -> Option<Options> {
         scenario: None,
         adversary: false,
         outages: false,
+        row: None,
         script: None,
         rounds: None,
         rotation: None,
@@ -147,15 +154,17 @@ fn options() -> Option<Options> {
         limit: 120,
         verbose: false,
     };
+    let mut scheme = None;
+    let mut has_changes = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--seed" => options.seed = arguments.next()?.parse().ok()?,
             "--nodes" => options.nodes = arguments.next()?.parse().ok().filter(|nodes| (3..=9).contains(nodes))?,
             "--scheme" => {
-                options.scheme = match arguments.next()?.as_str() {
-                    "bls" => Scheme::default(),
-                    "ecdsa" => Scheme::Ecdsa,
+                scheme = match arguments.next()?.as_str() {
+                    "bls" => Some(Scheme::default()),
+                    "ecdsa" => Some(Scheme::Ecdsa),
                     _ => return None,
                 };
             }
@@ -163,6 +172,8 @@ fn options() -> Option<Options> {
                 let name = arguments.next()?;
                 let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
                 let cases = cases.chain(fee_scenarios::CASES.iter().map(|case| case.name));
+                let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name));
+                options.row = changes::CASES.iter().find(|(known, _)| *known == name).map(|(_, row)| *row);
                 options.script =
                     scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
                 options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
@@ -172,6 +183,7 @@ fn options() -> Option<Options> {
             "--fees" => options.fees = true,
             "--batch" => options.batch = true,
             "--adversary" => options.adversary = true,
+            "--changes" => has_changes = true,
             "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
             "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
@@ -187,6 +199,10 @@ fn options() -> Option<Options> {
             "--verbose" => options.verbose = true,
             _ => return None,
         }
+    }
+    options.scheme = scheme.unwrap_or_default();
+    if has_changes {
+        options.row = Some(Row::draw(options.seed, scheme));
     }
     options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
     Some(options).filter(|options| !(options.source_chain && options.batch))
@@ -230,7 +246,7 @@ async fn attack(options: &Options) -> String {
         None if has_only_faults => source_faults::cluster(options.script.is_some(), &dice),
         None => Attack::draw(&dice),
     };
-    let attack = style.map_or(attack, |style| Attack { style, version: 4, ..attack });
+    let attack = style.map_or(attack, |style| Attack { style, version: attack.version.max(4), ..attack });
     let features =
         Features { observes: false, batch: options.batch_settings(), has_source_chain: options.source_chain, fees };
     let cluster =
@@ -251,8 +267,33 @@ async fn attack(options: &Options) -> String {
     format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
+/// Simulates one cluster with changes. Returns what the run prints.
+async fn change(options: &Options, row: Row) -> String {
+    let seed = options.seed;
+    let world = World::rough(seed);
+    let truth = Truth::default();
+    truth.expect_unlocks();
+    let scheme = if row.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
+    let how =
+        options.script.map_or_else(|| format!("--changes --scheme {scheme}"), |name| format!("--scenario {name}"));
+    let name = format!("cargo xtask sim --seed {seed} {how} --verbose\n  {row:?}");
+    recorder::start(name, &world, &truth, false, options.verbose);
+    // Thousands of answers cost more than the default limit.
+    let fees = FeeSettings::with(Limits::daily(u64::MAX));
+    let features = Features { observes: false, batch: row.manifest.batch, has_source_chain: false, fees };
+    let kind = Kind::Attacked(row.cluster());
+    let cluster = Cluster::start(kind, row.scheme, features, seed, changes::OPERATORS, world.clone(), truth).await;
+    let summary = changes::run(&cluster, row, Dice::new(seed ^ 0xbad)).await;
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
+    format!("{row:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+}
+
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
+    if let Some(row) = options.row {
+        return Box::pin(change(options, row)).await;
+    }
     if options.adversary || options.outages || options.source_chain || options.script.is_some() {
         return attack(options).await;
     }
@@ -313,7 +354,7 @@ async fn simulate(options: &Options) -> String {
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Closing;
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
 
@@ -45,7 +45,7 @@ pub enum Outage {
     LateMember,
     /// The accounts are unfunded until the contract's response window has closed for some questions.
     WindowMissed,
-    /// More questions fail than the queue of waiting questions can hold.
+    /// More questions fail than the queue of waiting questions can hold on ledger version 4.
     Overflow,
     /// The leader can reach a majority of the voters, but not operators with the threshold stake.
     LeaderWithoutStake,
@@ -86,14 +86,16 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         }
         "old-states" => (Attack { reads_state: true, ..usual }, Outage::ClusterDown(3 * MINUTE)),
         "questions-that-trap" => (usual, Outage::BadQuestions(14)),
-        "one-question-stuck" => (Attack { observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE)),
+        "one-question-stuck" => {
+            (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE))
+        }
         "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
-        "late-member" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
+        "late-member" => (Attack { version: 4, style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
         "skipped-at-loss" => {
             (Attack { style: Style::ClusterNumbered, keys_by_task: true, ..usual }, Outage::LostMajority(3))
         }
         "response-window" => (Attack { deadline: Some(3 * MINUTE), ..usual }, Outage::WindowMissed),
-        "too-many-waiting" => (Attack { observes: true, retention: 4, ..usual }, Outage::Overflow),
+        "too-many-waiting" => (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Overflow),
         LEADER_WITHOUT_STAKE => {
             (Attack { rotation: Some((Mode::Assignment, Policy::Sticky)), ..usual }, Outage::LeaderWithoutStake)
         }
@@ -109,6 +111,7 @@ pub fn draw(dice: &Dice, style: Option<Style>) -> (Attack, Vec<Outage>) {
         observes: dice.once_in(3),
         retention: if dice.once_in(2) { 8 } else { 1024 },
         deadline: dice.once_in(6).then_some(2 * MINUTE),
+        version: if dice.once_in(4) { 4 } else { LEDGER_VERSION },
         ..Attack::honest(style)
     };
     let long = || dice.between(MINUTE, 3 * MINUTE);

@@ -26,7 +26,7 @@ fn next(handle: &AvsHandle, change: impl FnOnce(&mut Settings)) -> Option<Propos
 }
 
 /// The first operator proposes a change, and the others approve it. Returns its digest, unless a node refuses.
-async fn agree(cluster: &Cluster, operators: &[&Operator], change: impl FnOnce(&mut Settings)) -> Option<B256> {
+pub async fn agree(cluster: &Cluster, operators: &[&Operator], change: impl FnOnce(&mut Settings)) -> Option<B256> {
     let (first, others) = operators.split_first()?;
     let proposal = next(&first.handle()?, change)?;
     cluster.truth.wanted(&proposal);

@@ -24,6 +24,10 @@ pub const SETTINGS_DELAY: Duration = Duration::from_secs(20);
 /// The calldata hash of an `Intents` command that lists an invalid task. No task may get such an intent.
 pub const INVALID_INTENTS: B256 = B256::repeat_byte(0x66);
 
+/// A check takes linear time, so a ledger with more waiting questions than this is checked only at some entries.
+const MAX_WAITING_FOR_EVERY_CHECK: usize = 128;
+const SPARSE_CHECK_INTERVAL: u64 = 64;
+
 /// A log entry.
 ///
 /// A term can have several leaders: a leader with a higher node id replaces the others, just as one with a higher term does. So the pair
@@ -43,11 +47,15 @@ struct History {
     checked: u64,
     /// Signed digests, keyed by operator, task and response key.
     signed: BTreeMap<(String, String, String), String>,
+    /// All signed digests, keyed by operator.
+    digests: BTreeMap<String, BTreeSet<String>>,
+    /// Whether operators may run unlocks. The run's own judge then decides which second answers are allowed.
+    has_unlocks: bool,
     /// The tasks in the batches that operators have signed, each with the number of the operator.
     batched: BTreeSet<(u64, TaskIndex)>,
     certificates: BTreeMap<(TaskId, ResponseKey), Certificate>,
-    /// The tasks that timers created, keyed by timer name and slot.
-    timed: BTreeMap<TriggerId, TaskId>,
+    /// The log index of each slot's first attempt.
+    timed: BTreeMap<TriggerId, u64>,
     /// The permanent outcome of each task, and the first log entry after which a node showed it.
     outcomes: BTreeMap<TaskId, (u64, Outcome)>,
     /// The settings of each revision, and when a node first showed them.
@@ -112,10 +120,13 @@ impl Truth {
         self.0.lock().is_attacked = true;
     }
 
+    pub fn expect_unlocks(&self) {
+        self.0.lock().has_unlocks = true;
+    }
+
     /// All digests that an operator has signed.
     pub fn digests_of(&self, operator: &str) -> BTreeSet<String> {
-        let history = self.0.lock();
-        history.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
+        self.0.lock().digests.get(operator).cloned().unwrap_or_default()
     }
 
     pub fn has_responded(&self, operator: &str, index: TaskIndex) -> bool {
@@ -191,6 +202,8 @@ impl Truth {
     pub fn signed(&self, operator: String, task: String, key: String, digest: String) {
         let mut history = self.0.lock();
         let other = differs(&mut history.signed, (operator.clone(), task.clone(), key), digest.clone());
+        let other = other.filter(|_| !history.has_unlocks);
+        history.digests.entry(operator.clone()).or_default().insert(digest.clone());
         history.signatures.send_modify(|count| *count += 1);
         drop(history);
         if let Some(other) = other {
@@ -219,6 +232,11 @@ impl Truth {
         if let Some(settings) = &state.settings {
             history.check_settings(state.settings_revision, settings, now);
         }
+        if state.queue.waiting.len() > MAX_WAITING_FOR_EVERY_CHECK
+            && !state.applied.is_multiple_of(SPARSE_CHECK_INTERVAL)
+        {
+            return;
+        }
         if let Some(broken) = violated_invariant(state, history.is_attacked) {
             fail("the ledger is consistent", format_args!("at node {node}, entry {}: {broken}", state.applied));
         }
@@ -234,7 +252,7 @@ impl Truth {
         }
         for task in state.tasks.values() {
             if let (TriggerId::Timer { .. }, Some(other)) =
-                (&task.trigger, differs(&mut history.timed, task.trigger.clone(), task.id()))
+                (&task.trigger, differs(&mut history.timed, task.trigger.clone(), task.first_created_at))
             {
                 fail(
                     "a timer's slot makes one task",
@@ -280,13 +298,24 @@ fn violated_invariant(state: &State, is_attacked: bool) -> Option<&'static str> 
         state.tasks.iter().filter(|(_, task)| !task.is_live()).map(|(index, _)| *index).collect();
     let unsettled: BTreeSet<TaskIndex> =
         state.tasks.iter().filter(|(_, task)| task.is_unsettled()).map(|(index, _)| *index).collect();
+    let is_durable = state.rules().has_durable_questions();
+    let durable = &state.queue.durable;
+    let positions = [durable.floor, durable.sweep, state.queue.cursor];
+    // A waiting task may lose its set, and may then be closed without it.
+    let mut with_sets = state.tasks.values().filter(|task| !is_durable || task.is_live());
     let rules = [
         // The voters reopen a task with a false certificate, even beyond the limit of open tasks.
         (is_attacked || state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
         (ended.len() == state.ended.len(), "a task is twice in the list of ended ones"),
         (ended == closed, "the list of ended tasks is not that of the closed ones"),
-        (ended.len() <= settings.retention as usize + settings.max_waiting(), "too many ended tasks are kept"),
+        // From version 5, an ended task stays until the voters have verified it.
+        (
+            is_durable || ended.len() <= settings.retention as usize + settings.max_waiting(),
+            "too many ended tasks are kept",
+        ),
         (state.queue.marks.len() <= settings.max_marks(), "too many events are marked"),
+        (positions.into_iter().flatten().is_sorted(), "floor, sweep and cursor are out of order"),
+        (durable.declined.len() <= settings.max_declined(), "too many declined questions are kept"),
         (
             state.queue.waiting.keys().all(|id| {
                 state.intake(id) == Intake::Deferred || state.task_of(id).is_some() || !state.plans.is_empty()
@@ -301,7 +330,7 @@ fn violated_invariant(state: &State, is_attacked: bool) -> Option<&'static str> 
             "a batch's intent is recorded for only some of its tasks",
         ),
         (unsettled == state.unsettled, "the index of unsettled tasks is wrong"),
-        (state.tasks.values().all(|task| state.sets.contains_key(&task.spec.set_digest)), "an operator set is missing"),
+        (with_sets.all(|task| state.sets.contains_key(&task.spec.set_digest)), "an operator set is missing"),
     ];
     rules.into_iter().find(|(holds, _)| !holds).map(|(_, broken)| broken)
 }

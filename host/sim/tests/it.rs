@@ -623,3 +623,114 @@ fn extra_long_a_false_plan_is_closed_although_the_state_of_its_event_is_pruned()
     let (passed, last) = run(&["--seed", "193", "--nodes", "4", "--fees", "--adversary"]);
     assert!(passed, "{last:?}");
 }
+
+#[test]
+fn a_fix_answers_the_questions_on_which_a_release_trapped() {
+    passes("fix-task-trap");
+}
+
+#[test]
+fn a_rollback_answers_the_questions_on_which_a_release_trapped() {
+    passes("rollback-task-trap");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_sweep_finds_the_events_that_a_release_hid() {
+    passes("fix-filter");
+    passes("fix-no-filter");
+    passes("fix-ignored");
+    passes("fix-is-answered");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fix_reopens_the_questions_that_a_release_refused() {
+    passes("fix-refused-trigger");
+    passes("fix-refused-task");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fix_rescues_a_trap_in_every_callback() {
+    passes("fix-trigger-trap");
+    passes("fix-observe-trap");
+    passes("fix-combine-trap");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_trap_before_the_task_exists_causes_a_rollback() {
+    passes("rollback-trigger-trap");
+    passes("rollback-observe-trap");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fixed_submit_delivers_the_signed_answer() {
+    passes("fix-submit-failure");
+    passes("fix-submit-revert");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
+    passes("fix-slots-and-requests");
+    passes("fix-off-chain");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fix_rescues_questions_from_before_an_upgrade_or_outage() {
+    passes("fix-after-upgrade");
+    passes("fix-after-outage");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_questions_survive_a_broken_fix_and_ten_swaps_during_a_batch() {
+    passes("fix-broken-fix");
+    passes("swaps-during-a-batch");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_new_subscription_gets_its_earlier_questions_answered() {
+    passes("second-contract");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
+    for scenario in ["unlock-digest", "unlock-response", "guard-other-answer", "guard-lost"] {
+        let (passed, last) = run(&["--scenario", scenario]);
+        assert!(passed && !last[0].contains(" 0 needed an unlock"), "{scenario}: {last:?}");
+    }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_neither_a_locked_minority_nor_new_keys_nor_pruning_need_an_unlock() {
+    passes("guard-minority-signed");
+    passes("guard-retired-keys");
+    passes("guard-behind-the-cursor");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_seed_with_changes_is_deterministic() {
+    is_deterministic(&["--changes", "--scheme", "ecdsa", "--seed", "1"]);
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_loses_no_question_by_forging_attempts() {
+    passes_with_ecdsa(&["--scenario", "attempts-forged"]);
+}
+
+#[test]
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_a_leader_cannot_skip_a_question_on_version_4() {
+    passes("questions-skipped-on-version-4");
+    passes("closed-as-answered-on-version-4");
+}

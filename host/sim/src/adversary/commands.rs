@@ -5,8 +5,8 @@ use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::{
-    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, Intents, PlanTask, ProposeBundle,
-    Publication,
+    Attempt, Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, Intents, PlanTask,
+    ProposeBundle, Publication,
 };
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
@@ -133,6 +133,8 @@ generators! {
         let task = view.state.tasks.get(&view.pick(view.state.queue.waiting.values())?.task?)?;
         Some(Command::RetryTask { task: task.spec.index, created_at: task.created_at })
     },
+    Attempt: 8 => attempt,
+    Verified: 2 => |view| Some(Command::Verified { ends: view.pick([0, view.state.ends, u64::MAX])? }),
     UpdateQueue: 8 => update_queue,
     Abandon: 2 => |view| Some(Command::Abandon(*view.pick(view.state.queue.waiting.keys())?)),
     SettingsWithDeadline: 1 => |view| {
@@ -250,21 +252,35 @@ const fn has_replaced_another(task: &Task) -> bool {
 
 /// Finds a task that has replaced an earlier task. First moves the queue's cursor past its question, then closes that question as answered.
 fn close_as_answered(view: &View<'_>) -> Option<QueueChange> {
-    let id = QuestionId::of_task(view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?)?;
+    let task = view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?;
+    let id = QuestionId::of_task(task)?;
     Some(match view.state.queue.has_passed(&id) {
+        true if view.state.rules().has_durable_questions() => {
+            decline(view, id, Closing::Answered, task.spec.reference_time)
+        }
         true => QueueChange::Close { id, why: Closing::Answered },
         false => QueueChange::Advance(Position { log_index: id.position.log_index + 1, ..id.position }),
     })
+}
+
+fn decline(view: &View<'_>, id: QuestionId, why: Closing, time: u64) -> QueueChange {
+    QueueChange::Decline { activations: view.state.activations, id, why, time, reason: INVENTED.to_owned() }
 }
 
 fn any_change(view: &View<'_>) -> Option<QueueChange> {
     let question = view.pick(view.record.unanswered()).filter(|_| view.leads())?;
     let id = QuestionId::of_event(&question.event);
     let defer = |id| QueueChange::Defer { id, time: question.time, reason: INVENTED.to_owned() };
-    Some(match view.dice.below(6) {
-        0 | 1 => QueueChange::Advance(Position::start_of(id.position.block + 1)),
+    let beyond = Position::start_of(id.position.block + 1);
+    let kinds = if view.state.rules().has_durable_questions() { 11 } else { 6 };
+    Some(match view.dice.below(kinds) {
+        0 | 1 => QueueChange::Advance(beyond),
         2 => defer(id),
         3 => defer(QuestionId { tx: view.hash(), ..id }),
+        6 => QueueChange::Sweep { activations: view.state.activations, to: beyond },
+        7 => QueueChange::Floor(beyond),
+        8 | 9 => decline(view, id, view.pick([Closing::Answered, Closing::Rejected])?, question.time),
+        10 => QueueChange::CloseRetry { task: view.any_task()?.id(), why: Closing::Deadline },
         _ => QueueChange::Close {
             id,
             why: view.pick([
@@ -415,6 +431,33 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     } else {
         Command::creating(create, batch_size)
     })
+}
+
+/// Replaces a question's task: needlessly, without its certificates, or with a false field.
+fn attempt(view: &View<'_>) -> Option<Command> {
+    let state = view.state;
+    let open = state.tasks.values().filter(|task| task.is_live() || state.queue.waiting_for(task).is_some());
+    let task = view.pick(open).or_else(|| view.any_task()).filter(|_| view.leads())?;
+    let mut spec = TaskSpec { bundle_digest: state.bundle, ..task.spec.clone() };
+    let mut submits = task.submits;
+    match view.dice.below(10) {
+        0 => spec.index = state.free_index(0),
+        1 => spec.request = view.any_task()?.spec.request.clone(),
+        2 => spec.bundle_digest = *view.pick(&state.former_bundles)?,
+        3 => spec.set_digest = state.latest_set?,
+        4 => spec.quorums.thresholds = vec![100],
+        5 => spec.table_time = Some(1),
+        6 => submits = !submits,
+        _ => {}
+    }
+    let attempt = Attempt {
+        previous: task.created_at,
+        activations: state.activations,
+        create: CreateTask { trigger: task.trigger.clone(), spec, submits },
+        batch_size: task.batch_size,
+        keeps_certificates: view.dice.once_in(2),
+    };
+    Some(Command::Attempt { attempt: Box::new(attempt), approvals: Vec::new() })
 }
 
 /// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures. It

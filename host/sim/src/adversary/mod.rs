@@ -27,6 +27,7 @@ use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::Bytes;
+use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -152,27 +153,43 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
     }
     let checker = Checker::start(cluster, &members, dice).await;
     source_faults::keep_failing(cluster, &checker);
-    let adversary = Arc::new(Adversary {
-        cluster: Arc::clone(cluster),
-        checker: Arc::clone(&checker),
-        dice: dice.clone(),
-        members,
-        loot: Mutex::default(),
-        accepted: Mutex::default(),
-    });
+    let adversary = Adversary::new(cluster, &checker, dice, members);
     let scheme = cluster.settings.scheme();
     let draw = |_| Tactic::draw(dice, scheme, cluster.batch.is_some());
     let mut longest = Duration::ZERO;
     for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(draw).collect()) {
         tracing::info!("operators {:?} attack: {tactic:?}", adversary.members);
-        longest = longest.max(faults::during(cluster, adversary.attack(&tactic)).await);
+        let attack = adversary.attack(&tactic, checker.wait_out_attack(tactic.length));
+        longest = longest.max(faults::during(cluster, attack).await);
     }
     let summary = checker.finish().await;
     let accepted: u32 = adversary.accepted.lock().values().sum();
     format!("{summary}, {accepted} malicious commands, held up for {} s", longest.as_secs())
 }
 
+/// Runs one attack of a fixed length by `member`. The caller judges its effects.
+pub async fn interfere(cluster: &Arc<Cluster>, dice: &Dice, member: u64) {
+    let adversary = Adversary::new(cluster, &Checker::passive(cluster, &[member]), dice, vec![member]);
+    let mut tactic = Tactic { mishap: None, ..Tactic::draw(dice, cluster.settings.scheme(), cluster.batch.is_some()) };
+    // A member that removes itself returns without its guard, which the caller would not know.
+    tactic.commands.retain(|name| *name != "RemoveOperator");
+    tactic.commands.extend(["Attempt", "UpdateQueue"]);
+    tracing::info!("operator {member} attacks: {tactic:?}");
+    adversary.attack(&tactic, sleep(tactic.length).map(|()| tactic.length)).await;
+}
+
 impl Adversary {
+    fn new(cluster: &Arc<Cluster>, checker: &Arc<Checker>, dice: &Dice, members: Vec<u64>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster: Arc::clone(cluster),
+            checker: Arc::clone(checker),
+            dice: dice.clone(),
+            members,
+            loot: Mutex::default(),
+            accepted: Mutex::default(),
+        })
+    }
+
     fn allies(&self) -> Vec<&Operator> {
         self.cluster.operators.iter().filter(|operator| self.members.contains(&operator.number)).collect()
     }
@@ -181,8 +198,8 @@ impl Adversary {
         pick(&self.dice, self.cluster.operators.iter().filter(|operator| !self.members.contains(&operator.number)))
     }
 
-    /// Returns how long the cluster took to answer a question.
-    async fn attack(self: &Arc<Self>, tactic: &Tactic) -> Duration {
+    /// Attacks until `end` returns how long the cluster was held up.
+    async fn attack(self: &Arc<Self>, tactic: &Tactic, end: impl Future<Output = Duration>) -> Duration {
         let world = &self.cluster.world;
         let allies = self.allies();
         self.checker.until_all_vote().await;
@@ -201,7 +218,7 @@ impl Adversary {
             allies.iter().for_each(|ally| world.cut(ally.number, victim.number, true));
         }
         let acting = join_all(allies.iter().map(|ally| self.act(ally, tactic)));
-        let checking = futures::future::join(self.checker.wait_out_attack(tactic.length), self.mishap(tactic.mishap));
+        let checking = futures::future::join(end, self.mishap(tactic.mishap));
         let held_up = tokio::select! {
             biased;
             (held_up, _) = checking => held_up,

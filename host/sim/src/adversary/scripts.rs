@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
 
 use super::{Mishap, Tactic, Trick};
 use crate::cluster::{Attack, Forgery};
 use crate::questions::Style;
 
-pub const NAMES: [&str; 19] = [
+pub const NAMES: [&str; 22] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -24,6 +24,9 @@ pub const NAMES: [&str; 19] = [
     "tasks-failed",
     "certificates-falsified",
     "questions-skipped",
+    "questions-skipped-on-version-4",
+    "closed-as-answered-on-version-4",
+    "attempts-forged",
     "questions-planned",
     "batch-size-inflated",
     "batch-of-a-byzantine-aggregator",
@@ -33,7 +36,10 @@ pub const NAMES: [&str; 19] = [
 
 /// Returns the cluster and the attacks of a script.
 pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
-    let (name, version) = name.strip_suffix("-on-version-2").map_or((name, 4), |name| (name, 2));
+    let (name, version) = match name.split_once("-on-version-") {
+        Some((name, version)) => (name, version.parse::<u32>().ok()?),
+        None => (name, LEDGER_VERSION),
+    };
     let cluster = Attack {
         version,
         rotation: Some((Mode::Assignment, Policy::AfterTask)),
@@ -67,6 +73,9 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "tasks-failed" => (cluster, follower(&["Close", "EndTask"])),
         "certificates-falsified" => (cluster, follower(&["Certificate"])),
         "questions-skipped" => (sticky, leader(&["UpdateQueue"])),
+        "attempts-forged" => {
+            (Attack { style: Style::ClusterNumbered, ..cluster }, leader(&["CreateTask", "Attempt", "Verified"]))
+        }
         "questions-planned" => (sticky, leader(&["PlanTask", "ClosePlan"])),
         "batch-size-inflated" => (Attack { forgery: Forgery::BatchSize, ..cluster }, leader(&["CreateTask"])),
         "batch-of-a-byzantine-aggregator" => {

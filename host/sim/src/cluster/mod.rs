@@ -17,7 +17,7 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
-use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, RotationSettings};
+use eigenshift_ledger::settings::{Expiry, LEDGER_VERSION, Mode, Order as Rotate, Policy, RotationSettings};
 use eigenshift_ledger::{Member, Settings, State};
 use eigenshift_node::OperatorKeys;
 use eigenshift_node::local::setup;
@@ -35,6 +35,7 @@ use crate::contract::{self, THRESHOLD};
 use crate::endpoint::Endpoint;
 use crate::questions::{self, Digests, Style};
 use crate::registry;
+use crate::releases::{Catalogue, Manifest};
 use crate::report::{fail, untested};
 use crate::source_chain::{self, Source};
 use crate::truth::Truth;
@@ -42,6 +43,8 @@ pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 
 pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
+/// The length of an attempt in a run with changes.
+pub const SHORT_EXPIRY: Duration = Duration::from_secs(30);
 const FINALITY_DEPTH: u64 = 4;
 /// Ethereum's finality depth, in blocks.
 pub const LATE_FINALITY_DEPTH: u64 = 64;
@@ -118,20 +121,26 @@ pub struct Attack {
     pub retention: u32,
     /// The deadline of questions. `None` selects the default.
     pub deadline: Option<Duration>,
+    /// If set, the AVS's logic is that of `releases`.
+    pub manifest: Option<Manifest>,
+    /// The limit of open tasks, if tasks are assigned.
+    pub capacity: u32,
+    /// Otherwise the number of confirmations is drawn from the seed.
+    pub waits_for_finality: bool,
 }
 
 impl Attack {
-    /// Three of four seeds get ledger version 4.
+    /// Half of the seeds get the newest ledger version.
     pub fn draw(dice: &Dice) -> Self {
         let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
-        let version = [2, 3].get(dice.below(8) as usize).copied().unwrap_or(4);
+        let version = [2, 3, 4, 4].get(dice.below(8) as usize).copied().unwrap_or(LEDGER_VERSION);
         Self { version, is_honest: false, ..Self::honest(style) }
     }
 
     pub const fn honest(style: Style) -> Self {
         Self {
             style,
-            version: 4,
+            version: LEDGER_VERSION,
             rotation: None,
             is_scripted: false,
             has_honest_leader: false,
@@ -142,6 +151,9 @@ impl Attack {
             forgery: Forgery::Random,
             retention: 1024,
             deadline: None,
+            manifest: None,
+            capacity: 8,
+            waits_for_finality: false,
         }
     }
 
@@ -154,10 +166,15 @@ impl Attack {
         Settings {
             ledger_version: self.version,
             rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
-            max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
+            max_open_tasks: if mode == Mode::Assignment { self.capacity } else { 1 },
             max_voters: 7,
             retention: self.retention,
-            expiry: if dice.once_in(4) && !self.is_honest { Expiry::Blocks(60) } else { Expiry::Ms(60_000) },
+            expiry: match self.manifest {
+                Some(_) => Expiry::Ms(SHORT_EXPIRY.as_secs() * 1000),
+                None if dice.once_in(4) && !self.is_honest => Expiry::Blocks(60),
+                None => Expiry::Ms(60_000),
+            },
+            confirmations: drawn.confirmations.filter(|_| !self.waits_for_finality),
             ..drawn
         }
     }
@@ -190,6 +207,8 @@ pub struct Cluster {
     kind: Kind,
     pub attack: Option<Attack>,
     pub digests: Digests,
+    pub catalogue: Arc<Mutex<Catalogue>>,
+    pub certificate_checker: Address,
     pub web_service: Arc<Mutex<questions::Service>>,
     observes: bool,
     pub batch: Option<BatchSettings>,
@@ -358,6 +377,7 @@ impl Cluster {
             Operator {
                 number,
                 keys,
+                new_key: Mutex::default(),
                 endpoint: endpoint(if fees.has_faults { Limits::draw(&fee_dice) } else { fees.limits }),
                 machine: Mutex::new(Machine::new(&world, number)),
                 clock_error: Mutex::default(),
@@ -380,7 +400,7 @@ impl Cluster {
             }
         };
         let operators = (1..).zip(keys).map(operator).collect();
-        let ledger_version = [2, 4, 3, 4, 4].get((seed % 7) as usize).copied().unwrap_or(4);
+        let ledger_version = [2, 4, 3].get((seed % 7) as usize).copied().unwrap_or(LEDGER_VERSION);
         let settings = match kind {
             // Seed 0 starts on the oldest version, which the upgrade scenarios need.
             Kind::Drawn => Settings { ledger_version, ..settings(registry, publisher.address(), &dice) },
@@ -397,7 +417,7 @@ impl Cluster {
             tracing::info!("{batch:?}");
             settings.ledger_version = settings.ledger_version.max(4);
             settings.rotation.mode = Mode::Assignment;
-            settings.max_open_tasks = MAX_OPEN_TASKS_WITH_BATCHES;
+            settings.max_open_tasks = settings.max_open_tasks.max(MAX_OPEN_TASKS_WITH_BATCHES);
         }
         let neighbour = (kind == Kind::Shared || fees.neighbour.is_some()).then(|| {
             let endpoints = (0..nodes).map(|_| endpoint(fees.neighbour.unwrap_or_default())).collect();
@@ -415,6 +435,8 @@ impl Cluster {
             kind,
             attack,
             digests: Digests::default(),
+            catalogue: Arc::default(),
+            certificate_checker,
             web_service: Arc::default(),
             observes,
             batch,

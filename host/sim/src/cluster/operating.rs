@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{Chain, Elsewhere};
 use eigenshift_consensus::Timing;
-use eigenshift_engine::{AvsHandle, Timeouts, Urls};
+use eigenshift_engine::{AvsHandle, BlsKey, Timeouts, Urls};
 use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
 use eigenshift_node::local::loopback;
@@ -26,6 +26,7 @@ use tokio::time::sleep;
 use super::{Attack, Cluster, DATA, Operator, Order, Ports, until};
 use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
+use crate::releases::{Plugin, Release};
 use crate::report::{fail, untested};
 use crate::truth::{SETTINGS_DELAY, Truth};
 
@@ -72,8 +73,21 @@ impl Cluster {
         let join_mode = self.join_mode(operator, is_bootstrap_node, &self.settings);
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = self.oracle(operator, env, &chain);
-        let others = Arc::new(Versions { oracle: oracle.clone() });
+        let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None });
         let logic = match self.attack {
+            Some(Attack { manifest: Some(manifest), .. }) => {
+                let plugin = Plugin {
+                    digest: oracle.digest,
+                    release: Release::default(),
+                    manifest,
+                    operator: operator.number,
+                    contract: self.service.service_manager,
+                    chain: Arc::clone(&chain),
+                    catalogue: Arc::clone(&self.catalogue),
+                };
+                let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()) });
+                Logic::NativeVersions { first: Arc::new(plugin), others }
+            }
             Some(Attack { style, observes, keys_by_task, reads_state, .. }) => {
                 let contract = self.service.service_manager;
                 let digests = Arc::clone(&self.digests);
@@ -122,6 +136,9 @@ impl Cluster {
         setup.settings_pause = SETTINGS_DELAY;
         if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
             setup.deadline = Deadline::After(deadline);
+        }
+        if let Some(key) = operator.new_key.lock().clone() {
+            setup.retired_keys = vec![std::mem::replace(&mut setup.options.bls, BlsKey::local(key))];
         }
         if operator.is_keyless.load(Ordering::Relaxed) {
             let account = Arc::new(Elsewhere(operator.keys.wallet.address()));

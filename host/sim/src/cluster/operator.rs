@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use eigenshift_bls::SecretKey;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::{Machine, SimDisk};
 use eigenshift_env::{Disk, Env};
@@ -63,6 +64,8 @@ pub struct Operator {
     /// Starts at 1.
     pub number: u64,
     pub keys: OperatorKeys,
+    /// If set, the node starts with this signing key, and the one in `keys` is retired.
+    pub new_key: Mutex<Option<Arc<SecretKey>>>,
     pub endpoint: Endpoint,
     pub(super) machine: Mutex<Machine>,
     /// How far the machine's clock is ahead, in milliseconds.
@@ -90,6 +93,12 @@ impl Operator {
     /// The operator's id in operator sets.
     pub fn id(&self) -> OperatorId {
         self.keys.bls.contract_key().id_in_set(self.keys.wallet.address())
+    }
+
+    /// The ids under its first key and under its new one.
+    pub fn ids(&self) -> Vec<OperatorId> {
+        let new = self.new_key.lock().as_ref().map(|key| key.contract_key().id_in_set(self.keys.wallet.address()));
+        [self.id()].into_iter().chain(new).collect()
     }
 
     pub fn order(&self, order: Order) {

@@ -1,0 +1,91 @@
+//! Named rows: one for each rescue, for large backlogs, and for the rules of the signing guard.
+
+use std::time::Duration;
+
+use eigenshift_bls::Scheme;
+use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_types::logic::BatchSettings;
+
+use super::rows::{Change, Fault, MIN_RETENTION, Phase, Row};
+use crate::releases::{Bug, Manifest};
+
+const EVENTS: Manifest = Manifest {
+    is_cluster_numbered: false,
+    has_slots: false,
+    has_requests: false,
+    observes: false,
+    is_off_chain: false,
+    batch: None,
+};
+const OBSERVED: Manifest = Manifest { observes: true, ..EVENTS };
+const CLUSTER_NUMBERED: Manifest = Manifest { is_cluster_numbered: true, ..EVENTS };
+const ALL_TRIGGERS: Manifest = Manifest { has_slots: true, has_requests: true, ..EVENTS };
+const BATCHED: Manifest = Manifest { batch: Some(BatchSettings { size: 4, wait: Duration::from_secs(8) }), ..EVENTS };
+
+const fn row(change: Change, phase: Phase) -> Row {
+    Row {
+        scheme: Scheme::Ecdsa,
+        manifest: EVENTS,
+        rotation: (Mode::Assignment, Policy::AfterTask),
+        upgrades: false,
+        changes: [Change::Nothing, change],
+        phase,
+        fault: None,
+        questions: 2,
+        bystanders: 0,
+        retention: 1024,
+        is_scripted: true,
+    }
+}
+
+const fn fix(bug: Bug) -> Row {
+    row(Change::Fix(bug), Phase::Unhindered)
+}
+
+/// The fix comes after the cursor has passed the questions.
+const fn late_fix(bug: Bug) -> Row {
+    row(Change::Fix(bug), Phase::Passed)
+}
+
+const fn rollback(bug: Bug) -> Row {
+    row(Change::Rollback(bug), Phase::Unhindered)
+}
+
+const SERVICE_DOWN: Row = row(Change::Nothing, Phase::Passed);
+const HALF_SIGNED: Row = row(Change::OtherAnswer, Phase::PartlySigned(2));
+
+pub const CASES: &[(&str, Row)] = &[
+    ("fix-filter", late_fix(Bug::WrongFilter)),
+    ("fix-no-filter", late_fix(Bug::NoFilter)),
+    ("fix-ignored", late_fix(Bug::TriggerIgnores)),
+    ("fix-refused-trigger", late_fix(Bug::TriggerRefuses)),
+    ("fix-trigger-trap", fix(Bug::TriggerTraps)),
+    ("fix-task-trap", fix(Bug::WorkTraps)),
+    ("fix-refused-task", fix(Bug::WorkRefuses)),
+    ("fix-observe-trap", Row { manifest: OBSERVED, ..fix(Bug::WorkTraps) }),
+    ("fix-combine-trap", Row { manifest: OBSERVED, ..fix(Bug::CombineTraps) }),
+    ("fix-is-answered", Row { manifest: CLUSTER_NUMBERED, ..late_fix(Bug::ClaimsAnswered) }),
+    ("fix-submit-failure", fix(Bug::SubmitFails)),
+    ("fix-submit-revert", fix(Bug::SubmitReverts)),
+    ("fix-slots-and-requests", Row { manifest: ALL_TRIGGERS, ..fix(Bug::WorkTraps) }),
+    ("fix-off-chain", Row { manifest: Manifest { is_off_chain: true, ..ALL_TRIGGERS }, ..fix(Bug::WorkTraps) }),
+    ("fix-after-upgrade", Row { upgrades: true, ..fix(Bug::WorkTraps) }),
+    ("fix-after-outage", Row { fault: Some(Fault::Outage), ..late_fix(Bug::WrongFilter) }),
+    ("fix-broken-fix", row(Change::BrokenFix(Bug::WorkTraps, Bug::SubmitFails), Phase::Unhindered)),
+    ("rollback-trigger-trap", rollback(Bug::TriggerTraps)),
+    ("rollback-task-trap", rollback(Bug::WorkTraps)),
+    ("rollback-observe-trap", Row { manifest: OBSERVED, ..rollback(Bug::WorkTraps) }),
+    ("swaps-during-a-batch", Row { manifest: BATCHED, ..row(Change::RapidSwaps, Phase::Submitted) }),
+    ("second-contract", Row { manifest: CLUSTER_NUMBERED, ..row(Change::Subscription, Phase::Passed) }),
+    ("unlock-digest", fix(Bug::WrongDigest)),
+    ("unlock-response", fix(Bug::WrongResponse)),
+    ("guard-minority-signed", row(Change::Fix(Bug::WrongDigest), Phase::PartlySigned(1))),
+    ("guard-other-answer", HALF_SIGNED),
+    ("guard-lost", Row { changes: [Change::OtherAnswer, Change::LostDisk], ..HALF_SIGNED }),
+    ("guard-retired-keys", row(Change::Keys, Phase::Passed)),
+    // The bystanders evict the older tasks, and last until the guard is pruned.
+    ("guard-behind-the-cursor", Row { retention: 4, bystanders: 40, ..late_fix(Bug::TriggerIgnores) }),
+    ("backlog-beyond-the-quota", Row { questions: 600, retention: MIN_RETENTION, ..SERVICE_DOWN }),
+    ("backlog-of-3000", Row { questions: 3_000, ..SERVICE_DOWN }),
+    ("backlog-of-5000-failing", Row { questions: 5_000, bystanders: 20, ..late_fix(Bug::WorkTraps) }),
+];

@@ -1,0 +1,377 @@
+//! The AVS's logic in a run with `--changes`: a series of releases for the contract `Questions`, some with a bug.
+//!
+//! A question is identified by its number. The contract does not know the questions of slots and applications, so their
+//! transaction only logs a receipt: the question's number with the bit [`IGNORED`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alloy_sol_types::{SolCall, SolEvent, SolValue};
+use async_trait::async_trait;
+use eigenshift_chain::{Chain, LogFilter};
+use eigenshift_engine::logic::signer::Signer;
+use eigenshift_engine::logic::{Numbering, Observer, Schedule, TaskSource, TaskSubmission};
+use eigenshift_engine::{Callbacks, Timer};
+use eigenshift_types::logic::{
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, EventFilter, NewTask, Observation, PeerResponse,
+    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
+    TriggerPlan,
+};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, TaskIndex, U256, keccak256};
+use parking_lot::Mutex;
+
+use crate::questions::{Asked, IGNORED, Request, Response, answerCall, askCall, asked, isAnsweredCall, key, value};
+
+/// Bugs and [`Hold`]s affect only the questions with this bit in their number.
+pub const AFFECTED: u64 = 1 << 56;
+/// Bits that say where a question comes from. The first contract's events have none of them.
+pub const SECOND_CONTRACT: u64 = 1 << 55;
+pub const SLOT: u64 = 1 << 54;
+pub const APPLICATION: u64 = 1 << 53;
+
+/// The period of the block schedule.
+pub const SLOT_BLOCKS: u64 = 120;
+/// Longer than any run.
+pub const DAY: Duration = Duration::from_secs(86_400);
+/// Flipped in a response's task index, which the contract ignores. That gives each question a second valid answer.
+const VARIANT_BIT: TaskIndex = 1 << 30;
+
+/// The features that all releases of a run share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    pub is_cluster_numbered: bool,
+    pub has_slots: bool,
+    pub has_requests: bool,
+    pub observes: bool,
+    pub is_off_chain: bool,
+    pub batch: Option<BatchSettings>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    WrongFilter,
+    NoFilter,
+    TriggerIgnores,
+    TriggerRefuses,
+    TriggerTraps,
+    /// In `observe`, or in `on-task-request` if the logic does not observe.
+    WorkTraps,
+    WorkRefuses,
+    CombineTraps,
+    ClaimsAnswered,
+    SubmitFails,
+    SubmitTraps,
+    SubmitReverts,
+    WrongDigest,
+    /// The response names a question that does not exist.
+    WrongResponse,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Release {
+    pub bug: Option<Bug>,
+    pub allows_rollback: bool,
+    /// Which of a question's two valid answers it gives.
+    pub variant: bool,
+    pub second_contract: Option<Address>,
+    /// Each of these questions has a timer with one slot, which is due as soon as the release is active.
+    pub timers: Vec<u64>,
+}
+
+/// An outside cause that keeps questions in a phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    ServiceDown,
+    /// Only the operators up to this number can sign.
+    Signers(u64),
+    Submission,
+}
+
+/// What a signature over a message would mean.
+#[derive(Clone, Copy, Debug)]
+pub struct Meaning {
+    pub question: u64,
+    pub task: TaskIndex,
+    /// `None` if the contract would refuse it.
+    pub variant: Option<bool>,
+}
+
+/// What the logic of all operators shares.
+#[derive(Default)]
+pub struct Catalogue {
+    /// Keyed by bundle digest. The first release is the default one, and has no entry.
+    pub releases: BTreeMap<B256, Release>,
+    pub hold: Option<Hold>,
+    /// Each message that some operator's logic has derived.
+    pub messages: BTreeMap<B256, Meaning>,
+}
+
+/// One operator's logic in one release.
+#[derive(Clone)]
+pub struct Plugin {
+    pub digest: B256,
+    pub release: Release,
+    pub manifest: Manifest,
+    pub operator: u64,
+    pub contract: Address,
+    pub chain: Arc<dyn Chain>,
+    pub catalogue: Arc<Mutex<Catalogue>>,
+}
+
+pub const fn is_event(number: u64) -> bool {
+    number & (SLOT | APPLICATION) == 0
+}
+
+/// The request of a slot or of an application.
+pub const fn direct_request(number: u64) -> Request {
+    Request { index: u32::MAX, createdBlock: 0, number }
+}
+
+fn decode(request: &[u8]) -> Result<Request, CallError> {
+    Request::abi_decode(request).map_err(|error| CallError::InvalidTask(error.to_string()))
+}
+
+fn trap() -> CallError {
+    CallError::Trap("unreachable".to_owned())
+}
+
+fn unavailable(error: impl std::fmt::Display) -> CallError {
+    CallError::Unavailable(error.to_string())
+}
+
+impl Plugin {
+    pub fn load(&self, digest: B256) -> Self {
+        let release = self.catalogue.lock().releases.get(&digest).cloned().unwrap_or_default();
+        Self { digest, release, ..self.clone() }
+    }
+
+    fn bug(&self, request: &Request) -> Option<Bug> {
+        use Bug::{ClaimsAnswered, WorkRefuses, WrongDigest, WrongResponse};
+        self.release.bug.filter(|bug| match bug {
+            _ if request.number & AFFECTED == 0 => false,
+            // Nothing checks the certificate of a slot or request, and no sweep revises a claim that it is answered.
+            ClaimsAnswered | WrongDigest | WrongResponse => is_event(request.number),
+            // The application is told of the rejection, which is final.
+            WorkRefuses => request.number & APPLICATION == 0,
+            _ => true,
+        })
+    }
+
+    fn hold(&self, request: &Request) -> Option<Hold> {
+        self.catalogue.lock().hold.filter(|_| request.number & AFFECTED != 0)
+    }
+
+    fn contract_of(&self, request: &Request) -> Address {
+        self.release.second_contract.filter(|_| request.number & SECOND_CONTRACT != 0).unwrap_or(self.contract)
+    }
+
+    fn work(&self, request: &[u8]) -> Result<(), CallError> {
+        let request = decode(request)?;
+        match (self.bug(&request), self.hold(&request)) {
+            (Some(Bug::WorkTraps), _) => Err(trap()),
+            (Some(Bug::WorkRefuses), _) => Err(CallError::InvalidTask("no such place".to_owned())),
+            (_, Some(Hold::ServiceDown)) => Err(CallError::Guest("the service is down".to_owned())),
+            _ => Ok(()),
+        }
+    }
+
+    fn responses(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        let request = decode(&task.request)?;
+        let question = if self.bug(&request) == Some(Bug::WrongResponse) { !request.index } else { request.index };
+        let is_variant = self.release.variant && request.number & AFFECTED != 0;
+        let task = if is_variant { task.index ^ VARIANT_BIT } else { task.index };
+        Ok(vec![Response { question, task, value: value(&request) }.abi_encode().into()])
+    }
+
+    /// Derives the message of a payload, and records its meaning.
+    fn derive(&self, task: &Task, payload: &[u8]) -> Result<AggregateKey, CallError> {
+        let request = decode(&task.request)?;
+        let response = Response::abi_decode(payload).map_err(|error| CallError::BadOutput(error.to_string()))?;
+        let has_wrong_digest = self.bug(&request) == Some(Bug::WrongDigest);
+        let digest = if has_wrong_digest { keccak256(keccak256(payload)) } else { keccak256(payload) };
+        let is_variant = response.task == task.index ^ VARIANT_BIT;
+        let task_index = if is_variant { task.index } else { response.task };
+        if response.value == value(&request) {
+            let variant = (!has_wrong_digest && response.question == request.index).then_some(is_variant);
+            let meaning = Meaning { question: request.number, task: task_index, variant };
+            self.catalogue.lock().messages.entry(digest).or_insert(meaning);
+        }
+        Ok(AggregateKey { task_index, key: key()?, digest })
+    }
+
+    fn request_of(&self, trigger: &Trigger) -> Option<Request> {
+        match trigger {
+            Trigger::Event(event) => asked(event).filter(|request| request.number & IGNORED == 0),
+            Trigger::Timer { name, slot } if self.manifest.has_slots => {
+                let number = name.parse::<u64>().ok().or((*slot > 0).then_some(SLOT | *slot));
+                number.map(direct_request)
+            }
+            Trigger::Request(payload) if self.manifest.has_requests => decode(payload).ok(),
+            _ => None,
+        }
+    }
+}
+
+#[async_trait]
+impl Callbacks for Plugin {
+    fn bundle_digest(&self) -> B256 {
+        self.digest
+    }
+
+    fn max_keys(&self) -> usize {
+        1
+    }
+
+    fn numbering(&self) -> Option<Numbering> {
+        Some(if self.manifest.is_cluster_numbered { Numbering::Cluster } else { Numbering::Contract })
+    }
+
+    fn allows_rollback(&self) -> bool {
+        self.release.allows_rollback
+    }
+
+    async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        self.work(&task.request)?;
+        self.responses(task)
+    }
+
+    async fn on_submit_task_to_leader(
+        &self,
+        task: &Task,
+        responses: &[Bytes],
+        _: &dyn Signer,
+    ) -> Result<Vec<Signable>, CallError> {
+        if matches!(self.hold(&decode(&task.request)?), Some(Hold::Signers(last)) if self.operator > last) {
+            return Err(unavailable("this operator is overloaded"));
+        }
+        let sign = |payload: &Bytes| -> Result<Signable, CallError> {
+            let AggregateKey { key, digest, .. } = self.derive(task, payload)?;
+            Ok(Signable { key, payload: payload.clone(), digest, extension: Bytes::new() })
+        };
+        responses.iter().map(sign).collect()
+    }
+
+    async fn on_leader_process_task_response(
+        &self,
+        task: &Task,
+        response: &PeerResponse,
+    ) -> Result<AggregateKey, ProcessError> {
+        self.derive(task, &response.payload)
+            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })
+    }
+
+    fn observer(&self) -> Option<&dyn Observer> {
+        self.manifest.observes.then_some(self)
+    }
+
+    fn batch(&self) -> Option<BatchSettings> {
+        self.manifest.batch
+    }
+
+    fn applications(&self) -> Option<ApplicationSettings> {
+        self.manifest.has_requests.then(ApplicationSettings::default)
+    }
+
+    fn source(&self) -> Option<&dyn TaskSource> {
+        Some(self)
+    }
+
+    fn submission(&self) -> Option<&dyn TaskSubmission> {
+        (!self.manifest.is_off_chain).then_some(self)
+    }
+}
+
+#[async_trait]
+impl Observer for Plugin {
+    async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.work(&question.request).map(|()| Bytes::from_static(b"seen"))
+    }
+
+    async fn combine(&self, task: &Task, _: &[Observation]) -> Result<Vec<Bytes>, CallError> {
+        if self.bug(&decode(&task.request)?) == Some(Bug::CombineTraps) {
+            return Err(trap());
+        }
+        self.responses(task)
+    }
+}
+
+#[async_trait]
+impl TaskSource for Plugin {
+    fn timers(&self) -> Vec<Timer> {
+        self.release.timers.iter().map(|number| Timer { name: number.to_string(), every: DAY }).collect()
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        let schedule = Schedule::Blocks { name: "blocks".to_owned(), every: SLOT_BLOCKS };
+        self.manifest.has_slots.then_some(schedule).into_iter().collect()
+    }
+
+    fn is_reproducible(&self) -> bool {
+        true
+    }
+
+    async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
+        let topic = match self.release.bug {
+            Some(Bug::NoFilter) => return Ok(Vec::new()),
+            Some(Bug::WrongFilter) => keccak256("Asked()"),
+            _ => Asked::SIGNATURE_HASH,
+        };
+        let contracts = [self.contract].into_iter().chain(self.release.second_contract);
+        Ok(contracts.map(|address| EventFilter { address, topics0: vec![topic] }).collect())
+    }
+
+    async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
+        let ignore = || TriggerPlan::Ignore("not a question".to_owned());
+        let Some(request) = self.request_of(trigger) else { return Ok(ignore()) };
+        let index = (is_event(request.number) && !self.manifest.is_cluster_numbered).then_some(request.index);
+        match self.bug(&request) {
+            Some(Bug::TriggerIgnores) => Ok(ignore()),
+            Some(Bug::TriggerRefuses) => Err(CallError::InvalidTrigger("unknown format".to_owned())),
+            Some(Bug::TriggerTraps) => Err(trap()),
+            _ => Ok(TriggerPlan::Create(NewTask { index, request: request.abi_encode().into(), keys_expected: 1 })),
+        }
+    }
+}
+
+#[async_trait]
+impl TaskSubmission for Plugin {
+    async fn submit(
+        &self,
+        task: &Task,
+        certificates: &[SubmissionCertificate],
+        _: bool,
+        _: BlockRef,
+    ) -> Result<SubmissionDecision, CallError> {
+        let Some(certificate) = certificates.first() else { return Ok(SubmissionDecision::NotYet) };
+        let (Ok(request), Ok(response)) = (decode(&task.request), Response::abi_decode(&certificate.payload)) else {
+            return Ok(SubmissionDecision::Fail("the request or the response is malformed".to_owned()));
+        };
+        let to = self.contract_of(&request);
+        let data = match (self.bug(&request), self.hold(&request)) {
+            (Some(Bug::SubmitFails), _) => return Ok(SubmissionDecision::Fail("unknown format".to_owned())),
+            (Some(Bug::SubmitTraps), _) => return Err(trap()),
+            (Some(Bug::SubmitReverts), _) => vec![0xff_u8; 4],
+            (_, Some(Hold::Submission)) => return Err(unavailable("the endpoint is overloaded")),
+            _ if !is_event(request.number) => askCall { number: request.number | IGNORED }.abi_encode(),
+            _ => answerCall { request, response, proof: certificate.proof.clone() }.abi_encode(),
+        };
+        Ok(SubmissionDecision::Submit(Transaction { to, data: data.into(), value: U256::ZERO }))
+    }
+
+    async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
+        let Ok(request) = decode(&task.request) else { return Ok(false) };
+        let address = self.contract_of(&request);
+        if self.bug(&request) == Some(Bug::ClaimsAnswered) {
+            return Ok(true);
+        }
+        if !is_event(request.number) {
+            let filter = LogFilter { address, topics0: vec![Asked::SIGNATURE_HASH], from: 0, to: block.number };
+            let events = self.chain.logs(&filter).await.map_err(unavailable)?;
+            return Ok(events.iter().filter_map(asked).any(|receipt| receipt.number == request.number | IGNORED));
+        }
+        let call = isAnsweredCall { index: request.index }.abi_encode();
+        let reply = self.chain.call(address, call.into(), block.hash).await.map_err(unavailable)?;
+        isAnsweredCall::abi_decode_returns(&reply).map_err(unavailable)
+    }
+}
