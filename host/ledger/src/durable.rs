@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use alloy_primitives::{Address, B256};
-use eigenshift_types::TaskIndex;
+use eigenshift_types::{NodeId, NodePublicKey, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
@@ -98,10 +98,19 @@ impl Task {
     }
 }
 
+/// A node that has left. If its account's next node inherits its signing guard, that node signs what this one could.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DepartedNode {
+    pub node: NodeId,
+    pub key: NodePublicKey,
+    /// Its [`Member::joined_at`](crate::Member::joined_at).
+    pub joined_at: u64,
+}
+
 /// The log index at which each account's node last left the cluster, and may have taken its signing guard along.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departures {
-    known: BTreeMap<Address, u64>,
+    known: BTreeMap<Address, (u64, DepartedNode)>,
     /// Applies to all other accounts: the upgrade to version 5, or the newest evicted departure.
     unknown: u64,
 }
@@ -113,14 +122,19 @@ impl Departures {
 
     #[must_use]
     pub fn of(&self, account: Address) -> u64 {
-        self.known.get(&account).copied().unwrap_or(self.unknown)
+        self.known.get(&account).map_or(self.unknown, |(at, _)| *at)
     }
 
-    pub(crate) fn record(&mut self, account: Address, index: u64) {
-        self.known.insert(account, index);
+    #[must_use]
+    pub fn last_node(&self, account: Address) -> Option<DepartedNode> {
+        self.known.get(&account).map(|(_, node)| *node)
+    }
+
+    pub(crate) fn record(&mut self, account: Address, index: u64, node: DepartedNode) {
+        self.known.insert(account, (index, node));
         if self.known.len() > MAX_DEPARTURES {
-            self.unknown = self.known.values().copied().min().unwrap_or(index);
-            self.known.retain(|_, at| *at > self.unknown);
+            self.unknown = self.known.values().map(|(at, _)| *at).min().unwrap_or(index);
+            self.known.retain(|_, (at, _)| *at > self.unknown);
         }
     }
 }

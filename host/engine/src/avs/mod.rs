@@ -10,6 +10,7 @@
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
 //! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
 //!   chain yet).
+//! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
@@ -28,6 +29,7 @@ mod start;
 pub mod statement;
 pub mod succession;
 mod tables;
+pub mod unlock;
 mod urls;
 mod view;
 

@@ -11,11 +11,11 @@ use super::AvsHandle;
 use super::join::JoinError;
 use crate::bundles::{activate, fetch};
 use crate::health::reaches;
-use crate::logic::refusals;
 use crate::peers::bodies::TaskRequest;
 use crate::peers::messages::{Incoming, RequestKind};
 use crate::rpc::requests::{RequestCode, RequestError, refusal};
 use crate::tasks::create::planned;
+use crate::tasks::create::standing;
 use crate::tasks::signer::batch_relay;
 use crate::telemetry::times::millis;
 
@@ -58,7 +58,9 @@ impl AvsHandle {
             Incoming::ApproveEnd(id, reply) => reply(&self.endings.approve(from, id).await?),
             Incoming::ApproveReplacement(id, reply) => reply(&self.endings.approve_replacement(from, id).await?),
             Incoming::ApproveQueue(update, reply) => reply(&self.queue.approve(from, &update).await?),
-            Incoming::Rejects(id, reply) => reply(&(self.ctx.refusals.get(&id) == Some(refusals::Refusal::Invalid))),
+            Incoming::Rejects(id, reply) => reply(&self.queue.rejects(&id)),
+            Incoming::ApproveAttempt(attempt, reply) => reply(&self.creator.approve_attempt(from, &attempt).await?),
+            Incoming::TaskStanding(id, reply) => reply(&standing::own(&self.ctx, id).await?),
             Incoming::Retry(id, reply) => reply(&self.retry_locally(id)?),
             Incoming::Opposes(leader, reply) => reply(&self.health.opposes(from, leader)),
             Incoming::Cause(id, reply) => reply(&self.creator.causes.trigger(&id)),

@@ -24,6 +24,7 @@ use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
 use crate::context::applications::ApplicationTasks;
+use crate::context::trial::Trial;
 use crate::context::{AvsContext, Timeouts};
 use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
@@ -43,6 +44,7 @@ use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::create::TaskCreator;
+use crate::tasks::queue::sweep;
 use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
@@ -52,6 +54,7 @@ use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::submit::Submitter;
 use crate::tasks::submit::batch::Batcher;
+use crate::tasks::suspects;
 use crate::tasks::triggers;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
@@ -73,6 +76,8 @@ pub struct AvsOptions {
     pub node_key: Arc<NodeKey>,
     /// The operator's BLS key for this AVS.
     pub bls: BlsKey,
+    /// Its former keys, for the tasks whose operator sets still list them.
+    pub retired_keys: Vec<BlsKey>,
     /// The registry that the operator configured. An ECDSA key signs only in its domain.
     pub registry: eigenshift_types::Registry,
     /// The operator's account.
@@ -154,6 +159,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let account = wallet.address();
     let operator_id =
         options.bls_pool.run(move || key.contract_key().id_in_set(account)).await.map_err(|_| StartError::Closed)?;
+    let mut retired = Vec::new();
+    for key in options.retired_keys {
+        let identify = move || (key.contract_key().id_in_set(account), key);
+        retired.push(options.bls_pool.run(identify).await.map_err(|_| StartError::Closed)?);
+    }
     let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
     let sender_account = host.account(service.chain_id, sender.address());
     let started_with = options.callbacks.bundle_digest();
@@ -168,6 +178,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         operator_id,
         ledger: LedgerClient::new(replica.clone(), group.clone(), env.clone(), node_key, identity),
         group,
+        trial: Trial::default(),
         operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source, replica.clone(), table_store),
         chain: options.chain,
         guard: guard.clone(),
@@ -218,7 +229,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
-    let keys = SigningKeys { registry: options.registry, bls: bls.clone(), guard };
+    let keys =
+        SigningKeys { registry: options.registry, bls: bls.clone(), id: operator_id, retired: retired.into(), guard };
     let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let creator = TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone());
@@ -306,7 +318,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     };
     ctx.spawn_supervised(sources.clone(), triggers::source_chains::run);
     ctx.spawn_supervised(sources, triggers::run);
+    ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| {
+        crate::tasks::queue::triggers::run(queue, creator)
+    });
     ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
+    ctx.spawn_supervised(queue.clone(), sweep::run);
     ctx.spawn_supervised(queue, cursor::run);
     ctx.spawn_supervised(ctx.clone(), stake::run);
     ctx.spawn_supervised(ctx.clone(), work::run);
@@ -332,6 +348,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));
         ctx.spawn_supervised((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
+        ctx.spawn_supervised(bundles.clone(), suspects::run);
         ctx.spawn_supervised(bundles, shadow::run);
         ctx.spawn_supervised(ctx.clone(), disagreements::run);
     }

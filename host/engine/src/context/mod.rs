@@ -4,6 +4,7 @@
 pub(crate) mod applications;
 pub(crate) mod blocks;
 pub(crate) mod fees;
+pub(crate) mod trial;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -28,6 +29,7 @@ use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
+use crate::context::trial::Trial;
 use crate::logic::Callbacks;
 use crate::logic::observed::Observed;
 use crate::logic::refusals::Refusals;
@@ -127,6 +129,7 @@ pub(crate) struct AvsContext {
     pub chain: Arc<dyn Chain>,
     pub guard: Guard,
     pub versions: LoadedVersions,
+    pub trial: Trial,
     pub operator_sets: OperatorSets,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
@@ -148,7 +151,7 @@ pub(crate) struct AvsContext {
 
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
-    io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
+    trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
 );
 
 impl AvsContext {

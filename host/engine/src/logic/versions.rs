@@ -6,21 +6,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use eigenshift_types::logic::{CallError, Observation, Signable, Task};
+use eigenshift_types::logic::{CallError, EventFilter, Observation, Signable, Subscription, Task};
 use eigenshift_types::{B256, Bytes, schemas};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
 use super::{Callbacks, Observer};
+use crate::util::cache::Cache;
+
+/// When the entry expires (monotonic), and a version's filters unless its call failed.
+type ShownFilters = (Duration, Option<Vec<EventFilter>>);
 
 /// The loaded versions, by the digest of their bundle. Native logic has one version, which never changes.
 #[derive(Default)]
 pub(crate) struct LoadedVersions {
+    /// The event filters that the public listener shows.
+    pub filters: Cache<B256, ShownFilters, 16>,
     loaded: RwLock<BTreeMap<B256, Arc<dyn Callbacks>>>,
     /// When a failure of the active version was last compared with the previous version (monotonic).
     last_compared_at: Mutex<Option<Duration>>,
     /// Previously active versions that the cluster has rolled back.
     pub rolled_back: Mutex<BTreeSet<B256>>,
+    /// For a new version and the active one: a source chain whose events the new one would read again with another lag.
+    pub lag_conflicts: Cache<(B256, B256), u64, 32>,
 }
 
 /// Minimum time between two comparisons.
@@ -119,6 +127,15 @@ pub trait ShadowLogic: Send + Sync + 'static {
     }
 }
 
+/// Which events of a source chain create tasks under a bundle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceEvents {
+    pub lag: Duration,
+    pub filters: Vec<EventFilter>,
+    /// May include those of other chains.
+    pub subscriptions: Vec<Subscription>,
+}
+
 /// Maximum size of the bundle part in one reply between nodes.
 pub const PART_BYTES: usize = 1 << 20;
 
@@ -151,6 +168,11 @@ pub trait BundleStore: Send + Sync + 'static {
 
     /// Describes what the operator's configuration lacks for a stored bundle, as [`LoadFailure::Waiting`] does. Runs none of its code.
     async fn missing(&self, _digest: B256) -> Option<String> {
+        None
+    }
+
+    /// What a stored bundle's manifest says about a source chain. Runs none of its code.
+    async fn source_events(&self, _digest: B256, _chain_id: u64) -> Option<SourceEvents> {
         None
     }
 

@@ -156,6 +156,10 @@ impl Callbacks for WasmCallbacks {
 
 #[async_trait]
 impl ShadowLogic for WasmCallbacks {
+    fn shadow_observer(&self) -> Option<&dyn Observer> {
+        self.observer()
+    }
+
     async fn answers(&self, task: &Task) -> Result<Vec<Signable>, CallError> {
         self.answers_to_observed(task, &[]).await
     }

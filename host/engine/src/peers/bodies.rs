@@ -13,6 +13,21 @@ pub(crate) struct TaskRequest {
     pub payload: Bytes,
 }
 
+/// What a member's operator can still sign for a task's question.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// Whether it may sign the active bundle's answer.
+    pub is_free: bool,
+    /// Whether it has signed an answer.
+    pub is_locked: bool,
+    /// Whether it has unlocked that answer for the active bundle.
+    pub is_unlocked: bool,
+    /// Whether the task's bundle fails on its node.
+    pub has_failed: bool,
+    /// A table that it accepts besides the one that the chain determines.
+    pub unlocked_table: Option<u32>,
+}
+
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case", tag = "outcome")]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use eigenshift_consensus::Refusal;
 use eigenshift_ledger::TriggerId;
+use eigenshift_ledger::command::Attempt;
 use eigenshift_ledger::queue::{QuestionId, QueueUpdate};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::logic::Trigger;
@@ -12,7 +13,7 @@ use eigenshift_types::{B256, NodeId, NodeSignature, ResponseEnvelope, SignedJoin
 
 use super::bodies::{
     Ack, Admission, BatchEntry, BatchReply, Joined, Part, PartRequest, ProvenJoin, RelayedBatch, SettingsApproval,
-    TaskRequest, Triggered,
+    Standing, TaskRequest, Triggered,
 };
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
@@ -120,6 +121,8 @@ requests! {
     ApproveAnswered = "approve-answered": Json(TaskId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve that another task takes a task's index. Requires ledger version 4.
     ApproveReplacement = "approve-replacement": Json(TaskId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    /// Asks a voter to approve a question's next attempt. Requires ledger version 5.
+    ApproveAttempt = "approve-attempt": Json(Attempt) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve changes to the question queue. This request, `Rejects` and `Retry` require ledger
     /// version 4.
     ApproveQueue = "approve-queue": Json(QueueUpdate) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
@@ -130,6 +133,8 @@ requests! {
     Cause = "cause": Json(TriggerId) -> Json(Option<Trigger>);
     /// Asks whether a member's plugin rejects a trigger as invalid.
     Rejects = "rejects": Json(TriggerId) -> Json(bool), timeout REPORT_TIMEOUT;
+    /// Asks what a member's operator can still sign for a task. Requires ledger version 5.
+    TaskStanding = "task-standing": Json(TaskId) -> Json(Standing), timeout REPORT_TIMEOUT;
     /// Delivers a response to the task's aggregator.
     Response = "response": Canonical(ResponseEnvelope) -> Json(Ack),
         timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;

@@ -17,6 +17,7 @@
 //! - [`queue`]: retries each question (a contract event that needs a task) until it is answered, rejected or past its deadline.
 //! - [`sources`]: the events and timer slots that need tasks. [`validate`]: checks a task against them and the chain.
 //! - [`signer`]: the operator's key, and batch signatures. [`certificates`]: checks, holds and encodes certificates.
+//! - [`suspects`]: reports the failures of a bundle on trial that a rollback would fix.
 //! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.
 //! - `legacy`: event intake on ledger versions 2 and 3.
@@ -36,6 +37,7 @@ pub(crate) mod runner;
 pub(crate) mod signer;
 pub(crate) mod sources;
 pub(crate) mod submit;
+pub(crate) mod suspects;
 pub(crate) mod triggers;
 pub(crate) mod validate;
 pub(crate) mod verify;

@@ -50,6 +50,7 @@ counters! {
     Duty = "duty",
     Equivocation = "equivocation",
     EventDropped = "event-dropped",
+    EventIgnored = "event-ignored",
     EventScan = "event-scan",
     EventScanFailure = "event-scan-failure",
     HandOver = "hand-over",
@@ -76,9 +77,11 @@ counters! {
     Shadow = "shadow",
     Submission = "submission",
     SubmissionFailure = "submission-failure",
+    SweepFailure = "sweep-failure",
     Task = "task",
     Timer = "timer",
     Transaction = "transaction",
+    TriggerGivenUp = "trigger-given-up",
 }
 
 impl Counter {
@@ -89,6 +92,7 @@ impl Counter {
             Self::Task => OUTCOME_NAMES.into(),
             Self::Question => Closing::ALL.map(Closing::name).into(),
             Self::OwnResponse => vec!["in-certificate", "missed"],
+            Self::TriggerGivenUp => vec!["slot", "request"],
             Self::Reorg => vec!["cursor"],
             _ => Vec::new(),
         }

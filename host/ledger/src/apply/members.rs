@@ -5,7 +5,7 @@ use eigenshift_types::{NodeId, NodeSignature, OperatorId, SignedJoin};
 
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
 use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
-use crate::durable::Departures;
+use crate::durable::{DepartedNode, Departures};
 use crate::entry::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
@@ -210,7 +210,8 @@ fn drop_member(state: &mut State, context: Context, node: NodeId) {
     if let Some(member) = state.members.remove(&node)
         && state.rules().tracks_departures()
     {
-        state.departures.record(member.operator(), context.index);
+        let departed = DepartedNode { node, key: *member.key(), joined_at: member.joined_at };
+        state.departures.record(member.operator(), context.index, departed);
     }
     state.last_departure = state.last_departure.map(|_| context.index);
     for member in state.members.values_mut() {

@@ -8,6 +8,7 @@ use eigenshift_ledger::command::{
     Attempt, Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, Intents, PlanTask,
     ProposeBundle, Publication,
 };
+use eigenshift_ledger::failure::{FailedCall, FailureReport};
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
@@ -97,6 +98,16 @@ generators! {
     BundleWaiting: 1 => |view| Some(Command::BundleWaiting { digest: view.state.bundle, why: INVENTED.to_owned() }),
     Activate: 1 => |view| Some(Command::Activate { digest: view.hash(), approvals: Vec::new() }),
     NoAnswer: 1 => |view| Some(Command::NoAnswer { task: view.any_task()?.spec.index, reason: INVENTED.to_owned() }),
+    BundleFailure: 1 => |view| {
+        let task = view.any_task()?;
+        let trigger = FailedCall::Trigger { id: task.trigger.clone(), block: task.spec.reference_block.number };
+        Some(Command::BundleFailure(Box::new(FailureReport {
+            activations: view.state.activations,
+            unix_ms: task.spec.reference_time.saturating_mul(1000),
+            call: Some(if view.dice.once_in(2) { trigger } else { FailedCall::Submit(task.spec.index) }),
+            reason: INVENTED.to_owned(),
+        })))
+    },
     Disagreement: 1 => |view| {
         Some(Command::Disagreement { task: view.any_task()?.spec.index, key: questions::key().ok()?, digest: view.hash() })
     },

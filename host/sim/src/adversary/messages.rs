@@ -62,6 +62,12 @@ impl Adversary {
             RequestKind::Time => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
             RequestKind::Applied => json!(shifted(avs.read(|state| state.applied), 1000)),
             RequestKind::Reaches | RequestKind::Opposes | RequestKind::Rejects => json!(manner.is_multiple_of(2)),
+            RequestKind::TaskStanding => json!({
+                "is_free": manner & 8 != 0,
+                "is_locked": manner & 16 != 0,
+                "is_unlocked": manner & 32 != 0,
+                "has_failed": manner & 64 != 0,
+            }),
             RequestKind::Cause => json!(Trigger::Request(manner.to_be_bytes().into())),
             RequestKind::SignBatch => batches::reply(&self.cluster, avs, body, manner / 8).unwrap_or_default(),
             RequestKind::ApproveJoin
@@ -72,6 +78,7 @@ impl Adversary {
             | RequestKind::ApproveEnd
             | RequestKind::ApproveAnswered
             | RequestKind::ApproveReplacement
+            | RequestKind::ApproveAttempt
             | RequestKind::ApproveQueue => json!(NodeSignature::default()),
             RequestKind::CreateTask
             | RequestKind::ApplicationTask
@@ -113,6 +120,9 @@ impl Adversary {
                 Claim::Settings { revision: *revision, digest: settings.digest() },
                 approvals,
             ),
+            Command::Attempt { attempt, approvals } => {
+                (RequestKind::ApproveAttempt, json!(attempt), Claim::Attempt(attempt), approvals)
+            }
             Command::UpdateQueue { update, approvals } => {
                 (RequestKind::ApproveQueue, json!(update), Claim::Queue(update), approvals)
             }

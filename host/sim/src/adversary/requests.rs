@@ -4,6 +4,7 @@ use eigenshift_engine::avs::statement::ProvenJoin;
 use eigenshift_engine::observed::ObservationRequest;
 use eigenshift_engine::settings::{Proposal, SettingsApproval};
 use eigenshift_engine::{AvsHandle, RequestKind};
+use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::{Settings, Task};
 use eigenshift_types::{NodeId, NodeSignature, frame, keccak256};
@@ -76,6 +77,20 @@ impl Adversary {
             RequestKind::ApproveMined | RequestKind::Cause | RequestKind::Rejects => tolerated(json!(task.trigger)),
             RequestKind::ApproveEnd | RequestKind::ApproveAnswered | RequestKind::ApproveReplacement => {
                 tolerated(json!(task.id()))
+            }
+            RequestKind::TaskStanding => tolerated(json!(task.id())),
+            RequestKind::ApproveAttempt => {
+                let mut create =
+                    CreateTask { trigger: task.trigger.clone(), spec: task.spec.clone(), submits: task.submits };
+                create.spec.request = hash.to_vec().into();
+                let attempt = Attempt {
+                    previous: task.created_at,
+                    activations: avs.read(|state| state.activations),
+                    create,
+                    batch_size: task.batch_size,
+                    keeps_certificates: false,
+                };
+                refused(json!(attempt))
             }
             RequestKind::ApproveQueue => {
                 let changes = vec![QueueChange::Close { id: question, why: Closing::Rejected }];

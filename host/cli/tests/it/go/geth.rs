@@ -32,7 +32,7 @@ const OPEN_QUESTIONS: u32 = 10;
 /// Makes a reply so large that the guest's collector can start while the host delivers it.
 const PADDING_BYTES: usize = 100_000;
 
-/// The codes of failed calls that a busy machine does not explain. The SDK reports a panic as `plugin-error`.
+/// The codes of failed calls that a busy machine does not explain.
 const CRASHES: [&str; 5] = ["plugin-trap", "plugin-error", "plugin-out-of-fuel", "plugin-memory", "plugin-bad-output"];
 
 fn api_key(operator: usize) -> String {

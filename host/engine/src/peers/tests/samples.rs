@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
 use eigenshift_bls::Curve;
+use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, RotationSettings, TrialSettings};
 use eigenshift_ledger::state::TaskId;
@@ -15,13 +16,13 @@ use eigenshift_ledger::{Settings, TriggerId};
 use eigenshift_types::logic::{CallError, Trigger};
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, ClusterId, Epoch, EventLog, Join, NodeId, NodePublicKey, NodeSignature, Quorums,
-    Registry, ResponseEnvelope, ResponseKey, Service, SignedJoin, StakeRegistry, TableRegistry, TaskIndex,
+    Registry, ResponseEnvelope, ResponseKey, Service, SignedJoin, StakeRegistry, TableRegistry, TaskIndex, TaskSpec,
 };
 
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
 use crate::logic::observed::{ObservationRequest, SignedObservation};
-use crate::peers::bodies::{Admission, BatchEntry, BatchReply, Part, PartRequest, RelayedBatch, TaskRequest};
+use crate::peers::bodies::{Admission, BatchEntry, BatchReply, Part, PartRequest, RelayedBatch, Standing, TaskRequest};
 use crate::peers::messages;
 use crate::peers::request::{Canonical, Encoding, Request};
 use crate::rpc::requests::RequestCode;
@@ -218,6 +219,24 @@ fn questions(lines: &mut Lines) {
         updates.push(QueueUpdate { releases: 9, changes: vec![QueueChange::Close { id, why }] });
     }
     lines.exchange::<messages::ApproveQueue>(&updates, &[SIGNATURE]);
+
+    let spec = TaskSpec {
+        index: TASK,
+        request: data("request"),
+        keys_expected: 2,
+        quorums: Quorums { numbers: vec![0], thresholds: vec![67] },
+        set_digest: TX,
+        reference_block: BLOCK,
+        reference_time: TIME_SECONDS,
+        table_time: Some(5),
+        bundle_digest: DIGEST,
+    };
+    let create = CreateTask { trigger: id.trigger(CHAIN_ID), spec, submits: true };
+    let attempt = Attempt { previous: 412, activations: 3, create, batch_size: 8, keeps_certificates: false };
+    lines.exchange::<messages::ApproveAttempt>(&[attempt], &[SIGNATURE]);
+    let standing =
+        Standing { is_free: true, is_locked: true, is_unlocked: false, has_failed: false, unlocked_table: Some(5) };
+    lines.exchange::<messages::TaskStanding>(&[TASK_ID], &[standing]);
 }
 
 fn signed_join() -> SignedJoin {

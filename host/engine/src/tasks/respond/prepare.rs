@@ -145,7 +145,9 @@ impl Responder {
                 return Err(why.into());
             }
         };
-        let old_bundle = attempt.stored.bundle().filter(|bundle| *bundle != task.spec.bundle_digest);
+        // A task keeps its former bundle if the active one derives other digests.
+        let active = ctx.ledger.read(|state| state.bundle);
+        let old_bundle = attempt.stored.bundle().filter(|bundle| *bundle != active);
         if let Some(bundle) = old_bundle.filter(|_| action == Action::Repeat) {
             ctx.guard.blocked.note(task, Blocker::OldAnswer(bundle));
         } else {

@@ -243,6 +243,14 @@ impl OriginChecker {
         if new.index.is_none() && !self.is_own_index(task) {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
+        let index = task.spec.index;
+        let is_recycled = |state: &State| {
+            state.has_recycled_index(index)
+                && state.tasks.get(&index).is_some_and(|known| known.trigger == task.trigger)
+        };
+        if new.index.is_none() && self.ctx.ledger.read(is_recycled) {
+            return Err(NoResponse::invalid("the cluster has already given the task's index to another task"));
+        }
         self.verified_tasks.put(task.id(), ());
         Ok(())
     }

@@ -284,7 +284,7 @@ impl ChainBacklog {
         let read = async {
             let settings = ctx.ledger.read(|state| state.settings.clone())?;
             let header = ctx.chain.header_by_hash(id.block_hash).await;
-            ctx.operator_sets.at(&settings, &header.ok()??).await.ok()
+            ctx.operator_sets.for_attempt(&settings, &header.ok()??).await.ok()
         };
         ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some() || read.await.is_none()
     }
