@@ -493,7 +493,7 @@ pub struct Bootstrap {
     pub start_block: u64,
     /// From version 4: the deadline for questions, and the open questions that a successor cluster inherits from a predecessor that lost
     /// its majority.
-    #[serde(default, skip_serializing_if = "Queue::is_default")]
+    #[serde(default, skip_serializing_if = "Queue::is_default", deserialize_with = "Queue::decode_inherited")]
     pub queue: Queue,
     /// From version 4: the publication that activated the bundle in the predecessor.
     #[serde(default, skip_serializing_if = "Option::is_none")]

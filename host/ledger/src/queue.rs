@@ -204,7 +204,41 @@ pub struct Queue {
     pub durable: Durable,
 }
 
+/// A [`Queue`] as version 4 defines it.
+#[derive(Deserialize)]
+struct InheritedQueue {
+    deadline_ms: u64,
+    cursor: Option<Position>,
+    marks: BTreeSet<Mark>,
+    waiting: BTreeMap<QuestionId, InheritedWaiting>,
+    releases: u64,
+    closed: VecDeque<Closed>,
+    closings: u64,
+}
+
+#[derive(Deserialize)]
+struct InheritedWaiting {
+    time: u64,
+    task: Option<TaskIndex>,
+    attempts: u32,
+    reason: String,
+    abandoned_by: BTreeSet<NodeId>,
+}
+
 impl Queue {
+    /// Ignores the fields of later versions, because all releases must agree on whether a command decodes.
+    pub(crate) fn decode_inherited<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let InheritedQueue { deadline_ms, cursor, marks, waiting, releases, closed, closings } =
+            InheritedQueue::deserialize(deserializer)?;
+        let waiting = waiting
+            .into_iter()
+            .map(|(id, InheritedWaiting { time, task, attempts, reason, abandoned_by })| {
+                (id, Waiting { time, task, attempts, reason, abandoned_by, ..Waiting::default() })
+            })
+            .collect();
+        Ok(Self { deadline_ms, cursor, marks, waiting, releases, closed, closings, durable: Durable::default() })
+    }
+
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()

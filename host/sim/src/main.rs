@@ -15,6 +15,7 @@
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
+//! - `tables`: operator tables that expire, and a leader that names the wrong one.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
 //! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back. `rollouts`: activation without a member.
@@ -54,6 +55,7 @@ mod source_chain;
 mod source_faults;
 mod statements;
 mod storm;
+mod tables;
 mod truth;
 mod versions;
 mod votes;
@@ -119,6 +121,10 @@ impl Options {
         let source_chain = if self.source_chain { " --source-chain" } else { "" };
         let fees = if self.fees { " --fees" } else { "" };
         format!("cargo xtask sim --seed {} --nodes {nodes}{scheme}{batch}{source_chain}{fees} --verbose", self.seed)
+    }
+
+    fn has_tables(&self) -> bool {
+        self.scenario.is_some_and(|(name, _)| name.starts_with(tables::SCENARIO_PREFIX))
     }
 
     fn fee_settings(&self) -> FeeSettings {
@@ -200,7 +206,7 @@ fn options() -> Option<Options> {
             _ => return None,
         }
     }
-    options.scheme = scheme.unwrap_or_default();
+    options.scheme = if options.has_tables() { Scheme::Ecdsa } else { scheme.unwrap_or_default() };
     if has_changes {
         options.row = Some(Row::draw(options.seed, scheme));
     }
@@ -317,6 +323,8 @@ async fn simulate(options: &Options) -> String {
         (Kind::OutboundOnly(mode), ports::OPERATORS)
     } else if options.scenario.is_some_and(|(name, _)| name == "activation-with-a-member-down") {
         (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
+    } else if options.has_tables() {
+        (Kind::Attacked(tables::CLUSTER), tables::OPERATORS)
     } else {
         (kind, nodes)
     };

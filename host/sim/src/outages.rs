@@ -51,13 +51,14 @@ pub enum Outage {
     LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 14] = [
     "flood",
     "empty-accounts",
     "service-down",
     "past-the-deadline",
     "old-states",
     "questions-that-trap",
+    "questions-that-trap-on-version-4",
     "one-question-stuck",
     "lost-majority",
     "late-member",
@@ -86,6 +87,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         }
         "old-states" => (Attack { reads_state: true, ..usual }, Outage::ClusterDown(3 * MINUTE)),
         "questions-that-trap" => (usual, Outage::BadQuestions(14)),
+        "questions-that-trap-on-version-4" => (Attack { version: 4, ..usual }, Outage::BadQuestions(14)),
         "one-question-stuck" => {
             (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE))
         }

@@ -89,7 +89,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
                 self.truth.applied(node, index, Entry { term, leader, payload: fields.take("payload") });
             }
             "eigenshift_engine::signed" => {
-                truth.signed(fields.take("operator"), fields.take("task"), fields.take("key"), fields.take("digest"))
+                // One answer has a different digest under each operator table.
+                let key = format!("{} under table {}", fields.take("key"), fields.take("table"));
+                truth.signed(fields.take("operator"), fields.take("task"), key, fields.take("digest"))
             }
             target => {
                 let operator = context.event_scope(event).and_then(|mut scope| {

@@ -19,7 +19,7 @@ use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{neighbour, observations, ports, rollouts, settings, statements, votes};
+use crate::{neighbour, observations, ports, rollouts, settings, statements, tables, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -81,6 +81,8 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("healthy", |cluster| ports::healthy(cluster).boxed()),
     ("leader-firewalled", |cluster| ports::leader_firewalled(cluster).boxed()),
     ("ports-closed", |cluster| ports::closed(cluster).boxed()),
+    ("table-expires", |cluster| tables::expires(cluster).boxed()),
+    ("table-chosen-by-leader", |cluster| tables::chosen_by_leader(cluster).boxed()),
     ("panic", |_| async { drop(tokio::spawn(async { panic!("on purpose") }).await) }.boxed()),
     ("hang", |_| async { while std::hint::black_box(true) {} }.boxed()),
 ];

@@ -438,6 +438,7 @@ fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
     passes("questions-skipped");
     passes("questions-planned");
     passes("answers-reused");
+    passes("answers-reused-on-version-4");
     passes("numbers-reused");
     passes("closed-as-answered");
 }
@@ -460,6 +461,7 @@ fn extra_long_questions_outlast_an_outage_until_their_deadline() {
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
 fn extra_long_failing_questions_starve_no_others_and_keep_their_tasks() {
     passes("questions-that-trap");
+    passes("questions-that-trap-on-version-4");
     passes("one-question-stuck");
     passes("too-many-waiting");
 }
@@ -733,4 +735,14 @@ fn long_a_leader_loses_no_question_by_forging_attempts() {
 fn extra_long_a_leader_cannot_skip_a_question_on_version_4() {
     passes("questions-skipped-on-version-4");
     passes("closed-as-answered-on-version-4");
+}
+
+#[test]
+fn questions_of_an_expired_table_are_answered_under_the_next_one() {
+    passes("table-expires");
+}
+
+#[test]
+fn nobody_signs_under_a_table_that_the_leader_has_chosen() {
+    passes("table-chosen-by-leader");
 }

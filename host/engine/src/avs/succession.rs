@@ -176,6 +176,9 @@ impl AvsHandle {
         }
         let mut open = OpenAtLoss::default();
         let newest = self.list_open_questions(&plan.queue, head.number, &mut open).await?;
+        // The successor also meets the answered questions whose marks do not fit.
+        let retained = self.read(|state| state.tasks.values().rev().find_map(QuestionId::of_task));
+        let newest = newest.or_else(|| retained.filter(|_| plan.queue.marks.len() >= MAX_MARKS));
         let are_answered = self.can_detect_answered_questions(logic.as_ref(), newest, head).await?;
         open.are_answered = are_answered;
         if !are_answered {

@@ -37,6 +37,8 @@ pub(crate) enum RequestCode {
     /// A member runs an older release that does not support this kind of request. Upgrade that member.
     UnknownRequest,
     /// No such question is waiting, or the ledger version is below 4. `eigenshift task questions` lists the waiting questions.
+    /// For `task unlock`: the ledger version is below 5, `--from` names the active bundle, the chain has no such table,
+    /// or no open question needs the unlock on this node.
     UnknownQuestion,
     /// This node cannot bootstrap or join a successor cluster. The message gives the reason.
     NoRecovery,

@@ -107,13 +107,19 @@ impl Outcomes {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
             let own = state.members.get(&ctx.identity.node).map(Member::operator);
-            let ended = state.ended_since(before.ends).filter_map(|task| EndedTask::of(state, task, own));
             let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
             let closed = state.queue.closed.iter().rev().take(count).copied();
             let count =
                 usize::try_from(self.retry_closings.saturating_sub(before.retry_closings)).unwrap_or(usize::MAX);
             let retries = state.queue.durable.closed_retries.iter().rev().take(count).cloned();
-            (ended.collect(), closed.collect(), retries.collect())
+            // When the voters give up a request, the ledger lists its last attempt as ended again.
+            let is_reported = |task: &Task| {
+                task.trigger.application_key().is_some()
+                    && retries.clone().any(|(_, index, why)| index == task.spec.index && why != Closing::Overflow)
+            };
+            let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
+            let ended: Vec<_> = ended.filter_map(|task| EndedTask::of(state, task, own)).collect();
+            (ended, closed.collect(), retries.collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
         for (trigger, task, why) in retries.into_iter().rev().filter(|(.., why)| why.leaves_unanswered()) {

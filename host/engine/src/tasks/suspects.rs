@@ -18,12 +18,15 @@ use crate::bundles::failures::{self, Comparison};
 use crate::bundles::{Bundles, MAX_REASON_CHARS};
 use crate::context::AvsContext;
 use crate::context::trial::Suspect;
+use crate::logic::observed::ObservationRequest;
 use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::signer::stance::stance;
 use crate::tasks::sources::assess::find_event;
 use crate::tasks::sources::feeds::{feeds_of, plan_event};
 use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of, slot_at, slot_number};
+use crate::tasks::validate::check::check_operator_set;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
 
@@ -110,6 +113,11 @@ async fn judge_trial(bundles: &Bundles, activations: u64) {
 /// Reports a suspect if it is a regression. Returns whether the previous version fails on it, too.
 async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
     let ctx = &bundles.ctx;
+    if let Suspect::Observe(query, _) = suspect
+        && !is_derived(ctx, query).await
+    {
+        return false;
+    }
     for _ in 0..MAX_TRIES {
         let (call, comparison) = match suspect {
             Suspect::Call(call) => (Some(call.clone()), Box::pin(repeat(ctx, call)).await),
@@ -139,6 +147,21 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
         ctx.env.clock.sleep(RETRY_INTERVAL).await;
     }
     false
+}
+
+/// Whether the active version creates the observed request. Only that of an event is checked before `observe` runs.
+async fn is_derived(ctx: &AvsContext, query: &ObservationRequest) -> bool {
+    let Some(logic) = ctx.active_logic() else { return false };
+    let Some(source) = logic.source() else { return true };
+    let block = query.reference_block;
+    let trigger = match &query.trigger {
+        TriggerId::Event { .. } => return true,
+        TriggerId::Timer { .. } => past_slot(source, &query.trigger, ctx.env.clock.unix_ms(), block.number),
+        TriggerId::Request { .. } => Some(Trigger::Request(query.request.clone())),
+    };
+    let Some(trigger) = trigger else { return false };
+    let plan = catch_panic(source.on_trigger(block, &trigger)).await;
+    matches!(plan, Ok(TriggerPlan::Create(new)) if new.request == query.request)
 }
 
 /// Makes a call with the active version and, if that fails, with the previous one. `None` if it is inconclusive.
@@ -200,6 +223,11 @@ async fn certified_task(ctx: &AvsContext, index: TaskIndex) -> Result<Option<Tas
         !task.certificates.is_empty() && ctx.trial_of(task.spec.bundle_digest, &task.trigger, Some(task)).is_some()
     });
     let Some(task) = task else { return Ok(None) };
+    // A leader can certify a forged task alone, with a fabricated operator set or a copied certificate.
+    let has_signed = stance(ctx, &task).await.is_ok_and(|stance| stance.is_locked);
+    if !has_signed || check_operator_set(ctx, &task.spec).await.is_err() {
+        return Err(unavailable("this operator has not confirmed the task"));
+    }
     let logic = ctx.logic_of(&task.spec).ok_or(CallError::Busy)?;
     for certificate in task.certificates.values() {
         if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await?.is_some() {

@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::{Attack, Forgery};
 use crate::questions::Style;
 
-pub const NAMES: [&str; 22] = [
+pub const NAMES: [&str; 23] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -18,6 +18,7 @@ pub const NAMES: [&str; 22] = [
     "followers-starved",
     "transactions-never-sent",
     "answers-reused",
+    "answers-reused-on-version-4",
     "numbers-reused",
     "closed-as-answered",
     "url-change-replayed",

@@ -127,6 +127,8 @@ pub struct Attack {
     pub capacity: u32,
     /// Otherwise the number of confirmations is drawn from the seed.
     pub waits_for_finality: bool,
+    /// Whether the registry has operator tables. Only for ECDSA.
+    pub has_tables: bool,
 }
 
 impl Attack {
@@ -154,6 +156,7 @@ impl Attack {
             manifest: None,
             capacity: 8,
             waits_for_finality: false,
+            has_tables: false,
         }
     }
 
@@ -346,7 +349,9 @@ impl Cluster {
             false => None,
         };
         let by_owner = setup(&chain, &env, &owner);
-        let (registry, certificate_checker) = set_up("the registry", registry::deploy(&by_owner, scheme)).await;
+        let has_tables = matches!(kind, Kind::Attacked(Attack { has_tables: true, .. }));
+        let (registry, certificate_checker) =
+            set_up("the registry", registry::deploy(&by_owner, scheme, has_tables)).await;
         let submits = kind != Kind::Drawn || batch.is_some() || !dice.once_in(3);
         let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
         let service_manager = if has_source_chain {

@@ -39,7 +39,8 @@ impl Floor {
         let blocks = blocks.chain(state.queue.waiting.keys().map(|id| id.position.block));
         let durable = &state.queue.durable;
         // Rule 6: an activation reopens the declined questions, and the events from the ledger's floor on.
-        let reopened = durable.declined.keys().take(1).map(|id| id.position).chain(durable.floor);
+        let declined = durable.declined.keys().take(1).filter(|_| state.deadline_ms().is_some());
+        let reopened = declined.map(|id| id.position).chain(durable.floor);
         let blocks = blocks.chain(reopened.map(|position| position.block));
         (state.rules().has_question_queue()).then(|| Self {
             index: others.iter().map(|task| state.unflagged(task.spec.index)).fold(state.index_floor, TaskIndex::min),

@@ -75,7 +75,11 @@ impl TaskCreator {
     /// Whether this node, as the leader, would change the terms of a waiting task.
     #[eigenshift_env::boxed]
     pub(crate) async fn would_rebind(&self, task: &Task) -> bool {
-        terms::derive(self, &task.trigger, task.spec.reference_block).await.is_ok_and(|terms| !terms.is_unchanged)
+        terms::derive(self, &task.trigger, task.spec.reference_block).await.is_ok_and(|terms| {
+            // The leader cannot change the terms while `observe` fails.
+            let refusal = self.ctx.refusals.under(terms.attempt.create.spec.bundle_digest, &task.trigger);
+            !terms.is_unchanged && (!terms.needs_observations || refusal.is_none())
+        })
     }
 
     /// Signs an attempt if this node derives the same one.

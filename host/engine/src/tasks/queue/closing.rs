@@ -15,15 +15,21 @@ use super::MIN_CREATION_TIMEOUT;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
-use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
+use crate::logic::signer::DryRunSigner;
+use crate::logic::{answer, catch_panic};
 use crate::peers::{self, messages};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::errors::StepError;
+use crate::tasks::signer::stance::stance;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
+use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::check::{check_index, task_of_event};
+
+/// Other questions wait during a dry run.
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a question should be closed. None if it should get another attempt. Fails if no reason applies and at least one reason could not be
 /// checked.
@@ -157,9 +163,9 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
         return Ok(true);
     }
     match task {
-        Some(task) if !has_former_bundle(ctx, task) => {
-            Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?)
-        }
+        Some(task) if !has_former_bundle(ctx, task) => Ok(is_result_refused(ctx, task).await?
+            && has_own_index(ctx, task).await?
+            && !Box::pin(awaits_unlock(ctx, task)).await),
         Some(task) if task.is_unsettled() || !task.certificates.is_empty() => Ok(false),
         // The queue may also hold events that only an earlier plugin bundle subscribed to. Those count as rejected.
         _ => match find_event(ctx, id).await? {
@@ -173,6 +179,31 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
                 Ok(!is_listed || ctx.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?.is_some())
             }
         },
+    }
+}
+
+/// Whether this operator signed under a former bundle, and the task's bundle may give another answer than the certified
+/// one. The question must then stay open, because an unlock covers no declined question.
+async fn awaits_unlock(ctx: &AvsContext, task: &Task) -> bool {
+    if !ctx.ledger.read(|state| is_disposable(state, task)) {
+        return false;
+    }
+    let spec = &task.spec;
+    let Ok(own) = stance(ctx, task).await else { return true };
+    if own.is_unlocked || !own.is_locked || own.bundle == Some(spec.bundle_digest) {
+        return own.is_unlocked;
+    }
+    let Some(logic) = ctx.logic_of(spec) else { return true };
+    let plugin_task = ctx.task(spec);
+    let observations = ctx.observations(spec);
+    let call = answer(logic.as_ref(), &plugin_task, &observations, &DryRunSigner);
+    match ctx.env.timeout(DRY_RUN_TIMEOUT, call).await {
+        Some(Ok(responses)) => responses.iter().any(|new| {
+            let digest = ctx.signing_domain(spec).signed_digest(new.digest);
+            task.certificates.get(&new.key).is_none_or(|certificate| certificate.digest != digest)
+        }),
+        Some(Err(error)) => error.is_transient(),
+        None => true,
     }
 }
 

@@ -47,6 +47,8 @@ struct Entry {
     keeps_failing: bool,
     /// Whether the next attempt follows the running one without a backoff.
     is_urgent: bool,
+    /// The greatest length of the waiting list since the latest attempt.
+    queued: usize,
 }
 
 #[derive(Default)]
@@ -113,6 +115,7 @@ impl Schedule {
                         is_running: false,
                         keeps_failing,
                         is_urgent: false,
+                        queued: 0,
                     }
                 }
             };
@@ -126,6 +129,7 @@ impl Schedule {
                 entry =
                     Entry { first: now, due: entry.last, keeps_failing: false, is_urgent: entry.is_running, ..entry };
             }
+            entry.queued = entry.queued.max(state.queue.waiting.len());
             self.entries.insert(*id, entry);
         }
         // If a question left the queue during an attempt without being closed, the attempt succeeded. The other questions may have failed
@@ -147,9 +151,9 @@ impl Schedule {
         self.order = idle().map(|(id, entry)| (entry.keeps_failing, entry.due, *id)).collect();
         self.running = self.entries.len() - self.order.len();
         let is_busy = is_durable && now < self.last_progress + NEGLECT_TIMEOUT;
-        let queued = if is_busy { u32::try_from(self.entries.len()).unwrap_or(u32::MAX) } else { 0 };
-        let timeout = NEGLECT_TIMEOUT + NEGLECT_ALLOWANCE * queued;
-        self.neglected = idle().find(|(_, entry)| now.saturating_sub(entry.last) >= timeout).map(|(id, _)| *id);
+        let queued = |entry: &Entry| if is_busy { u32::try_from(entry.queued).unwrap_or(u32::MAX) } else { 0 };
+        let timeout = |entry: &Entry| NEGLECT_TIMEOUT + NEGLECT_ALLOWANCE * queued(entry);
+        self.neglected = idle().find(|(_, entry)| now.saturating_sub(entry.last) >= timeout(entry)).map(|(id, _)| *id);
     }
 
     /// The first questions whose attempts are due, most overdue first.

@@ -4,6 +4,7 @@
 //! The leader adds the events that it finds to the waiting list, where [`retry`](super::retry) creates their tasks.
 //! Each voter repeats the [cursor's](super::cursor) check before it lets the sweep move.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use eigenshift_ledger::queue::{Intake, Position, QuestionId, QueueChange, short_
 use super::Queue;
 use super::cursor::{StopReason, check_page};
 use crate::chain::event_log::{MergedPager, probe};
-use crate::chain::feed::Event;
+use crate::chain::feed::{Event, Feed};
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
@@ -98,6 +99,25 @@ impl SweepProgress {
         Box::pin(check_page(ctx, page, &mut self.position, target, confirmed)).await
     }
 
+    /// Opens the missed events of one chain, as far as it is readable.
+    async fn open_feed(&mut self, queue: &Queue, sweep: Sweep, feed: &Feed) -> Result<(), StepError> {
+        let ctx = &queue.ctx;
+        self.position = skip_overdue(ctx, self.position.max(sweep.next), 0).await?;
+        let Some(last) = feed.readable(&*ctx.chain, sweep.end.block).await? else { return Ok(()) };
+        let target = Position::start_of(last.saturating_add(1)).min(sweep.end);
+        while self.position < target && inputs(ctx) == Some((sweep.activations, true)) {
+            let page = self.pager.read(&*ctx.chain, std::slice::from_ref(feed), self.position, last, true).await?;
+            let confirmed = polled_confirmed_number(ctx).await?.ok_or(StepError::UnknownFinalBlock)?;
+            match Box::pin(check_page(ctx, page, &mut self.position, target, confirmed)).await? {
+                StopReason::Missed(missed) => open(queue, &missed).await?,
+                StopReason::Page => {}
+                StopReason::Target | StopReason::Pending => break,
+            }
+            ctx.env.clock.sleep(ctx.timeouts.tick).await;
+        }
+        Ok(())
+    }
+
     /// Starts again if an endpoint serves the pruned blocks now.
     async fn probe_pruned(&mut self, ctx: &AvsContext, sweep: Sweep) -> Result<(), StepError> {
         let Some(last) = self.last_pruned else { return Ok(()) };
@@ -158,12 +178,14 @@ struct Sweeper {
     expectation: Option<Expectation>,
     /// A floor and the timestamp of its block.
     floor: Option<(Position, u64)>,
+    /// How far each chain has been checked on its own. The key is that of [`Feed::chain_id`].
+    ahead: BTreeMap<Option<u64>, SweepProgress>,
 }
 
 /// Sweeps and moves the floor while this node leads. Otherwise checks that the leader sweeps.
 pub(crate) async fn run(queue: Arc<Queue>) {
     let ctx = Arc::clone(&queue.ctx);
-    let mut sweeper = Sweeper { queue, expectation: None, floor: None };
+    let mut sweeper = Sweeper { queue, expectation: None, floor: None, ahead: BTreeMap::new() };
     let mut sweep_failures = Failures::new(Counter::SweepFailure, "failed to sweep earlier events");
     let mut floor_failures = Failures::new(Counter::SweepFailure, "failed to move the floor");
     let mut backoff = ctx.timeouts.backoff();
@@ -175,6 +197,9 @@ pub(crate) async fn run(queue: Arc<Queue>) {
             backoff.reset();
         }
         if ctx.leads() {
+            if !matches!(has_more, Ok(true)) {
+                Box::pin(sweeper.open_ahead()).await;
+            }
             let moved = Box::pin(sweeper.move_floor()).await;
             floor_failures.record(&ctx.counters, ctx.now(), &moved);
         }
@@ -250,11 +275,34 @@ impl Sweeper {
         Ok(has_next_page || !missed.is_empty())
     }
 
+    /// Opens the events of each chain on its own, because one unreadable chain stops the sweep's position.
+    async fn open_ahead(&mut self) {
+        let ctx = &self.queue.ctx;
+        let Some(sweep) = ctx.ledger.read(unpaused) else { return };
+        let mut feeds = feeds(ctx).await.unwrap_or_default();
+        feeds.retain(|feed| !feed.is_empty());
+        if feeds.len() < 2 {
+            return;
+        }
+        self.ahead.retain(|_, progress| progress.activations == sweep.activations);
+        for feed in &feeds {
+            let progress = self.ahead.entry(feed.chain_id()).or_default();
+            progress.activations = sweep.activations;
+            if let Err(error) = progress.open_feed(&self.queue, sweep, feed).await {
+                tracing::debug!(chain = feed.chain_id(), "earlier events not swept yet: {error}");
+            }
+        }
+    }
+
     /// Sends no request until a step is due, except one for each new floor.
     async fn move_floor(&mut self) -> Result<(), StepError> {
         let ctx = &self.queue.ctx;
-        let known =
-            ctx.ledger.read(|state| Some((state.queue.durable.floor?, state.queue.cursor?, state.deadline_ms()?)));
+        let known = ctx.ledger.read(|state| {
+            // A full history pushes the floor past declined questions, which must still expire.
+            let durable = &state.queue.durable;
+            let oldest = durable.declined.keys().take(1).map(|id| id.position).fold(durable.floor?, Ord::min);
+            Some((oldest, state.queue.cursor?, state.deadline_ms()?))
+        });
         let Some((floor, cursor, deadline_ms)) = known.filter(|(floor, cursor, _)| floor.block < cursor.block) else {
             return Ok(());
         };

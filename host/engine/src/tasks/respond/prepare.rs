@@ -209,7 +209,13 @@ impl Responder {
             if state.sets.get(&task.spec.set_digest).is_some_and(|set| set.by_address(self.account).is_none()) {
                 return Err(NoResponse::never("this operator has no stake in the task's quorums").into());
             }
-            match state.unsettled_task(task.id()) {
+            // Unless the former node is among the signers, it may have signed another answer.
+            let set = state.sets.get(&task.spec.set_digest);
+            let own = set.and_then(|set| set.operators.iter().position(|record| record.address == self.account));
+            let has_signed = |task: &&Task| {
+                own.is_some_and(|own| task.certificates.values().all(|known| known.signers.contains(own)))
+            };
+            match state.unsettled_task(task.id()).filter(has_signed) {
                 Some(task) if task.batch_size > 1 && task.certificates.len() >= task.spec.keys_expected as usize => {
                     Ok(task.certificates.values().map(|certificate| certificate.digest).collect())
                 }

@@ -211,7 +211,11 @@ impl ObservationService {
             ctx.refusals.set_active(state.bundle);
             let task = state.task_of_attempt(state.former_attempt(&query.trigger, query.reference_block.number)?)?;
             let is_waiting = !task.is_unsettled() && state.queue.waiting_for(task).is_some();
-            (is_waiting && task.spec.reference_block == query.reference_block).then_some(task.spec.bundle_digest)
+            // The plugin's verdict on a forged payload would close the genuine request.
+            let is_forged =
+                matches!(task.trigger, TriggerId::Request { .. }) && ctx.task(&task.spec).request != query.request;
+            (is_waiting && !is_forged && task.spec.reference_block == query.reference_block)
+                .then_some(task.spec.bundle_digest)
         });
         if waiting_bundle.is_none()
             && ctx.ledger.read(|state| state.is_used_at(&query.trigger, query.reference_block.number))

@@ -284,8 +284,12 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
     let deadline = ctx.now() + ctx.timeouts.overdue;
     // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.
     let suspect_at = ctx.now() + ctx.timeouts.suspicion_delay();
+    // A fix may give a later attempt the index that another question had under the faulty bundle.
+    let may_share_index = task.created_at != task.first_created_at
+        && ctx.ledger.read(|state| state.rules().has_durable_questions() && !state.has_recycled_index(index));
     let why = loop {
         let checked = match origins.check_request(&task, logic.as_ref()).await {
+            Ok(()) if may_share_index => Ok(()),
             // If the cluster assigns the indexes, only the operators that signed the earlier task know that this index belongs to another
             // question.
             Ok(()) => match check_index(ctx, &task.spec).await {
