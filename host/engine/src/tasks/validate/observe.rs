@@ -382,7 +382,7 @@ impl ObservationService {
             ctx.counters.add(Counter::Observation, "left-out");
         }
         self.cache_member_keys();
-        let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
+        let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned().map(Arc::new));
         let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
         let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
