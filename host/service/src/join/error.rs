@@ -8,7 +8,7 @@ use eigenshift_types::{Address, AvsId, B256};
 pub enum JoinError {
     /// The endpoint does not reply, or serves another chain than the descriptor names.
     #[error("{flag}: {error}")]
-    Endpoint { flag: &'static str, error: eigenshift_chain::Error },
+    Endpoint { flag: &'static str, error: Box<eigenshift_chain::Error> },
     /// The descriptor names a registry or verifier that does not exist on the endpoint's chain.
     #[error(
         "there is no contract at `{key}` ({address}): check --rpc, and name the chain where operators register with --source-rpc if it \

@@ -141,7 +141,7 @@ async fn fetch(client: &Client, source: &Source, descriptor: &Descriptor) -> Res
 }
 
 async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<(), JoinError> {
-    let failed = |flag| move |error| JoinError::Endpoint { flag, error };
+    let failed = |flag| move |error| JoinError::Endpoint { flag, error: Box::new(error) };
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), env).await.map_err(failed("--rpc"))?;
     let (source, source_flag) = match &avs.source_rpc {
         Some(rpc) => (avs.connect(rpc, None, env).await.map_err(failed("--source-rpc"))?, "--source-rpc"),
