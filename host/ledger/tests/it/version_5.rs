@@ -299,7 +299,7 @@ fn waiting_tasks_give_up_their_operator_sets_but_stay() {
     let mut sim = cluster(5);
     for index in 0..66_u32 {
         let mut operators = sim.set.operators.clone();
-        operators[0].stakes = vec![Stake::from(101 + index)];
+        operators[0].stakes = vec![Stake::from(101 + u128::from(index))];
         sim.set = assemble(block(5), &[0], operators).unwrap();
         assert_eq!(log(&mut sim, |sim| Command::OperatorSet(Box::new(sim.set.clone()))), "accepted");
         create(&mut sim, index);
