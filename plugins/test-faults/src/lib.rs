@@ -105,7 +105,7 @@ impl TaskSource for TestFaults {
         trigger: &Trigger,
         _chain: &Chain,
     ) -> Result<Plan<Request>, SourceError> {
-        let Trigger::Event(log) = trigger else { return Ok(Plan::Ignore) };
+        let Trigger::Event(log) = trigger else { return Ok(Plan::Ignore("only events create tasks".to_owned())) };
         let event = Squares::Asked::decode_raw_log_validate(log.topics.iter().copied(), &log.data)
             .ok()
             .filter(|event| !hits("refused-event", &event.request))
