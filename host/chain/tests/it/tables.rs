@@ -269,11 +269,13 @@ async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
 
 #[tokio::test]
 async fn a_question_without_an_accepted_table_gets_the_oldest_later_one() {
-    let avs = Avs::start(1).await;
+    let avs = Avs::start(2).await;
     let set = avs.set(0, 1, NEVER_STALE).await;
     let before_first = avs.world.head().await.number;
     let first = avs.transport(&[set]).await;
     let after_first = avs.world.head().await.number;
+    // Equal tables share their root, and would be disabled together.
+    avs.register(&set, 1).await;
     let second = avs.transport(&[set]).await;
     avs.transport(&[set]).await;
     let chain = avs.world.chain();

@@ -3,6 +3,7 @@
 use eigenshift_chain::Wallet;
 use eigenshift_chain::signer::sign_join;
 use eigenshift_engine::avs::join::Challenge;
+use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_node::{Node, NodeOptions};
 use eigenshift_testing::cluster::{Cluster, Plan, within};
 use eigenshift_types::{Address, B256, BlockRef, ClusterId, Join, NodeId, NodeKey, Outcome, SignedJoin};
@@ -28,7 +29,7 @@ impl Door {
 
     async fn challenge(&self) -> Challenge {
         let path = self.cluster.path("join/challenge");
-        let answer = post(&self.cluster.env, &self.url, &path, &serde_json::json!({ "ledger": 4 })).await;
+        let answer = post(&self.cluster.env, &self.url, &path, &serde_json::json!({ "ledger": LEDGER_VERSION })).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         serde_json::from_value(answer.body).unwrap()
     }

@@ -131,5 +131,7 @@ fn pruning_stays_behind_the_sweeps_floor_and_the_declined_questions() {
     let id = QuestionId { position: Position::start_of(20), block_hash: B256::ZERO, tx: B256::ZERO };
     let declined = Declined { why: Closing::Rejected, time: 0, reason: String::new(), former: None };
     state.queue.durable.declined.insert(id, declined);
+    assert_eq!(Floor::of(&state).unwrap().block, 50, "without a deadline, nothing reopens");
+    state.queue.deadline_ms = 1;
     assert_eq!(Floor::of(&state).unwrap().block, 20);
 }
