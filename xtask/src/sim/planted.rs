@@ -179,6 +179,8 @@ fn copy_sources(workspace: &Workspace, bugs: &[Bug]) -> Result<PathBuf> {
     // Remove files that were deleted from the original sources, or cargo would discover crates and tests among them.
     for stale in sources::list(&copy, &[""])?.iter().map(|file| copy.join(file)).filter(|path| !kept.contains(path)) {
         std::fs::remove_file(&stale).with_context(|| format!("cannot remove {}", stale.display()))?;
+        // Cargo takes even an empty folder for a member. The first folder that is not empty ends this.
+        let _ = stale.ancestors().skip(1).try_for_each(std::fs::remove_dir);
     }
     Ok(copy)
 }
