@@ -246,7 +246,7 @@ impl Run {
                 let has_passed = |state: &State| {
                     state.is_intake_paused() || state.queue.cursor.is_some_and(|cursor| cursor.block > block)
                 };
-                let limit = CURSOR_TIMEOUT + Duration::from_secs(u64::from(questions / 3));
+                let limit = CURSOR_TIMEOUT + Duration::from_secs(u64::from(questions));
                 join(within(limit, || self.read(has_passed)), sleep(SHORT_EXPIRY * 3 / 2)).await.0
             }
         };
