@@ -704,7 +704,7 @@ fn long_a_new_subscription_gets_its_earlier_questions_answered() {
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
-    for scenario in ["unlock-digest", "unlock-response", "guard-other-answer", "guard-lost"] {
+    for scenario in ["unlock-digest", "unlock-after-upgrade", "unlock-response", "guard-other-answer", "guard-lost"] {
         let (passed, last) = run(&["--scenario", scenario]);
         assert!(passed && !last[0].contains(" 0 needed an unlock"), "{scenario}: {last:?}");
     }

@@ -78,6 +78,7 @@ pub const CASES: &[(&str, Row)] = &[
     ("swaps-during-a-batch", Row { manifest: BATCHED, ..row(Change::RapidSwaps, Phase::Submitted) }),
     ("second-contract", Row { manifest: CLUSTER_NUMBERED, ..row(Change::Subscription, Phase::Passed) }),
     ("unlock-digest", fix(Bug::WrongDigest)),
+    ("unlock-after-upgrade", Row { upgrades: true, ..fix(Bug::WrongDigest) }),
     ("unlock-response", fix(Bug::WrongResponse)),
     ("guard-minority-signed", row(Change::Fix(Bug::WrongDigest), Phase::PartlySigned(1))),
     ("guard-other-answer", HALF_SIGNED),

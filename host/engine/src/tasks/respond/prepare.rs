@@ -147,7 +147,9 @@ impl Responder {
         };
         // A task keeps its former bundle if the active one derives other digests.
         let active = ctx.ledger.read(|state| state.bundle);
-        let old_bundle = attempt.stored.bundle().filter(|bundle| *bundle != active);
+        // An answer from before the upgrade to locks names no bundle.
+        let signed_under = attempt.stored.bundle().or(locks_answers.then_some(task.spec.bundle_digest));
+        let old_bundle = signed_under.filter(|bundle| *bundle != active);
         if let Some(bundle) = old_bundle.filter(|_| action == Action::Repeat) {
             ctx.guard.blocked.note(task, Blocker::OldAnswer(bundle));
         } else {
