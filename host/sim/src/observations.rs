@@ -204,7 +204,9 @@ pub async fn forged(cluster: Arc<Cluster>) {
         }
         let answer = byzantine.log(key, entries).await;
         check(answer.is_none(), "false observations get no answer", (key, answer));
-        check(!byzantine.avs.leads(), "a leader that logs false observations is replaced", key);
+        // The rejection of the task may be committed before the leadership transfer.
+        let still_leads = || byzantine.avs.leads().then(|| key.to_owned());
+        until("a leader that logs false observations is replaced", Duration::from_secs(5), still_leads).await;
     }
 }
 
