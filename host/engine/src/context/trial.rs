@@ -44,7 +44,7 @@ fn was_running(state: &State, later_tasks: usize) -> bool {
 }
 
 impl Trial {
-    /// Like [`Self::is_open`], and starts the grace period anew while the trial runs. `state` must be up to date.
+    /// Like [`Self::is_open`], and restarts the grace period while the trial runs. `state` must be up to date.
     pub fn watch(&self, state: &State, now: Duration) -> bool {
         if was_running(state, 0) {
             *self.seen_running.lock() = Some((state.activations, now));
