@@ -168,7 +168,7 @@ pub fn check_surface(workspace: &Workspace) -> Result<()> {
     for release in &RELEASES {
         let path = release.frozen().join("surface.txt");
         let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let undocumented = offered.lines().filter(|line| !now.contains(*line));
+        let undocumented = offered.lines().filter(|line| !surface::offers(&now, line));
         let mut gone = Vec::new();
         for line in undocumented {
             if !is_hidden_alias(workspace, line)? {

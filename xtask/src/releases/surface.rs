@@ -111,6 +111,12 @@ pub fn of(root: &Path) -> Result<BTreeSet<String>> {
     Ok(all)
 }
 
+/// Whether `surface` still has an item of a release. A required argument may have become optional.
+pub fn offers(surface: &BTreeSet<String>, item: &str) -> bool {
+    let argument = item.strip_suffix('>').and_then(|item| item.rsplit_once(" <"));
+    surface.contains(item) || argument.is_some_and(|(command, name)| surface.contains(&format!("{command} [{name}]")))
+}
+
 #[cfg(test)]
 mod tests {
     use eigenshift_testing::releases::V0_3;
@@ -119,6 +125,15 @@ mod tests {
 
     fn words(all: &BTreeSet<String>) -> Vec<&str> {
         all.iter().map(String::as_str).collect()
+    }
+
+    #[test]
+    fn an_argument_may_become_optional_but_not_required() {
+        let surface = ["eigenshift a [X]", "eigenshift b <X>"].map(str::to_owned).into();
+        assert!(offers(&surface, "eigenshift a <X>"));
+        assert!(offers(&surface, "eigenshift b <X>"));
+        assert!(!offers(&surface, "eigenshift b [X]"));
+        assert!(!offers(&surface, "eigenshift a <Y>"));
     }
 
     #[test]
