@@ -22,7 +22,7 @@ pub(crate) struct Standing {
     pub is_locked: bool,
     /// Whether it has unlocked that answer for the active bundle.
     pub is_unlocked: bool,
-    /// Whether the task's bundle fails on its node.
+    /// Whether the task's bundle fails on its node, or is a former one that contradicts its operator's lock.
     pub has_failed: bool,
     /// A table that it accepts besides the one that the chain determines.
     pub unlocked_table: Option<u32>,

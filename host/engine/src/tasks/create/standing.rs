@@ -45,11 +45,13 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
     // A former node of this operator may have taken the lock with it.
     let may_have_signed = is_guard_lost && !task.certificates.is_empty();
     let is_bound = if stance.is_locked { stance.bundle != Some(active) } else { may_have_signed };
+    // No unlock helps a former bundle, while the active one may derive the locked answer again.
+    let is_blocked = task.spec.bundle_digest != active && ctx.guard.blocked.contradicts_lock(&task);
     Ok(Standing {
         is_free: stance.is_unlocked || !is_bound,
         is_locked: stance.is_locked,
         is_unlocked: stance.is_unlocked,
-        has_failed: own_failure(ctx, &task).is_some(),
+        has_failed: is_blocked || own_failure(ctx, &task).is_some(),
         unlocked_table: stance.unlocked_table,
     })
 }
