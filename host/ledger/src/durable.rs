@@ -45,7 +45,7 @@ impl FormerAttempt {
 /// A question that was closed on a bundle's word, which the next bundle may contradict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declined {
-    /// A rejected question stays closed until the next activation. An answered one is only remembered for its index.
+    /// The next activation reopens a rejected question, and an answered one that its sweep does not reach.
     pub why: Closing,
     /// Timestamp of the event's block, in seconds.
     pub time: u64,

@@ -261,10 +261,12 @@ pub(super) fn update(
             } if activations == state.activations => {
                 let former = state.task_of(&id).map(FormerAttempt::of).or_else(|| state.queue.waiting.get(&id)?.former);
                 let former = former.or_else(|| state.queue.durable.declined.get(&id)?.former);
+                let was_waiting = state.queue.waiting.contains_key(&id);
                 let closings = state.queue.closings;
                 close_open(state, id, why);
                 if state.queue.closings != closings {
-                    sweep::decline(state, id, Declined { why, time, reason: short_reason(&reason), former });
+                    let declined = Declined { why, time, reason: short_reason(&reason), former };
+                    sweep::decline(state, id, declined, was_waiting);
                 }
             }
             QueueChange::CloseRetry { task, why } => retries::close(state, task, why),

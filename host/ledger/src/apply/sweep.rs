@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use alloy_primitives::B256;
+
 use crate::durable::{Declined, FormerAttempt};
 use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
 use crate::settings::Settings;
@@ -24,8 +26,16 @@ pub(super) fn start(state: &mut State) {
         queue.marks.remove(&mark);
         queue.durable.history.remove(&mark);
     }
-    let rejected: Vec<_> = queue.durable.declined.extract_if(.., |_, known| known.why == Closing::Rejected).collect();
-    for (id, Declined { time, reason, former, .. }) in rejected {
+    // The sweep revises the claims of an answer within its reach.
+    let reach = queue.durable.floor.or(queue.cursor);
+    let due =
+        queue.durable.declined.extract_if(.., |id, known| known.why == Closing::Rejected || Some(id.position) < reach);
+    let due: Vec<_> = due.collect();
+    reopen(state, due);
+}
+
+fn reopen(state: &mut State, questions: Vec<(QuestionId, Declined)>) {
+    for (id, Declined { time, reason, former, .. }) in questions {
         let waiting = Waiting { time, reason, attempts: 1, ..resume(state, former) };
         if waiting.task.is_some() {
             super::questions::mark(state, &id);
@@ -41,9 +51,13 @@ pub(super) fn resume(state: &State, former: Option<FormerAttempt>) -> Waiting {
     Waiting { task, former: former.filter(|_| task.is_none()), ..Waiting::default() }
 }
 
+const fn is_answered_without_attempt(declined: &Declined) -> bool {
+    matches!(declined.why, Closing::Answered) && declined.former.is_none()
+}
+
 /// Remembers a verdict on a question that has just been closed.
-pub(super) fn decline(state: &mut State, id: QuestionId, declined: Declined) {
-    if declined.why == Closing::Answered && declined.former.is_none() {
+pub(super) fn decline(state: &mut State, id: QuestionId, declined: Declined, was_waiting: bool) {
+    if is_answered_without_attempt(&declined) && !was_waiting {
         return;
     }
     let max = state.settings.as_ref().map_or(0, Settings::max_declined);
@@ -51,10 +65,15 @@ pub(super) fn decline(state: &mut State, id: QuestionId, declined: Declined) {
     queue.marks.remove(&id.mark());
     queue.durable.history.remove(&id.mark());
     queue.durable.declined.insert(id, declined);
-    while state.queue.durable.declined.len() > max
-        && let Some((oldest, declined)) = state.queue.durable.declined.pop_first()
-    {
-        keep_as_mark(state, oldest, &declined);
+    while state.queue.durable.declined.len() > max {
+        let records = &mut state.queue.durable.declined;
+        // Such a record matters only behind the floor, so the newest is needed least.
+        let spare = records.iter().rfind(|(_, known)| is_answered_without_attempt(known)).map(|(id, _)| *id);
+        if let Some(spare) = spare {
+            records.remove(&spare);
+        } else if let Some((oldest, declined)) = records.pop_first() {
+            keep_as_mark(state, oldest, &declined);
+        }
     }
 }
 
@@ -98,8 +117,19 @@ pub(super) fn trim_history(state: &mut State) {
     let last_dropped = history.len().checked_sub(max + 1).and_then(|at| history.iter().nth(at)).copied();
     if let Some((block, log_index, _)) = last_dropped {
         let next = log_index.checked_add(1).map(|log_index| Position { block, log_index });
-        raise_floor(state, next.unwrap_or(Position::start_of(block.saturating_add(1))));
+        let to = next.unwrap_or(Position::start_of(block.saturating_add(1)));
+        let skipped = take_unswept(state, to);
+        raise_floor(state, to);
+        reopen(state, skipped);
     }
+}
+
+/// Removes the claims of an answer before `to` that the running sweep has yet to revise.
+fn take_unswept(state: &mut State, to: Position) -> Vec<(QuestionId, Declined)> {
+    let durable = &mut state.queue.durable;
+    let Some(from) = durable.sweep.filter(|from| *from < to) else { return Vec::new() };
+    let first_at = |position| QuestionId { position, block_hash: B256::ZERO, tx: B256::ZERO };
+    durable.declined.extract_if(first_at(from)..first_at(to), |_, known| known.why == Closing::Answered).collect()
 }
 
 pub(super) fn advance(state: &mut State, to: Position) {

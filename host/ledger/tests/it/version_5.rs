@@ -88,6 +88,17 @@ pub fn decline(number: u32, activations: u64) -> QueueChange {
     QueueChange::Decline { activations, id: question(number), why: Closing::Rejected, time: 0, reason: String::new() }
 }
 
+fn claim_answered(number: u32) -> QueueChange {
+    let id = question(number);
+    QueueChange::Decline { activations: 0, id, why: Closing::Answered, time: 0, reason: String::new() }
+}
+
+fn upgrade(sim: &mut Sim) {
+    let settings = Box::new(Settings { ledger_version: 5, ..sim.state().settings.clone().unwrap() });
+    let approvals = sim.approvals(Claim::settings(&settings, None, 2));
+    must(sim, 0, &Command::ClusterSettings { settings, revision: 2, approvals });
+}
+
 /// Alternates between two bundles.
 pub fn swap(sim: &mut Sim) {
     let sequence = sim.state().activations;
@@ -122,9 +133,7 @@ fn a_question_that_waits_during_the_upgrade_gets_the_fix_and_keeps_its_certifica
     assert_eq!(sim.state().queue.durable, Default::default());
     let first = sim.state().tasks[&0].clone();
 
-    let settings = Box::new(Settings { ledger_version: 5, ..sim.state().settings.clone().unwrap() });
-    let approvals = sim.approvals(Claim::settings(&settings, None, 2));
-    must(&mut sim, 0, &Command::ClusterSettings { settings, revision: 2, approvals });
+    upgrade(&mut sim);
     assert!(sim.state().queue.durable.waiting_bytes > 0);
     swap(&mut sim);
     let keep = |attempt: &mut Attempt| attempt.keeps_certificates = true;
@@ -133,6 +142,53 @@ fn a_question_that_waits_during_the_upgrade_gets_the_fix_and_keeps_its_certifica
     let second = &sim.state().tasks[&0];
     assert_eq!((&second.certificates, second.first_created_at), (&first.certificates, first.created_at));
     assert_eq!(intake(&sim, [0, 1, 2]), [Intake::Taken, Intake::Deferred, Intake::Taken]);
+}
+
+#[test]
+fn a_fix_reopens_the_questions_from_before_the_upgrade_that_were_claimed_answered() {
+    for has_floor in [false, true] {
+        let mut sim = cluster(4);
+        create(&mut sim, 0);
+        expire(&mut sim, 0);
+        update(&mut sim, [defer(1), PAST_BLOCK_10]);
+        upgrade(&mut sim);
+        update(&mut sim, has_floor.then_some(QueueChange::Advance(Position::start_of(12))));
+        update(&mut sim, [0, 1].map(claim_answered));
+        assert!(sim.state().queue.waiting.is_empty());
+        swap(&mut sim);
+        assert_eq!(log(&mut sim, |sim| attempt(sim, event(0), 0, |_| {})), "accepted");
+        assert_eq!(open(&mut sim, event(1), 1), "accepted");
+    }
+}
+
+#[test]
+fn a_claim_of_an_answer_is_revised_if_the_floor_passes_it_before_or_during_the_sweep() {
+    for is_sweeping in [false, true] {
+        let mut sim = cluster(5);
+        update(&mut sim, [defer(0), defer(2000), claim_answered(0), claim_answered(2000)]);
+        if is_sweeping {
+            update(&mut sim, [PAST_BLOCK_10]);
+            swap(&mut sim);
+        }
+        let close = |number| QueueChange::Close { id: question(number), why: Closing::Deadline };
+        let advance = QueueChange::Advance(question(1000).position);
+        update(&mut sim, (1..1000).map(close).chain([advance]).chain((1000..1030).map(close)).chain([PAST_BLOCK_10]));
+        if !is_sweeping {
+            assert_eq!(intake(&sim, [0]), [Intake::Taken]);
+            swap(&mut sim);
+        }
+        assert_eq!(intake(&sim, [0, 2000]), [Intake::Deferred, Intake::New]);
+    }
+}
+
+#[test]
+fn questions_that_were_answered_without_an_attempt_displace_no_rejected_one() {
+    let mut sim = cluster(5);
+    update(&mut sim, [decline(0, 0)]);
+    update(&mut sim, (1..=130).flat_map(|number| [defer(number), claim_answered(number)]));
+    assert_eq!(sim.state().queue.durable.declined.len(), 128);
+    swap(&mut sim);
+    assert_eq!(intake(&sim, [0, 1, 130]), [Intake::Deferred, Intake::New, Intake::New]);
 }
 
 #[test]
