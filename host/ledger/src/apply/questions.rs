@@ -243,6 +243,9 @@ pub(super) fn update(
             QueueChange::Defer { id, time, reason } if state.intake(&id) != Intake::Taken => {
                 add_waiting(state, id, time, None, &reason);
             }
+            // Its approvals predate the upgrade. A verdict must now name its activation, so that a fix can revise it.
+            QueueChange::Close { why: Closing::Rejected | Closing::Answered, .. }
+                if state.rules().has_durable_questions() => {}
             QueueChange::Close { id, why } => close_open(state, id, why),
             QueueChange::Advance(to) if update.releases == state.queue.releases && Some(to) > state.queue.cursor => {
                 let from = state.queue.cursor.replace(to);

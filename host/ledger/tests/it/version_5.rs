@@ -192,6 +192,18 @@ fn questions_that_were_answered_without_an_attempt_displace_no_rejected_one() {
 }
 
 #[test]
+fn a_verdict_that_was_approved_before_the_upgrade_closes_nothing_after_it() {
+    for why in [Closing::Rejected, Closing::Answered] {
+        let mut sim = cluster(4);
+        update(&mut sim, [defer(0)]);
+        let outdated = updating(&sim, &[QueueChange::Close { id: question(0), why }]);
+        upgrade(&mut sim);
+        must(&mut sim, 0, &outdated);
+        assert_eq!(intake(&sim, [0]), [Intake::Deferred]);
+    }
+}
+
+#[test]
 fn older_versions_do_not_know_the_new_commands() {
     for version in 2..=4 {
         let mut sim = Sim::with(|settings| settings.ledger_version = version);
