@@ -30,7 +30,7 @@ use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
 
 /// Files and folders in the directory of an AVS.
-const GUARD_FILE: &str = "guard.redb";
+pub(crate) const GUARD_FILE: &str = "guard.redb";
 const EVIDENCE_FILE: &str = "evidence.json";
 const SPENDING_FILE: &str = "spending.json";
 const PAUSED_FILE: &str = "paused";

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use eigenshift_consensus::Group;
+use eigenshift_engine::guard::{Guard, Owner};
 use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{LedgerClient, Replica};
 use eigenshift_ledger::Command;
@@ -10,7 +11,7 @@ use eigenshift_types::AvsId;
 
 use crate::error::NodeError;
 use crate::identity::Record;
-use crate::launch::AvsResources;
+use crate::launch::{AvsResources, GUARD_FILE};
 use crate::node::Inner;
 
 /// How long the cluster may take to remove this node.
@@ -28,17 +29,30 @@ impl Inner {
         let record = self.read_record(avs).await?;
         let Some(record) = record else { return self.erase(avs, None).await };
         if !record.removed {
-            if !force {
-                self.request_removal(avs, &record).await?;
-            }
+            let has_removed_itself = !force && self.request_removal(avs, &record).await?;
             // Store this before deleting anything: the node must never start as a member again.
             self.write_record(avs, &Record { removed: true, ..record.clone() }).await?;
+            // In every other case, this directory may be a backup of a node that went on signing.
+            if has_removed_itself && record.guarded {
+                self.seal_guard(avs, &record).await?;
+            }
         }
         self.erase(avs, Some(record)).await
     }
 
+    /// A damaged guard must not keep the node from leaving.
+    async fn seal_guard(&self, avs: &AvsId, record: &Record) -> Result<(), NodeError> {
+        let path = self.directory(avs).join(GUARD_FILE);
+        let owner = Owner { node: record.node, key: self.key.public() };
+        if let Err(error) = self.disk(move |env| Ok(Guard::seal(env, &path, owner))).await? {
+            tracing::warn!("after a rejoin, open questions may need `eigenshift task unlock --lost-guard`: {error}");
+        }
+        Ok(())
+    }
+
     /// Runs only the Raft group, without the AVS's logic and without signing, until the cluster has removed this node.
-    async fn request_removal(&self, avs: &AvsId, record: &Record) -> Result<(), NodeError> {
+    /// Returns whether this request is known to have ended the membership.
+    async fn request_removal(&self, avs: &AvsId, record: &Record) -> Result<bool, NodeError> {
         let replica = Replica::default();
         let group = self.start_group(record, &replica).await?;
         let ledger = self.ledger(record, &replica, &group);
@@ -59,9 +73,10 @@ impl Inner {
         group: &Group,
         ledger: &LedgerClient,
         blocker: &mut String,
-    ) -> Result<(), Option<NodeError>> {
+    ) -> Result<bool, Option<NodeError>> {
         let mut removed = group.removed();
         let mut is_removal_requested = false;
+        let mut is_accepted = false;
         loop {
             let leadership = *group.leadership().borrow();
             match leadership.leader {
@@ -83,7 +98,10 @@ impl Inner {
                     let approvals = Vec::new();
                     let command = Command::RemoveOperator { node: record.node, reason, approvals };
                     match ledger.propose(&command).await {
-                        Ok(_) => is_removal_requested = true,
+                        Ok(_) => {
+                            is_removal_requested = true;
+                            is_accepted = true;
+                        }
                         Err(CommandError::Refused { code, .. }) if code == "unknown-member" => {
                             is_removal_requested = true;
                         }
@@ -94,7 +112,7 @@ impl Inner {
                 None => {}
             }
             tokio::select! {
-                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(()) },
+                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(is_accepted) },
                 () = self.env.clock.sleep(RETRY_INTERVAL) => {}
             }
         }

@@ -5,11 +5,12 @@
 //! because a copy under another id would not know what the first node has signed since.
 //!
 //! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
-//! prunes old records, and `group` lets concurrent writes share an fsync.
+//! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator.
 
 pub(crate) mod blocked;
 mod floor;
 mod group;
+mod handover;
 pub(crate) mod locks;
 
 use std::path::Path;
@@ -185,8 +186,8 @@ pub struct Guard {
     service: Service,
     group: Arc<Group>,
     unlocks: watch::Sender<()>,
-    /// The node from which the owner has inherited this guard.
-    pub(crate) predecessor: Option<Owner>,
+    /// The node from which the owner has inherited this guard, if that node [sealed](Self::seal) it.
+    pub predecessor: Option<Owner>,
     pub(crate) blocked: Arc<Blocked>,
 }
 
@@ -235,26 +236,6 @@ impl Guard {
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.database.failure()
-    }
-
-    /// Transfers a removed member's guard to the operator's next node on this host, so that the new node cannot sign a response that
-    /// conflicts with one that the removed node signed. Idempotent.
-    pub fn pass_on(env: &Env, path: &Path, from: Owner, to: Owner) -> Result<(), GuardError> {
-        if !exists(env, path)? {
-            return Err(GuardError::Missing);
-        }
-        let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
-        database.write(|write| {
-            let mut owners = write.open_table(OWNER).map_err(storage)?;
-            let found = owners.get("owner").map_err(storage)?.map(|record| record.value().to_vec());
-            let found: Owner = frame::decode(VERSION, &found.ok_or(GuardError::Missing)?, MAX_RECORD_BYTES)?;
-            if found != from && found != to {
-                return Err(GuardError::OtherNode { found: found.node, expected: from.node });
-            }
-            owners.insert("predecessor", frame::encode(VERSION, &from).as_slice()).map_err(storage)?;
-            owners.insert("owner", frame::encode(VERSION, &to).as_slice()).map_err(storage)?;
-            Ok(None)
-        })
     }
 
     /// Closes the file once all running calls have finished. Later calls, including those on clones, fail with [`GuardError::Closed`].

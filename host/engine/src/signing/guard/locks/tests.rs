@@ -102,12 +102,17 @@ fn an_unlock_lets_one_bundle_replace_one_answer_once() {
 }
 
 #[test]
-fn an_inherited_guard_names_its_former_owner() {
+fn an_inherited_guard_names_its_former_owner_only_if_that_node_sealed_it() {
     let (env, guard) = new_guard();
-    assert_eq!(guard.predecessor, None);
     drop(guard);
-    Guard::pass_on(&env, Path::new(PATH), owner(1), owner(2)).unwrap();
-    assert_eq!(open(&env, 2).predecessor, Some(owner(1)));
+    let pass = |from: u64, to: u64| {
+        Guard::pass_on(&env, Path::new(PATH), owner(from), owner(to)).unwrap();
+        open(&env, to).predecessor
+    };
+    assert_eq!(pass(1, 2), None, "a backup has no seal");
+    Guard::seal(&env, Path::new(PATH), owner(2)).unwrap();
+    assert_eq!([pass(2, 3), pass(2, 3)], [Some(owner(2)); 2], "a start may be repeated");
+    assert_eq!([pass(3, 2), pass(2, 4)], [None; 2], "a seal counts once");
 }
 
 #[test]
