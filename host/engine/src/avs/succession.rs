@@ -2,7 +2,7 @@
 //! is a new cluster, with a higher epoch, that inherits the settings, the active plugin bundle and the open questions (contract events that
 //! are not answered on chain yet).
 
-use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
+use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Phase, Rules, Settings, State, majority};
@@ -93,6 +93,19 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
     queue
 }
 
+/// The newest rejected questions that fit into `queue`, and that its scan would miss. The successor attempts and
+/// declines them again, so that a fix reopens them. `now` is a block timestamp.
+fn rejected_questions(state: &State, queue: &Queue, now: u64) -> Vec<(QuestionId, Waiting)> {
+    let can_reopen = |asked: u64| state.deadline_ms().is_some() && !state.is_past_deadline(asked, now);
+    let reason = Closing::Rejected.to_string();
+    let declined = state.queue.durable.declined.iter().rev();
+    declined
+        .filter(|(id, known)| known.why == Closing::Rejected && queue.has_passed(id) && can_reopen(known.time))
+        .map(|(id, known)| (*id, Waiting { time: known.time, reason: reason.clone(), ..Waiting::default() }))
+        .take(MAX_WAITING.saturating_sub(queue.waiting.len()))
+        .collect()
+}
+
 impl AvsHandle {
     /// Returns the applied index of each other survivor. Fails unless the cluster has lost its majority, as far as this node can tell.
     async fn poll_survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
@@ -148,7 +161,8 @@ impl AvsHandle {
         let logic =
             ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded here yet"))?;
         let from = first_open(ctx).await.map_err(RequestError::not_now)?;
-        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
+        let header = ctx.chain.head().await.map_err(RequestError::not_now)?;
+        let head = header.block;
         let known = self.read(|state| {
             let highest_used_epoch =
                 u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
@@ -184,6 +198,18 @@ impl AvsHandle {
         if !are_answered {
             plan.start_block = head.number.saturating_add(1);
             plan.queue = Queue { deadline_ms: plan.queue.deadline_ms, ..Queue::default() };
+        }
+        // These come last, so that they can neither fail the recovery nor displace an open question. An emptied queue
+        // has no cursor, and gets none. The lost members may have answered them under a later bundle.
+        let rejected = self.read(|state| rejected_questions(state, &plan.queue, header.timestamp));
+        if let Some(&(oldest, _)) = rejected.last() {
+            let sample = rejected.first().map(|(id, _)| *id);
+            if newest.is_some()
+                || self.can_detect_answered_questions(logic.as_ref(), sample, head).await.unwrap_or(false)
+            {
+                plan.start_block = plan.start_block.min(oldest.position.block);
+                plan.queue.waiting.extend(rejected);
+            }
         }
         Ok((plan, open))
     }
@@ -285,9 +311,32 @@ impl AvsHandle {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_ledger::durable::Durable;
+    use eigenshift_ledger::durable::{Declined, Durable};
+    use eigenshift_ledger::settings::Expiry;
+    use eigenshift_testing::ledger::Sim;
 
     use super::*;
+
+    #[test]
+    fn a_successor_inherits_the_rejected_questions_that_a_fix_could_reopen() {
+        let id = |block| QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
+        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        state.settings.as_mut().unwrap().expiry = Expiry::Ms(1_000);
+        state.queue.deadline_ms = 9_000;
+        for block in 1..=5 {
+            let why = if block == 3 { Closing::Answered } else { Closing::Rejected };
+            let declined = Declined { why, time: block, reason: String::new(), former: None };
+            state.queue.durable.declined.insert(id(block), declined);
+        }
+        let blocks = |queue: &Queue| -> Vec<u64> {
+            rejected_questions(&state, queue, 10).iter().map(|(id, _)| id.position.block).collect()
+        };
+        let mut queue = inherited_queue(&state, Position::start_of(5));
+        assert_eq!(blocks(&queue), [4, 2], "1 is overdue, 3 is answered, and the scan finds 5");
+        queue.waiting = (10..).take(MAX_WAITING - 1).map(|block| (id(block), Waiting::default())).collect();
+        assert_eq!(blocks(&queue), [4], "open questions come first");
+        assert!(blocks(&Queue::default()).is_empty(), "the successor starts after the head");
+    }
 
     #[test]
     fn a_successor_scans_for_the_questions_that_it_does_not_inherit() {
