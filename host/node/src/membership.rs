@@ -8,18 +8,32 @@ use eigenshift_consensus::Peer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
 use eigenshift_engine::avs::statement::{ProvenJoin, check_age};
 use eigenshift_engine::http::{HttpClient, PostError};
+use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{LedgerClient, Urls};
 use eigenshift_env::{Backoff, Env};
 use eigenshift_ledger::command::{Bootstrap, Publication};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
-use eigenshift_ledger::{Command, Settings};
+use eigenshift_ledger::{Command, Refusal, Settings};
 use eigenshift_types::{B256, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Record;
 use crate::used_ids::UsedIds;
 use crate::{NodeError, statement};
+
+/// Fails if proposing the same `Bootstrap` again cannot help.
+fn check_bootstrap_retry(error: &CommandError) -> Result<(), NodeError> {
+    let transient = [Refusal::NotLeader.code(), Refusal::Bootstrapped.code()];
+    match error {
+        CommandError::NoLeader(_) => Ok(()),
+        CommandError::Refused { code, .. } if transient.contains(&code.as_str()) => Ok(()),
+        CommandError::Stopped => Err(NodeError::GroupStopped("the ledger had not started yet".to_owned())),
+        CommandError::Refused { .. } | CommandError::TooLarge => Err(NodeError::Configuration(format!(
+            "cannot bootstrap the cluster: {error}; check raft-url, http-url and the operator's key, then restart the node"
+        ))),
+    }
+}
 
 /// A node that is about to become a member.
 pub(crate) struct Applicant<'a> {
@@ -196,7 +210,11 @@ impl Applicant<'_> {
             Bootstrap { service, epoch: record.epoch, settings, join, bundle_digest, start_block, queue, publication };
         let command = Command::Bootstrap(Box::new(bootstrap));
         while ledger.read(|state| state.cluster.is_none()) {
-            if let Err(error) = ledger.propose(&command).await {
+            // After a restart, the log may hold an earlier `Bootstrap` that is only applied now.
+            if let Err(error) = ledger.propose(&command).await
+                && ledger.read(|state| state.cluster.is_none())
+            {
+                check_bootstrap_retry(&error)?;
                 tracing::info!("the ledger has not started yet: {error}");
                 self.env.clock.sleep(MIN_BACKOFF).await;
             }
