@@ -61,6 +61,14 @@ pub(super) fn close(state: &mut State, id: TaskId, why: Closing) {
     }
 }
 
+/// Lets a task wait again that has ended as answered.
+pub(super) fn reopen(state: &mut State, id: TaskId) {
+    let (index, _) = id;
+    if state.tasks.get(&index).is_some_and(|task| task.id() == id && state.may_reopen(task)) {
+        attempt_ended(state, index, Some("a former plugin version wrongly called it answered"));
+    }
+}
+
 /// Gives up a waiting task whose index an event takes. Unless it has a result, its trigger may fire again.
 pub(super) fn displace(state: &mut State, index: TaskIndex) {
     if let Some(trigger) = give_up(state, index, Closing::Rejected)

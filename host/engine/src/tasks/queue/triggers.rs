@@ -231,7 +231,7 @@ async fn closing(queue: &Queue, id: TaskId, is_thorough: bool) -> Result<Option<
 }
 
 /// Whether the next slot has begun, by this node's own plugin and clock.
-async fn is_slot_over(queue: &Queue, trigger: &TriggerId) -> bool {
+pub(super) async fn is_slot_over(queue: &Queue, trigger: &TriggerId) -> bool {
     let ctx = &queue.ctx;
     let TriggerId::Timer { name, start } = trigger else { return false };
     let Some(logic) = ctx.active_logic() else { return false };
