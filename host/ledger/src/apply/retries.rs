@@ -19,9 +19,13 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex, failure: Option
     let is_slot = matches!(trigger, TriggerId::Timer { .. });
     let is_waiting = state.queue.waiting_for(task).is_some();
     let gets_retry = state.deadline_ms().is_some() && (is_slot || trigger.application_key().is_some());
-    // A slot that was freed during its attempt gets a new task instead.
-    if !is_waiting && (failure.is_none() || !gets_retry || (is_slot && !state.is_used(&trigger))) {
+    if !is_waiting && (failure.is_none() || !gets_retry) {
         return;
+    }
+    // A leader may have freed the slot during its attempt. Its signers would refuse a new task.
+    if is_slot && !state.is_used(&trigger) {
+        let max = state.max_triggers();
+        push_bounded(&mut state.triggers, trigger.clone(), max);
     }
     let retries = &mut state.queue.durable.retries;
     let Some(reason) = failure else { return drop(retries.remove(&trigger)) };

@@ -158,12 +158,16 @@ pub(super) fn close_plan(
 pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Result<Reply, Refusal> {
     context.leader_only()?;
     let keeps_times = state.rules().tracks_timer_slots() && after < MIN_SLOT_TIME_MS;
-    let stays =
-        |slot: &TriggerId| !slot.begins_after(after) || (keeps_times && slot.begins_after(MIN_SLOT_TIME_MS - 1));
+    // Only the voters give up a waiting slot.
+    let waiting = &state.queue.durable.retries;
+    let stays = |slot: &TriggerId| {
+        waiting.contains_key(slot)
+            || !slot.begins_after(after)
+            || (keeps_times && slot.begins_after(MIN_SLOT_TIME_MS - 1))
+    };
     state.triggers.retain(stays);
     state.newest_slots.retain(stays);
     state.plans.retain(|trigger, _| stays(trigger));
-    state.queue.durable.retries.retain(|trigger, _| stays(trigger));
     Ok(ACCEPTED)
 }
 

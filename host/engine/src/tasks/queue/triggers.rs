@@ -20,7 +20,7 @@ use crate::tasks::create::admission::Capacity;
 use crate::tasks::create::{TaskCreator, TriggerError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::block_time;
-use crate::tasks::sources::slots::{Progress, newest_slot, schedule_of, slot_at};
+use crate::tasks::sources::slots::{MAX_EARLY_MS, Progress, newest_slot, schedule_of, slot_at};
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
@@ -212,6 +212,9 @@ async fn closing(queue: &Queue, id: TaskId, is_thorough: bool) -> Result<Option<
         Some((task.trigger.clone(), task.spec.reference_block, waiting.time, task.spec.bundle_digest == state.bundle))
     });
     let Some((trigger, block, claimed_time, has_active_bundle)) = waiting else { return Ok(None) };
+    if is_slot_early(queue, &trigger) {
+        return Ok(Some(Closing::Abandoned));
+    }
     if ctx.ledger.read(State::deadline_ms).is_none() || is_slot_over(queue, &trigger).await {
         return Ok(Some(Closing::Deadline));
     }
@@ -228,6 +231,17 @@ async fn closing(queue: &Queue, id: TaskId, is_thorough: bool) -> Result<Option<
     // Invalid payloads must not fill the quota until their deadline. The application sees the end, and can ask again.
     let is_invalid = has_active_bundle && queue.rejects(&trigger);
     Ok((is_invalid && trigger.application_key().is_some()).then_some(Closing::Rejected))
+}
+
+/// Whether no honest leader can have used this slot yet. It must be given up, so that it can fire when it is due.
+fn is_slot_early(queue: &Queue, trigger: &TriggerId) -> bool {
+    let unix_ms = queue.health.agreed_time();
+    let head = queue.ctx.chain.heads().borrow().block.number;
+    let progress = Progress { unix_ms, head, ready_block: None };
+    match queue.ctx.active_logic().and_then(|logic| schedule_of(logic.source()?, trigger)) {
+        Some((schedule, start)) => start > progress.horizon(&schedule),
+        None => unix_ms.is_some_and(|now| trigger.begins_after(now.saturating_add(MAX_EARLY_MS))),
+    }
 }
 
 /// Whether the next slot has begun, by this node's own plugin and clock.

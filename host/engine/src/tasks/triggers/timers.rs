@@ -25,7 +25,10 @@ use crate::telemetry::counters::Counter;
 async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     let Some(now) = unix_ms else { return };
     let after = now.saturating_add(MAX_EARLY_MS);
-    if ctx.ledger.read(|state| state.used_triggers().any(|trigger| trigger.begins_after(after))) {
+    if ctx
+        .ledger
+        .read(|state| state.used_triggers().any(|trigger| trigger.begins_after(after) && may_free(state, trigger)))
+    {
         free_slots_after(ctx, after).await;
     }
 }
@@ -36,11 +39,18 @@ async fn free_blocks(ctx: &AvsContext, health: &Health, name: &str, horizon: u64
     // Before version 4, the command would also free the slots of all other timers.
     let has_early_slot = |state: &State| {
         state.rules().tracks_timer_slots()
-            && state.used_triggers().any(|trigger| trigger.slot_of(name).is_some_and(is_early))
+            && state
+                .used_triggers()
+                .any(|trigger| trigger.slot_of(name).is_some_and(is_early) && may_free(state, trigger))
     };
     if ctx.ledger.read(has_early_slot) && !health.is_behind().await {
         free_slots_after(ctx, horizon).await;
     }
+}
+
+/// A waiting slot must first be given up by the voters.
+fn may_free(state: &State, slot: &TriggerId) -> bool {
+    !state.queue.durable.retries.contains_key(slot)
 }
 
 async fn free_slots_after(ctx: &AvsContext, after: u64) {
