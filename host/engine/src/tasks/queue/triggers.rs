@@ -228,8 +228,8 @@ async fn closing(queue: &Queue, id: TaskId, is_thorough: bool) -> Result<Option<
             Err(error) => return Err(error),
         }
     }
-    // Invalid payloads must not fill the quota until their deadline. The application sees the end, and can ask again.
-    let is_invalid = has_active_bundle && queue.rejects(&trigger);
+    // A fix may accept the request. But invalid payloads must not fill the quota until their deadline.
+    let is_invalid = has_active_bundle && queue.rejects(&trigger) && ctx.ledger.read(State::is_request_quota_tight);
     Ok((is_invalid && trigger.application_key().is_some()).then_some(Closing::Rejected))
 }
 
