@@ -115,17 +115,19 @@ impl Outcomes {
             // When the voters give up a request, the ledger lists its last attempt as ended again.
             let is_reported = |task: &Task| {
                 task.trigger.application_key().is_some()
-                    && retries.clone().any(|(_, index, why)| index == task.spec.index && why != Closing::Overflow)
+                    && retries.clone().any(|(_, index, why)| {
+                        index == task.spec.index && !matches!(why, Closing::Overflow | Closing::Abandoned)
+                    })
             };
             let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
             let ended: Vec<_> = ended.filter_map(|task| EndedTask::of(state, task, own)).collect();
             (ended, closed.collect(), retries.collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
-        for (trigger, task, why) in retries.into_iter().rev().filter(|(.., why)| why.leaves_unanswered()) {
+        for (trigger, task, why) in retries.into_iter().rev() {
             let kind = if trigger.application_key().is_some() { "request" } else { "slot" };
             ctx.counters.add(Counter::TriggerGivenUp, kind);
-            tracing::warn!(task, "{kind} given up: {why}");
+            tracing::warn!(task, "{kind} given up: {}", why.for_trigger());
         }
         for Closed { id, task, why } in closed.into_iter().rev() {
             ctx.counters.add(Counter::Question, why.name());

@@ -45,11 +45,15 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex, failure: Option
 fn give_up(state: &mut State, index: TaskIndex, why: Closing) -> Option<TriggerId> {
     let task =
         state.tasks.get(&index).filter(|task| !task.is_unsettled() && state.queue.waiting_for(task).is_some())?;
-    let durable = &mut state.queue.durable;
-    let (trigger, _) = durable.retries.remove_entry(&task.trigger)?;
-    push_bounded(&mut durable.closed_retries, (trigger.clone(), index, why), MAX_CLOSED);
-    durable.retry_closings = durable.retry_closings.saturating_add(1);
+    let (trigger, _) = state.queue.durable.retries.remove_entry(&task.trigger)?;
+    record_closing(state, trigger.clone(), index, why);
     Some(trigger)
+}
+
+fn record_closing(state: &mut State, trigger: TriggerId, index: TaskIndex, why: Closing) {
+    let durable = &mut state.queue.durable;
+    push_bounded(&mut durable.closed_retries, (trigger, index, why), MAX_CLOSED);
+    durable.retry_closings = durable.retry_closings.saturating_add(1);
 }
 
 /// Does nothing while an attempt runs.
@@ -58,10 +62,26 @@ pub(super) fn close(state: &mut State, id: TaskId, why: Closing) {
     if state.tasks.get(&index).is_some_and(|task| task.id() == id)
         && give_up(state, index, why).is_some_and(|trigger| trigger.application_key().is_some())
     {
-        // For the application, the task ends only now. It must be retained from here on, and reach the result feeds.
-        state.ended.retain(|known| *known != index);
-        state.ended.push_back(index);
-        state.ends = state.ends.saturating_add(1);
+        end_again(state, index);
+    }
+}
+
+/// For the application, the task ends only now. It must be retained from here on, and reach the result feeds.
+fn end_again(state: &mut State, index: TaskIndex) {
+    state.ended.retain(|known| *known != index);
+    state.ended.push_back(index);
+    state.ends = state.ends.saturating_add(1);
+}
+
+/// Handles a task that the voters find invalid, as they do when a reorg has removed its block. A slot fires again, but
+/// a request is lost. `was_idle` says whether the task was waiting between two attempts.
+pub(super) fn rejected(state: &mut State, trigger: TriggerId, index: TaskIndex, was_idle: bool) {
+    state.queue.durable.retries.retain(|_, waiting| waiting.task != Some(index));
+    if state.rules().retries_slots_and_requests() && trigger.application_key().is_some() {
+        record_closing(state, trigger, index, Closing::Abandoned);
+        if was_idle {
+            end_again(state, index);
+        }
     }
 }
 

@@ -695,7 +695,7 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     }
     state.triggers.retain(|known| *known != trigger);
     state.newest_slots.retain(|known| *known != trigger);
-    state.queue.durable.retries.retain(|_, waiting| waiting.task != Some(index));
+    retries::rejected(state, trigger, index, is_waiting && !was_live);
     questions::rejected(state, index, reason);
     if was_live || is_waiting {
         forget_old_tasks(state);
