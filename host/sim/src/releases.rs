@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, SolEvent, SolValue};
+use alloy_sol_types::{SolCall, SolValue};
 use async_trait::async_trait;
 use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_engine::logic::signer::Signer;
@@ -77,6 +77,8 @@ pub struct Release {
     pub second_contract: Option<Address>,
     /// Each of these questions has a timer with one slot, which is due as soon as the release is active.
     pub timers: Vec<u64>,
+    /// Whether the ledger keeps all tasks of the run. Only a retained slot or request can be reopened.
+    pub are_tasks_retained: bool,
 }
 
 /// An outside cause that keeps questions in a phase.
@@ -147,13 +149,12 @@ impl Plugin {
     }
 
     fn bug(&self, request: &Request) -> Option<Bug> {
-        use Bug::{ClaimsAnswered, WorkRefuses, WrongDigest, WrongResponse};
+        use Bug::{ClaimsAnswered, WrongDigest, WrongResponse};
         self.release.bug.filter(|bug| match bug {
             _ if request.number & AFFECTED == 0 => false,
-            // Nothing checks the certificate of a slot or request, and no sweep revises a claim that it is answered.
-            ClaimsAnswered | WrongDigest | WrongResponse => is_event(request.number),
-            // The application is told of the rejection, which is final.
-            WorkRefuses => request.number & APPLICATION == 0,
+            // Nothing checks the certificate of a slot or request.
+            WrongDigest | WrongResponse => is_event(request.number),
+            ClaimsAnswered => is_event(request.number) || self.release.are_tasks_retained,
             _ => true,
         })
     }
@@ -350,6 +351,10 @@ impl TaskSubmission for Plugin {
         let to = self.contract_of(&request);
         let data = match (self.bug(&request), self.hold(&request)) {
             (Some(Bug::SubmitFails), _) => return Ok(SubmissionDecision::Fail("unknown format".to_owned())),
+            // For a slot or request, nobody asks `is-answered` while its submission succeeds.
+            (Some(Bug::ClaimsAnswered), _) if !is_event(request.number) => {
+                return Ok(SubmissionDecision::Fail("it has an answer".to_owned()));
+            }
             (Some(Bug::SubmitTraps), _) => return Err(trap()),
             (Some(Bug::SubmitReverts), _) => vec![0xff_u8; 4],
             (_, Some(Hold::Submission)) => return Err(unavailable("the endpoint is overloaded")),

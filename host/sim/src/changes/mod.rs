@@ -39,7 +39,7 @@ use crate::{adversary, registry, settings};
 pub use cases::CASES;
 use judge::{Judge, QUORUM};
 pub use rows::Row;
-use rows::{Change, Fault, Phase};
+use rows::{Change, Fault, MIN_RETENTION, Phase};
 
 /// The first acts for the AVS's team, the next two undergo changes, and the last may be malicious.
 pub const OPERATORS: u64 = 4;
@@ -72,7 +72,7 @@ pub async fn run(cluster: &Arc<Cluster>, row: Row, dice: Dice) -> String {
         row,
         dice,
         judge: Judge::new(cluster),
-        release: Mutex::default(),
+        release: Mutex::new(Release { are_tasks_retained: row.retention > MIN_RETENTION, ..Release::default() }),
         next_number: AtomicU64::new(0),
         owner: tokio::sync::Mutex::default(),
     };
