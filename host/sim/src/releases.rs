@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, SolValue};
+use alloy_sol_types::{SolCall, SolEvent, SolValue};
 use async_trait::async_trait;
 use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_engine::logic::signer::Signer;
