@@ -9,6 +9,7 @@ use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QueueChange;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::TaskIndex;
+use eigenshift_types::logic::Blame;
 
 use super::Queue;
 use super::triggers::is_slot_over;
@@ -85,7 +86,7 @@ pub(super) async fn confirms_reopen(queue: &Queue, id: TaskId) -> Result<bool, S
     let plugin_task = ctx.task(&task.spec);
     let is_answered = catch_panic(submission.is_answered(&plugin_task, head.block)).await;
     match is_answered {
-        Err(error) if error.is_transient() => Err(error.into()),
+        Err(error) if error.blame() == Blame::Node => Err(error.into()),
         verdict => Ok(verdict == Ok(false)),
     }
 }
