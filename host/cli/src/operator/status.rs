@@ -65,6 +65,7 @@ async fn show_operator_set(operator: &Operator, set: TableRegistry) -> Result<()
         "operator in that table  {}",
         registration_status.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
     ));
+    say(&format!("reference timestamp of that table  {}", table.time));
     Ok(())
 }
 
