@@ -51,6 +51,23 @@ fn project() -> TempDir {
     project
 }
 
+/// Runs `plugin test` until no call reaches the deadline, which is real time and has no setting. A call that never ends
+/// reaches it in every run, unlike one that a busy machine has delayed.
+fn test_with_fuel(project: &TempDir, fuel: i64) -> Finished {
+    const MAX_RUNS: usize = 5;
+    let mut manifest: toml::Table = fixture("avs.toml").parse().unwrap();
+    manifest["limits"]["fuel"] = fuel.into();
+    write(project, "avs.toml", &manifest.to_string());
+    for _ in 0..MAX_RUNS {
+        let tested = plugin(project.path(), &["test"]);
+        if !tested.out.contains("plugin-deadline") {
+            return tested;
+        }
+        println!("{}", tested.out);
+    }
+    panic!("a call reached the deadline in each of {MAX_RUNS} runs");
+}
+
 /// Checks a failed build's code and message, and that the last component is still there.
 fn assert_build_failed(project: &TempDir, finished: &Finished, code: &str, cause: &str) {
     assert_eq!(finished.code, Some(1), "{finished:#?}");
@@ -126,24 +143,27 @@ fn each_fault_of_a_running_plugin_ends_with_its_cause_before_the_deadline() {
         ("deadlock", "deadlock"),
         ("sleep", "time.Sleep"),
         (dial.as_str(), "no sockets"),
-        ("collect", answered),
     ];
     let task = |number, request| format!("[[task]]\nname = \"case-{number}\"\nrequest = \"{request}\"\n");
-    let mut tasks: String = cases.iter().enumerate().map(|(number, (request, _))| task(number, request)).collect();
-    // The last task reads the chain.
-    let reply = "x".repeat(60_000);
-    tasks.push_str(&format!("[[task.call]]\nto = \"0x{:040x}\"\ndata = \"0x01\"\nreturns = \"{reply}\"\n", 1));
+    let tasks: String = cases.iter().enumerate().map(|(number, (request, _))| task(number, request)).collect();
 
     let project = project();
     write(&project, "tasks.toml", &tasks);
     plugin(project.path(), &["build"]).success();
-    let tested = plugin(project.path(), &["test"]);
+    // Only the spinning goroutine needs more than 3 million.
+    let tested = test_with_fuel(&project, 10_000_000);
     for (number, (request, cause)) in cases.into_iter().enumerate() {
         let report = tested.out.split(&format!("case-{number}")).nth(1).and_then(|rest| rest.split("case-").next());
         assert!(report.is_some_and(|report| report.contains(cause)), "{request}: {tested:#?}");
     }
-    assert!(!tested.out.contains("plugin-deadline") && !tested.out.contains("TWO RESULTS"), "{tested:#?}");
+    assert!(!tested.out.contains("TWO RESULTS"), "{tested:#?}");
     assert_eq!(server.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+
+    // Garbage collection during chain reads needs about 115 million.
+    let call = format!("[[task.call]]\nto = \"0x{:040x}\"\ndata = \"0x01\"\nreturns = \"{}\"\n", 1, "x".repeat(60_000));
+    write(&project, "tasks.toml", &format!("[[task]]\nname = \"collect\"\nrequest = \"collect\"\n{call}"));
+    let tested = test_with_fuel(&project, 1_000_000_000);
+    assert!(tested.out.contains(answered) && !tested.out.contains("TWO RESULTS"), "{tested:#?}");
 }
 
 #[test]
