@@ -335,3 +335,19 @@ fn inspecting_a_plugin_shows_which_hosts_and_secrets_it_may_use() {
         assert!(said.contains(asked), "{said}");
     }
 }
+
+#[test]
+fn unlock_and_abandon_need_exactly_one_valid_selection() {
+    let folder = tempfile::tempdir().unwrap();
+    for (line, flag) in [
+        ("task unlock --accept-two-answers", "--lost-guard"),
+        ("task unlock --table 1 --lost-guard", "--lost-guard"),
+        ("task unlock --table 4294967296", "--table"),
+        ("task unlock --from 0x12", "--from"),
+        ("task abandon 7 --before 1", "--before"),
+        ("task abandon --before latest", "--before"),
+    ] {
+        let said = finish(&mut eigenshift(folder.path(), line.split(' ')), TIMEOUT);
+        assert!(said.code == Some(2) && said.err.contains(flag), "{line}: {said:#?}");
+    }
+}

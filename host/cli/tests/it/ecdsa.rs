@@ -19,12 +19,20 @@ use crate::machines::{Machine, wallet};
 const OUTSIDER: u8 = 9;
 
 async fn start_four_nodes(workspace: &Workspace) -> Vec<Machine> {
+    start_nodes(workspace, register_four_operators(workspace).await).await
+}
+
+async fn register_four_operators(workspace: &Workspace) -> Vec<Machine> {
     let mut machines = Vec::new();
     for operator in 1..=4 {
         let machine = workspace.register(operator, &machines).await;
         machines.push(machine);
     }
     workspace.transport_table().await;
+    machines
+}
+
+async fn start_nodes(workspace: &Workspace, mut machines: Vec<Machine>) -> Vec<Machine> {
     machines[0].start(&["--bootstrap", workspace.testbed.id]);
     workspace.testbed.voters(&machines[..1]).await;
     machines[1..].iter_mut().for_each(|machine| machine.start(&[]));
@@ -104,7 +112,9 @@ async fn rotate_key(workspace: &Workspace, running: &mut [Machine]) {
     // Without the web3signer, the task stays one signature short.
     workspace.is_signer_up.store(false, Ordering::SeqCst);
     let task = workspace.ask().await;
-    let said = machine.command(&["operator", "register", "--replace-key"]).success();
+    let replaced = machine.command(&["operator", "register", "--replace-key"]);
+    assert!(replaced.err.contains("keep the old key in `retired-signing-keys`"), "{replaced:?}");
+    let said = replaced.success();
     assert!(said.contains("replace the signing key: done"), "{said}");
     assert!(!workspace.is_answered(task).await);
     workspace.is_signer_up.store(true, Ordering::SeqCst);

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Chain;
-use eigenshift_engine::status::AvsStatus;
+use eigenshift_engine::status::{AvsStatus, Cause};
 use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
 use eigenshift_testing::wait::Wait;
@@ -172,6 +172,83 @@ async fn long_operators_unlock_a_wrong_digest_and_a_wrong_response_as_the_page_s
         team.until_rescued(&format!("{bug}, from the third unlock")).await;
     }
     assert_eq!(team.max_digests_per_task(), 2);
+}
+
+/// Starts a cluster whose first version traps on [`HIT`] questions, and waits until only those are open.
+async fn with_waiting_questions() -> Team {
+    let mut team = Team::start(Workspace::new().await, PLAIN, "trap-in-on-task-request", SHORT_ATTEMPTS).await;
+    team.ask(HIT).await;
+    team.until_open(HIT).await;
+    team.until_all("the questions wait", |status| status.questions.waiting == HIT && status.questions.open == HIT)
+        .await;
+    team
+}
+
+async fn rejoin_without_disk(team: &mut Team, number: usize) {
+    let cluster = &mut team.cluster;
+    assert_eq!(cluster.operators.remove(&number).unwrap().stop(), Some(0));
+    let workspace = &cluster.workspace;
+    workspace.lose_disk(number);
+    cluster.operators.insert(number, workspace.start(number));
+    let node = workspace.until("the new node runs", async || workspace.status(number).await).await.node;
+    let votes = |status: &AvsStatus| {
+        status.members.len() == OPERATORS && status.members.iter().any(|member| member.node == node && member.voter)
+    };
+    team.until_all("the new node has replaced the old one", votes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_operators_that_lost_their_guards_sign_earlier_questions_only_after_an_unlock() {
+    const UNLOCK: [&str; 4] = ["task", "unlock", "--lost-guard", "--accept-two-answers"];
+    let _alone = alone();
+    let mut team = with_waiting_questions().await;
+    for number in [3, 4] {
+        rejoin_without_disk(&mut team, number).await;
+    }
+    team.ship(NO_BUG).await;
+    assert!(team.deploy_output.contains(&format!("{HIT} questions will reopen")), "{}", team.deploy_output);
+    let workspace = &team.cluster.workspace;
+    let is_blocked = |status: &AvsStatus| {
+        status.questions.blocked.iter().any(|blocked| blocked.cause == Cause::LostGuard && blocked.count == HIT)
+    };
+    workspace.until("the status names the cause", async || workspace.status(3).await.filter(is_blocked)).await;
+    assert!(workspace.command(3, &["task", "questions"]).success().contains("task unlock --lost-guard"));
+    assert!(workspace.command(1, &UNLOCK).refused().contains("no open question needs this unlock"));
+    assert!(workspace.command(3, &UNLOCK[..3]).success().contains("nothing has changed"));
+
+    // A new question needs no unlock, and the preview has released no earlier one.
+    team.ask(0).await;
+    team.until_open(HIT).await;
+    let said = team.cluster.workspace.command(3, &UNLOCK).success();
+    assert!(said.contains(&format!("unlocked {HIT} questions")), "{said}");
+    team.until_rescued("lost guards, from the unlock").await;
+    assert_eq!(team.cluster.workspace.audit(3).iter().filter(|line| line["event"] == "unlock").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_leaving_operator_is_warned_and_a_majority_abandons_the_questions_before_a_block() {
+    let _alone = alone();
+    let team = with_waiting_questions().await;
+    let workspace = &team.cluster.workspace;
+    let abandon = |number, block: u64| workspace.command(number, &["task", "abandon", "--before", &block.to_string()]);
+    let next = workspace.chain.head().await.unwrap().block.number + 1;
+    for (block, expected) in [(0, "no waiting question"), (next, "2 more of the voters"), (next, "no waiting question")]
+    {
+        let said = abandon(1, block).success();
+        assert!(said.contains(expected), "{expected}: {said}");
+    }
+    for step in ["pause", "remove"] {
+        let said = workspace.command(4, &["avs", step, "price-oracle"]);
+        assert!(said.code == Some(0) && said.err.contains("open questions need this operator"), "{said:#?}");
+    }
+    // The leader may be changing.
+    for number in [2, 3] {
+        workspace.until("a vote", async || abandon(number, next).code.filter(|code| *code == 0)).await;
+    }
+    let are_closed = async || workspace.status(1).await.filter(|status| status.questions.waiting == 0);
+    workspace.until("the questions are abandoned", are_closed).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

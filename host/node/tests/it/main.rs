@@ -40,6 +40,7 @@ mod nonce_gaps;
 mod origins;
 mod partitions;
 mod plans;
+mod questions;
 mod reconfiguration;
 mod responses;
 mod retirement;

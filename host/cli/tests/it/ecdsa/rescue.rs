@@ -3,10 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use eigenshift_chain::Chain;
+use eigenshift_engine::status::{Questions, TaskStatus};
 use eigenshift_testing::process::alone;
 
-use super::workspace::{Workspace, signing_key, write_key};
-use super::{check_signers, start_four_nodes};
+use super::workspace::{TOKENS, Workspace, signing_key, write_key};
+use super::{check_signers, register_four_operators, start_four_nodes, start_nodes};
+use crate::machines::wallet;
 use crate::operators::write;
 
 /// The test waits this long: after a jump of the chain's time, nodes would distrust their clocks.
@@ -47,6 +49,50 @@ async fn long_the_next_table_answers_questions_whose_table_expired_or_was_alread
         };
         testbed.until(&format!("the contract has the answer to task {index}"), is_answered).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_an_unlock_moves_a_question_to_a_later_table_while_its_own_is_still_accepted() {
+    let _alone = alone();
+    let workspace = Workspace::with_operator_set().await;
+    let testbed = &workspace.testbed;
+    let machines = register_four_operators(&workspace).await;
+    // Later, the nodes would compete for these accounts' nonces.
+    for operator in [1, 3] {
+        workspace.core.deposit(&workspace.fund(&wallet(operator)).await, 2 * TOKENS).await.unwrap();
+    }
+    let mut machines = start_nodes(&workspace, machines).await;
+    let _mining = testbed.mine();
+    testbed.voters(&machines).await;
+
+    // The two operators that still sign have half of the first table's stake, and three quarters of the next one's.
+    machines[3].stop();
+    workspace.is_signer_up.store(false, Ordering::SeqCst);
+    let signing = [&machines[0], &machines[2]];
+    let index = workspace.ask().await;
+    let path = format!("tasks/{index}");
+    for machine in signing {
+        testbed.until("the question has a task", async || testbed.get::<TaskStatus>(machine, &path).await).await;
+    }
+    workspace.transport_table().await;
+    let said = signing[0].command(&["operator", "status"]).success();
+    let time = said.lines().find_map(|line| line.strip_prefix("reference timestamp of that table  ")).unwrap();
+    let has_failed = async || {
+        let listed: Questions = testbed.get(signing[0], "questions").await?;
+        listed.open.into_iter().find(|open| open.task == Some(index) && open.attempts > 0)
+    };
+    testbed.until("an attempt has failed", has_failed).await;
+
+    for (wrong, why) in [("1", "no open question needs this unlock"), ("4294967295", "no such operator table")] {
+        let said = signing[0].command(&["task", "unlock", "--table", wrong, "--accept-two-answers"]).refused();
+        assert!(said.contains(why), "{said}");
+    }
+    for machine in signing {
+        assert!(!workspace.is_answered(index).await);
+        machine.command(&["task", "unlock", "--table", time, "--accept-two-answers"]).success();
+    }
+    testbed.until("the contract has the answer", async || workspace.is_answered(index).await.then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

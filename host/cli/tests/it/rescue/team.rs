@@ -35,6 +35,8 @@ pub struct Team {
     pub manifest: toml::Table,
     /// While this is false, the web service of [`OBSERVER`] replies with an error.
     pub is_service_up: Arc<AtomicBool>,
+    /// What the last `plugin deploy` printed.
+    pub deploy_output: String,
     /// How many activations the test expects so far, including rollbacks.
     activations: u64,
 }
@@ -81,7 +83,15 @@ impl Team {
         settings.insert("publishers".to_owned(), publishers.into());
         workspace.set(1, "cluster", settings);
         let cluster = Cluster::start_at(workspace).await;
-        Self { cluster, contract, second_contract, manifest, is_service_up, activations: 0 }
+        Self {
+            cluster,
+            contract,
+            second_contract,
+            manifest,
+            is_service_up,
+            deploy_output: String::new(),
+            activations: 0,
+        }
     }
 
     pub async fn until_all(&self, what: &str, holds: impl Fn(&AvsStatus) -> bool) {
@@ -112,7 +122,8 @@ impl Team {
         self.manifest["config"]["bug"]["default"] = bug.into();
         let workspace = &self.cluster.workspace;
         write(workspace.folder.path(), "avs.toml", &self.manifest.to_string());
-        workspace.command(2, &["plugin", "deploy", "plugin.wasm", "--publisher-key", "publisher.key"]).success();
+        self.deploy_output =
+            workspace.command(2, &["plugin", "deploy", "plugin.wasm", "--publisher-key", "publisher.key"]).success();
         self.until_activation().await
     }
 
