@@ -1,5 +1,6 @@
 //! Starts one cluster: its chain, its contracts, its settings and its operators.
 
+mod chain_threads;
 pub mod limits;
 mod operating;
 mod operator;
@@ -52,6 +53,8 @@ pub const LATE_FINALITY_DEPTH: u64 = 64;
 const REACHABLE: u64 = 3;
 /// The limit of open tasks in a run with batches: enough for two of the largest.
 const MAX_OPEN_TASKS_WITH_BATCHES: u32 = 16;
+/// Only the runs with hundreds of questions allow this many open tasks.
+const LARGE_CAPACITY: u32 = 256;
 
 /// The data directory of every node.
 const DATA: &str = "/data";
@@ -158,6 +161,10 @@ impl Attack {
             waits_for_finality: false,
             has_tables: false,
         }
+    }
+
+    const fn is_large(self) -> bool {
+        self.capacity >= LARGE_CAPACITY
     }
 
     fn settings(self, registry: Registry, publisher: Address, dice: &Dice) -> Settings {
@@ -340,7 +347,9 @@ impl Cluster {
             funded: accounts.collect(),
             ..EmbeddedOptions::default()
         };
-        let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
+        let is_large = matches!(kind, Kind::Attacked(attack) if attack.is_large());
+        let chain_env = if is_large { chain_threads::concurrent(&env) } else { env.clone() };
+        let chain = set_up("the chain", async { EmbeddedChain::start(options, &chain_env) }).await;
         let is_attacked = matches!(kind, Kind::Attacked(Attack { is_honest: false, .. }));
         let source = match has_source_chain {
             true => {

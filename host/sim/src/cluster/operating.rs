@@ -34,10 +34,12 @@ impl Cluster {
     fn node_options(&self, operator: &Operator) -> NodeOptions {
         let ip = operator.machine.lock().ip();
         let stuck_after = Duration::from_secs(15).max(self.fees.block_interval * 5);
+        // Each snapshot encodes all waiting questions.
+        let is_large = self.attack.is_some_and(Attack::is_large);
         let options = NodeOptions {
             raft: (ip, *operator.raft_port.lock()).into(),
             http: (ip, 9001).into(),
-            snapshots: Snapshots { every: 40, keep_logs: 20 },
+            snapshots: if is_large { Snapshots::default() } else { Snapshots { every: 40, keep_logs: 20 } },
             timing: Timing::default(),
             timeouts: Timeouts { stuck_after, ..Timeouts::default() },
             ..loopback(Path::new(DATA))
