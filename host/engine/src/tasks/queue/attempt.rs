@@ -22,7 +22,10 @@ use crate::telemetry::counters::Counter;
 /// faulty bundle sign because a voter was late in loading the fix.
 const MAX_OBSTACLES: u32 = 3;
 /// How long a task keeps contested capacity if its failure may be transient.
-const TRANSIENT_FAILURE_GRACE: Duration = Duration::from_secs(2);
+pub(super) const TRANSIENT_FAILURE_GRACE: Duration = Duration::from_secs(2);
+/// The same during an outage, if only retries wait. Replacing one failing task with another would only cost CPU time.
+/// It must stay below the schedule's allowance for each waiting question, or members would accuse the leader.
+pub(super) const OUTAGE_GRACE: Duration = Duration::from_secs(20);
 /// Minimum time between two polls about a task.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_CONCURRENT_POLLS: usize = 16;
@@ -68,8 +71,8 @@ pub(super) struct StalledTasks(BTreeMap<TaskId, (Duration, JoinHandle<Option<()>
 
 impl StalledTasks {
     /// Examines the tasks of former bundles, those that operators may have unlocked, and those that fail on this node
-    /// while other work waits (`is_contested`).
-    pub fn examine(&mut self, queue: &Queue, is_contested: bool) {
+    /// while other work waits. `grace` applies to transient failures, and is none if no work waits.
+    pub fn examine(&mut self, queue: &Queue, grace: Option<Duration>) {
         let ctx = &queue.ctx;
         let now = ctx.now();
         self.0.retain(|_, (since, poll)| !poll.is_finished() || now < *since + POLL_INTERVAL);
@@ -78,9 +81,9 @@ impl StalledTasks {
             let mut urged = queue.urged.lock();
             urged.retain(|id| state.unsettled_task(*id).is_some());
             let is_in_the_way = |task: &Task| {
-                is_contested
-                    && own_failure(ctx, task)
-                        .is_some_and(|why| why == Refusal::Failed || ctx.age(task.id()) >= TRANSIENT_FAILURE_GRACE)
+                grace.is_some_and(|grace| {
+                    own_failure(ctx, task).is_some_and(|why| why == Refusal::Failed || ctx.age(task.id()) >= grace)
+                })
             };
             let may_fail = |task: &Task| {
                 task.certificates.is_empty() && (task.spec.bundle_digest != state.bundle || is_in_the_way(task))

@@ -13,7 +13,7 @@ use eigenshift_types::logic::CallError;
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
-use super::attempt::{self, StalledTasks};
+use super::attempt::{self, OUTAGE_GRACE, StalledTasks, TRANSIENT_FAILURE_GRACE};
 use super::schedule::{MAX_RETRY_DELAY, NEGLECT_TIMEOUT, scan_interval};
 use super::{MAX_CONCURRENT_CHECKS, Queue, closing};
 use crate::context::AvsContext;
@@ -172,19 +172,28 @@ impl Retries {
         self.creator.is_contested() && !self.queue.ctx.ledger.read(State::is_intake_paused)
     }
 
+    /// How long a failing task may keep its capacity. None if no other work needs it.
+    fn failure_grace(&self, capacity: Capacity, now: Duration) -> Option<Duration> {
+        // Capacity for one retry and one slot may be reserved.
+        if capacity.free() <= 2 && self.creator.is_contested() {
+            return Some(TRANSIENT_FAILURE_GRACE);
+        }
+        let max_open = self.queue.ctx.setting(|settings| settings.max_open_tasks as usize);
+        let schedule = self.queue.schedule.lock();
+        let is_blocked =
+            schedule.quota(max_open, false, now).min(capacity.free()) == 0 && !schedule.due(now).is_empty();
+        let grace = if schedule.is_outage() { OUTAGE_GRACE } else { TRANSIENT_FAILURE_GRACE };
+        is_blocked.then_some(grace)
+    }
+
     /// Runs one pass of the leader's work. Returns whether to reserve capacity for a retry.
     async fn run_leader_pass(&mut self) -> bool {
         let queue = Arc::clone(&self.queue);
         let now = self.queue.ctx.now();
         self.creations.retain(|_, creation| !creation.is_finished());
         let (activations, capacity) = queue.ctx.ledger.read(|state| (state.activations, Capacity::of(state)));
-        let max_open = queue.ctx.setting(|settings| settings.max_open_tasks as usize);
-        let is_retry_blocked = {
-            let schedule = queue.schedule.lock();
-            schedule.quota(max_open, false, now).min(capacity.free()) == 0 && !schedule.due(now).is_empty()
-        };
-        // Capacity for one retry and one slot may be reserved.
-        self.stalled.examine(&queue, is_retry_blocked || (capacity.free() <= 2 && self.creator.is_contested()));
+        let grace = self.failure_grace(capacity, now);
+        self.stalled.examine(&queue, grace);
         if now < self.next_pass {
             return !self.creations.is_empty();
         }

@@ -22,6 +22,8 @@ const MIN_FAILING_DELAY: Duration = Duration::from_secs(60);
 const FAILING_INTERVAL: Duration = Duration::from_secs(5);
 /// While retries happen, each waiting question extends the [`NEGLECT_TIMEOUT`] by this much.
 const NEGLECT_ALLOWANCE: Duration = Duration::from_secs(30);
+/// This many transient failures of retries, without a success in between, indicate an outage.
+const OUTAGE_FAILURES: u32 = 256;
 /// Maximum number of due questions that one pass considers.
 const MAX_DUE: usize = 64;
 
@@ -64,6 +66,8 @@ pub(super) struct Schedule {
     next_failing_start: Duration,
     recovery_end: Duration,
     neglected: Option<QuestionId>,
+    /// Transient failures of retries since the last success, activation or requested retry.
+    failures: u32,
     /// When a retry last ended.
     last_progress: Duration,
     /// A question that has failed again recently.
@@ -99,6 +103,8 @@ impl Schedule {
                         self.repeated = Some(*id);
                         if keeps_failing {
                             self.next_failing_start = now + FAILING_INTERVAL;
+                        } else {
+                            self.failures = self.failures.saturating_add(1);
                         }
                     }
                     if keeps_failing {
@@ -146,6 +152,7 @@ impl Schedule {
         }
         if is_durable && (is_activated || !before.is_empty()) {
             self.recovery_end = now + RECOVERY_PERIOD;
+            self.failures = 0;
         }
         let idle = || self.entries.iter().filter(|(_, entry)| !entry.is_running);
         self.order = idle().map(|(id, entry)| (entry.keeps_failing, entry.due, *id)).collect();
@@ -174,6 +181,11 @@ impl Schedule {
         if is_contested && now >= self.recovery_end { free.min(usize::from(has_interval_passed)) } else { free }
     }
 
+    /// Whether the next retry is as likely to fail as the running ones.
+    pub const fn is_outage(&self) -> bool {
+        self.failures >= OUTAGE_FAILURES
+    }
+
     /// Notes the start of an attempt. If the attempt never appears in the ledger, the next attempt follows after a backoff.
     pub fn start(&mut self, id: &QuestionId, now: Duration) {
         self.last_start = Some(now);
@@ -190,6 +202,7 @@ impl Schedule {
 
     /// Skips the backoff of a question.
     pub fn retry_now(&mut self, id: &QuestionId) {
+        self.failures = 0;
         self.update(id, |entry| {
             entry.due = entry.due.min(entry.last);
             entry.keeps_failing = false;
@@ -261,6 +274,22 @@ mod tests {
         schedule.start(&id(2999), 60 * SECOND);
         schedule.see(&durable(2999), 61 * SECOND, |_| true);
         assert_eq!((schedule.due(61 * SECOND).len(), schedule.quota(8, true, 61 * SECOND)), (MAX_DUE, 4));
+    }
+
+    #[test]
+    fn many_failed_retries_are_an_outage_until_one_succeeds() {
+        let mut schedule = Schedule::default();
+        let mut state = durable(OUTAGE_FAILURES);
+        schedule.see(&state, Duration::ZERO, |_| false);
+        assert!(!schedule.is_outage(), "first attempts do not count");
+        for waiting in state.queue.waiting.values_mut() {
+            waiting.attempts += 1;
+        }
+        schedule.see(&state, 10 * SECOND, |_| false);
+        assert!(schedule.is_outage());
+        state.queue.waiting.remove(&id(0));
+        schedule.see(&state, 20 * SECOND, |_| false);
+        assert!(!schedule.is_outage());
     }
 
     #[test]
