@@ -98,7 +98,13 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         });
         retries.check_leader_and_endpoint().await;
         retries.check_repeated_terms().await;
-        let wants_capacity = ctx.leads() && retries.run_leader_pass().await;
+        let wants_capacity = if ctx.leads() {
+            retries.run_leader_pass().await
+        } else {
+            // Otherwise the events of a backlog would take the free capacity before a new leader's first pass.
+            let max_open = ctx.setting(|settings| settings.max_open_tasks as usize);
+            queue.schedule.lock().claims_capacity(max_open, ctx.now())
+        };
         retries.creator.update_demand(|demand| demand.has_retry = wants_capacity);
         let has_work =
             !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
@@ -208,6 +214,10 @@ impl Retries {
         examined.extend(self.closing_candidates(now).into_iter().take(MAX_CHANGES / 2));
         let (due, wants_capacity) = self.due(MAX_CHANGES - examined.len(), now).await;
         examined.extend(&due);
+        if !due.is_empty() && queue.ctx.rules().has_durable_questions() {
+            // New events must not take the last capacity during the checks below.
+            self.creator.update_demand(|demand| demand.has_retry = true);
+        }
 
         let ctx = &queue.ctx;
         let checks = stream::iter(examined).map(async |id| (id, closing::reason(ctx, &id).await));

@@ -61,6 +61,8 @@ pub(super) struct Schedule {
     /// The entries that are not running, by due time. Those that keep failing come last.
     order: BTreeSet<(bool, Duration, QuestionId)>,
     running: usize,
+    /// Whether failing attempts can end early, so that retries cannot hold their share for long.
+    has_share: bool,
     activations: Option<u64>,
     next_scan: Duration,
     next_failing_start: Duration,
@@ -82,6 +84,7 @@ impl Schedule {
     /// Updates the schedule from the ledger's waiting questions.
     pub fn see(&mut self, state: &State, now: Duration, keeps_failing: impl Fn(&QuestionId) -> bool) {
         let is_durable = state.rules().has_durable_questions();
+        self.has_share = is_durable;
         let is_activated = self.activations.replace(state.activations).is_some_and(|known| known != state.activations);
         if now < self.next_scan && !is_activated {
             self.running = state.unsettled_tasks().filter(|task| state.queue.waiting_for(task).is_some()).count();
@@ -174,11 +177,19 @@ impl Schedule {
 
     /// How many retries may start now, given the limit of open tasks (`capacity`). Retries never use more than half of that capacity. While
     /// new triggers wait (`is_contested`), retries are spaced so that they use about a quarter of it, even if each retry lasts a minute.
+    /// From version 5, they may always fill that quarter, however short they are.
     pub fn quota(&self, capacity: usize, is_contested: bool, now: Duration) -> usize {
         let free = (capacity / 2).max(1).saturating_sub(self.running);
         let interval = CONTESTED_RETRY_PERIOD / u32::try_from(capacity).unwrap_or(u32::MAX).max(1);
         let has_interval_passed = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
-        if is_contested && now >= self.recovery_end { free.min(usize::from(has_interval_passed)) } else { free }
+        let share = if self.has_share { (capacity / 4).saturating_sub(self.running) } else { 0 };
+        let contested = share.max(usize::from(has_interval_passed));
+        if is_contested && now >= self.recovery_end { free.min(contested) } else { free }
+    }
+
+    /// Whether a due retry goes before new triggers.
+    pub fn claims_capacity(&self, capacity: usize, now: Duration) -> bool {
+        self.has_share && self.quota(capacity, true, now) > 0 && !self.due(now).is_empty()
     }
 
     /// Whether the next retry is as likely to fail as the running ones.
@@ -290,6 +301,23 @@ mod tests {
         state.queue.waiting.remove(&id(0));
         schedule.see(&state, 20 * SECOND, |_| false);
         assert!(!schedule.is_outage());
+    }
+
+    #[test]
+    fn due_retries_get_a_quarter_of_the_capacity_while_new_questions_wait() {
+        let mut schedule = Schedule::default();
+        let mut state = durable(100);
+        schedule.see(&state, Duration::ZERO, |_| false);
+        assert!(!schedule.claims_capacity(256, SECOND), "none is due");
+        let now = 10 * SECOND;
+        for task in 0..64_u32 {
+            assert!(schedule.claims_capacity(256, now));
+            assert_eq!(schedule.quota(256, true, now), 64 - state.unsettled.len());
+            schedule.start(&id(task.into()), now);
+            state.unsettled.insert(task);
+            schedule.see(&state, now, |_| false);
+        }
+        assert!(!schedule.claims_capacity(256, now));
     }
 
     #[test]
