@@ -366,6 +366,9 @@ mod tests {
         schedule.see(&state, Duration::ZERO, |_| false);
         assert_eq!([1, 8, 256].map(|capacity| schedule.quota(capacity, false, SECOND)), [0, 3, 127]);
         schedule.start(&id(2), SECOND);
+        assert_eq!(schedule.quota(8, true, SECOND), 1, "the rest of the share");
+        state.settings = Some(Settings { ledger_version: 4, ..Settings::new(Address::ZERO) });
+        schedule.see(&state, SECOND, |_| false);
         assert_eq!([30, 31].map(|now| schedule.quota(8, true, now * SECOND)), [0, 1]);
     }
 
