@@ -139,7 +139,7 @@ fn print_lists(Questions { open, closed, unlisted, declined, triggers, closed_tr
         println!("  question {:<14} {}; transaction {}", closed.id, closed.why, closed.tx);
     }
     for closed in closed_triggers {
-        println!("  {}: task {}; {}", one_line(&closed.name), closed.task, closed.why);
+        println!("  {}: task {}; {}", one_line(&closed.name), closed.task, closed.why.for_trigger());
     }
     print_notes(summary);
 }

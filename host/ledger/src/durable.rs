@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::{Closing, Mark, Position, QuestionId, Waiting};
 use crate::settings::Settings;
-use crate::state::{State, Task, TriggerId};
+use crate::state::{Phase, State, Task, TriggerId};
 use crate::verified::Verified;
 
 /// The key of an application's request begins with this.
@@ -182,6 +182,28 @@ impl State {
         let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_waiting);
         let (count, bytes) = self.queue.durable.retry_usage(true);
         count >= max || bytes >= MAX_REQUEST_BYTES
+    }
+
+    /// Whether a quarter of that quota is used. Requests that the plugin calls invalid then no longer wait for a fix.
+    #[must_use]
+    pub fn is_request_quota_tight(&self) -> bool {
+        let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_waiting);
+        let (count, bytes) = self.queue.durable.retry_usage(true);
+        count >= max / 4 || bytes >= MAX_REQUEST_BYTES / 4
+    }
+
+    /// Whether the task of a slot or request has ended as answered on a former bundle's word, and could wait again.
+    #[must_use]
+    pub fn may_reopen(&self, task: &Task) -> bool {
+        let is_request = task.trigger.application_key().is_some();
+        (is_request || matches!(task.trigger, TriggerId::Timer { .. }))
+            && matches!(&task.phase, Phase::Closed(outcome) if outcome.is_answered_elsewhere())
+            && task.spec.bundle_digest != self.bundle
+            && self.rules().retries_slots_and_requests()
+            && self.deadline_ms().is_some()
+            && !task.is_unsettled()
+            && self.former_attempt(&task.trigger, task.spec.reference_block.number).is_none()
+            && !(is_request && self.is_request_quota_full())
     }
 
     /// Whether the task with this index may have taken it from another question, for which operators have signed.

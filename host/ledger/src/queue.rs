@@ -154,6 +154,16 @@ impl Closing {
         }
     }
 
+    /// Describes the reason for a slot or request.
+    #[must_use]
+    pub fn for_trigger(self) -> String {
+        match self {
+            Self::Gone => "its reference block is not on chain; after a reorg, raise `reference-lag`".to_owned(),
+            Self::Abandoned => "the voters find its task invalid; after a reorg, raise `reference-lag`".to_owned(),
+            _ => self.to_string(),
+        }
+    }
+
     /// Whether the question remains unanswered on chain.
     #[must_use]
     pub const fn leaves_unanswered(self) -> bool {
@@ -304,6 +314,10 @@ pub enum QueueChange {
         task: TaskId,
         why: Closing,
     },
+    /// Lets a slot or request wait again whose task a former bundle has wrongly called answered.
+    Reopen {
+        task: TaskId,
+    },
 }
 
 impl QueueChange {
@@ -312,7 +326,11 @@ impl QueueChange {
     pub const fn since(&self) -> u32 {
         match self {
             Self::Defer { .. } | Self::Close { .. } | Self::Advance(_) => 4,
-            Self::Sweep { .. } | Self::Floor(_) | Self::Decline { .. } | Self::CloseRetry { .. } => 5,
+            Self::Sweep { .. }
+            | Self::Floor(_)
+            | Self::Decline { .. }
+            | Self::CloseRetry { .. }
+            | Self::Reopen { .. } => 5,
         }
     }
 }

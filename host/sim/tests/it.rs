@@ -678,6 +678,8 @@ fn long_a_fixed_submit_delivers_the_signed_answer() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
     passes("fix-slots-and-requests");
+    passes("fix-claimed-slots-and-requests");
+    passes("fix-refused-request");
     passes("fix-off-chain");
 }
 
@@ -686,6 +688,13 @@ fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
 fn long_a_fix_rescues_questions_from_before_an_upgrade_or_outage() {
     passes("fix-after-upgrade");
     passes("fix-after-outage");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_fix_rescues_declined_questions_behind_the_floor_or_without_their_tasks() {
+    passes("fix-is-answered-after-upgrade");
+    passes("fix-broken-fix-after-eviction");
 }
 
 #[test]

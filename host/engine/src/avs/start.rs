@@ -318,6 +318,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     };
     ctx.spawn_supervised(sources.clone(), triggers::source_chains::run);
     ctx.spawn_supervised(sources, triggers::run);
+    ctx.spawn_supervised(queue.clone(), crate::tasks::queue::answered::run);
     ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| {
         crate::tasks::queue::triggers::run(queue, creator)
     });

@@ -201,6 +201,16 @@ mod tests {
     }
 
     #[test]
+    fn a_switch_to_contract_numbering_must_exceed_only_the_clusters_certified_indexes() {
+        let mut sim = eigenshift_testing::ledger::Sim::with(|settings| settings.ledger_version = 5);
+        sim.log_as(0, &sim.create(7, false));
+        assert_eq!(last_cluster_index(sim.state(), None), None);
+        sim.log_as(0, &sim.certify(7, "k", &[0, 1, 2], 1));
+        let before = [None, Some(Numbering::Cluster), Some(Numbering::Contract)];
+        assert_eq!(before.map(|numbering| last_cluster_index(sim.state(), numbering)), [Some(7), Some(7), None]);
+    }
+
+    #[test]
     fn source_events_need_ledger_version_4_and_the_lag_of_the_active_bundle() {
         let of =
             |lags: &[(u64, u64)]| -> Lags { lags.iter().map(|&(id, lag)| (id, Duration::from_secs(lag))).collect() };

@@ -272,6 +272,7 @@ pub(super) fn update(
                     sweep::decline(state, id, declined, was_waiting);
                 }
             }
+            QueueChange::Reopen { task } => retries::reopen(state, task),
             QueueChange::CloseRetry { task, why } => retries::close(state, task, why),
             QueueChange::Defer { .. }
             | QueueChange::Advance(_)

@@ -8,7 +8,7 @@ use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_ledger::{Command, Settings, State, TriggerId};
 use eigenshift_testing::ledger::{Sim, block, outcome, service};
-use eigenshift_types::{Stake, TaskIndex, TaskSpec};
+use eigenshift_types::{Outcome, Stake, TaskIndex, TaskSpec};
 
 use crate::golden::{plan, proposal};
 use crate::queue::{closings, create, expire, question, reject, retry, set_deadline};
@@ -212,6 +212,7 @@ fn older_versions_do_not_know_the_new_commands() {
             QueueChange::Floor(Position::default()),
             QueueChange::Sweep { activations: 0, to: Position::default() },
             QueueChange::CloseRetry { task: (0, 0), why: Closing::Deadline },
+            QueueChange::Reopen { task: (0, 0) },
         ];
         let mut commands = Vec::from(changes.map(|change| updating(&sim, &[defer(0), change])));
         commands.extend([attempt(&sim, event(0), 0, |_| {}), Command::Verified { ends: 0 }]);
@@ -386,6 +387,53 @@ fn a_leader_loses_no_waiting_slot_by_forging_a_newer_one_or_an_event() {
     }
     assert_eq!([CLUSTER_INDEX_FLAG, 1].map(|index| open(&mut sim, event(0), index)), ["index-used", "accepted"]);
     assert_eq!([retry(&mut sim, CLUSTER_INDEX_FLAG), open(&mut sim, slot(11), 2)], ["accepted"; 2]);
+}
+
+#[test]
+fn a_leader_frees_a_failed_slot_only_after_the_voters_give_it_up() {
+    let slot = TriggerId::Timer { name: "job".to_owned(), start: 10 };
+    let free = Command::FreeTimers { after: 0 };
+    let mut sim = cluster(5);
+    open(&mut sim, slot.clone(), 0);
+    for _ in 0..2 {
+        must(&mut sim, 0, &free);
+        expire(&mut sim, 0);
+        must(&mut sim, 0, &free);
+        assert_eq!(retry(&mut sim, 0), "accepted");
+    }
+    expire(&mut sim, 0);
+    let task = sim.state().tasks[&0].id();
+    update(&mut sim, [QueueChange::CloseRetry { task, why: Closing::Abandoned }]);
+    assert!(sim.state().is_used(&slot));
+    must(&mut sim, 0, &free);
+    assert!(!sim.state().is_used(&slot));
+}
+
+#[test]
+fn an_answered_request_reopens_only_under_another_bundle() {
+    let mut sim = cluster(5);
+    open(&mut sim, request(0), 0);
+    let task = sim.state().tasks[&0].id();
+    let ending = Command::ending(sim.state(), task, Outcome::answered_elsewhere(), None);
+    let Command::EndTask(mut end) = ending else { panic!() };
+    end.approvals = sim.approvals(Claim::Answered(task));
+    must(&mut sim, 0, &Command::EndTask(end));
+    update(&mut sim, [QueueChange::Reopen { task }]);
+    assert!(sim.state().queue.durable.retries.is_empty());
+    swap(&mut sim);
+    update(&mut sim, [QueueChange::Reopen { task }]);
+    assert_eq!(log(&mut sim, |sim| attempt(sim, request(0), 0, |_| {})), "accepted");
+}
+
+#[test]
+fn a_request_whose_task_the_voters_reject_is_listed_as_given_up() {
+    for version in [4, 5] {
+        let mut sim = cluster(version);
+        open(&mut sim, request(0), 0);
+        reject(&mut sim, 0);
+        let expected = (version == 5).then(|| (request(0), 0, Closing::Abandoned));
+        assert_eq!(sim.state().queue.durable.closed_retries.back(), expected.as_ref());
+    }
 }
 
 #[test]

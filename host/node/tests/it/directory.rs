@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use eigenshift_engine::avs::StartError;
-use eigenshift_engine::guard::GuardError;
+use eigenshift_engine::guard::{Guard, GuardError, Owner};
 use eigenshift_env::Disk;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
@@ -216,4 +216,35 @@ async fn an_operator_that_rejoins_replaces_its_node_which_does_not_start_again()
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!((outcome, cluster.signers(&task)), (Outcome::Done, vec![0, 1, 2]));
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_guard_does_not_count_as_complete_after_a_forced_removal() {
+    let mut cluster = Cluster::start(Plan { failover: true, ..Plan::of(3) }).await;
+    let avs = cluster.service.avs.clone();
+    let (node, handle) = cluster.operators[2].running.take().unwrap();
+    drop(handle);
+    within("a pause", node.pause(&avs)).await.unwrap();
+    node.remove(&avs, true).await.unwrap();
+    let options = cluster.avs_options(2, cluster.native(2)).await;
+    let id = within("a rejoin", node.rejoin(options)).await.unwrap().identity().node;
+    within("a shutdown", node.shutdown()).await;
+    let key = identity::node_key(&cluster.env, &cluster.operators[2].directory).unwrap().public();
+    let path = file(&cluster, 2, &format!("avs/{AVS}/guard.redb"));
+    let guard = Guard::open(&cluster.env, &path, Owner { node: id, key }, cluster.service.clone(), false);
+    assert_eq!(guard.unwrap().predecessor, None);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_bootstrap_names_the_fix_and_succeeds_after_it() {
+    let cluster = Cluster::prepare(&Plan::of(1)).await;
+    let mut options = cluster.node_options(0, &cluster.operators[0].directory);
+    options.http_url = Some("not a URL".to_owned());
+    let node = Node::start(cluster.env.clone(), options).await.unwrap();
+    let options = cluster.avs_options(0, cluster.native(0)).await;
+    let error = refused(within("a refusal", node.add(options)).await);
+    assert!(matches!(&error, NodeError::Configuration(why) if why.contains("http-url")), "{error:?}");
+    within("a shutdown", node.shutdown()).await;
+    works(cluster).await;
 }

@@ -467,6 +467,7 @@ async fn the_signing_guard_survives_removal_and_binds_the_rejoined_node() {
     let path = cluster.operators[away].directory.join("avs").join(AVS).join("guard.redb");
     let open = |node: NodeId| Guard::open(&cluster.env, &path, Owner { node, key }, cluster.service.clone(), false);
     assert!(open(old).is_err(), "the one that left signs no more");
+    assert_eq!(open(new).unwrap().predecessor, Some(Owner { node: old, key }), "it sealed its guard");
     assert_eq!(open(new).unwrap().signed(signed).unwrap().len(), 1, "what it signed is known");
     within("the end", host.shutdown()).await;
     cluster.end().await;

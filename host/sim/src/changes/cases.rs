@@ -68,10 +68,26 @@ pub const CASES: &[(&str, Row)] = &[
     ("fix-submit-failure", fix(Bug::SubmitFails)),
     ("fix-submit-revert", fix(Bug::SubmitReverts)),
     ("fix-slots-and-requests", Row { manifest: ALL_TRIGGERS, ..fix(Bug::WorkTraps) }),
+    ("fix-claimed-slots-and-requests", Row { manifest: ALL_TRIGGERS, ..fix(Bug::ClaimsAnswered) }),
+    ("fix-refused-request", Row { manifest: ALL_TRIGGERS, ..fix(Bug::WorkRefuses) }),
     ("fix-off-chain", Row { manifest: Manifest { is_off_chain: true, ..ALL_TRIGGERS }, ..fix(Bug::WorkTraps) }),
     ("fix-after-upgrade", Row { upgrades: true, ..fix(Bug::WorkTraps) }),
     ("fix-after-outage", Row { fault: Some(Fault::Outage), ..late_fix(Bug::WrongFilter) }),
     ("fix-broken-fix", row(Change::BrokenFix(Bug::WorkTraps, Bug::SubmitFails), Phase::Unhindered)),
+    // The first change's questions wait during the upgrade, so they lie behind the floor.
+    (
+        "fix-is-answered-after-upgrade",
+        Row { upgrades: true, changes: [Change::LostDisk, Change::Fix(Bug::ClaimsAnswered)], ..SERVICE_DOWN },
+    ),
+    // Four declined tasks are evicted, so their questions bind the release with the wrong digest.
+    (
+        "fix-broken-fix-after-eviction",
+        Row {
+            questions: MIN_RETENTION + 4,
+            retention: MIN_RETENTION,
+            ..row(Change::BrokenFix(Bug::SubmitFails, Bug::WrongDigest), Phase::Unhindered)
+        },
+    ),
     ("rollback-trigger-trap", rollback(Bug::TriggerTraps)),
     ("rollback-task-trap", rollback(Bug::WorkTraps)),
     ("rollback-observe-trap", Row { manifest: OBSERVED, ..rollback(Bug::WorkTraps) }),

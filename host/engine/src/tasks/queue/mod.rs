@@ -13,7 +13,9 @@
 //! - [`attempt`]: starts later attempts, and ends stalled ones.
 //! - [`sweep`]: shows a new bundle the unanswered events behind the cursor.
 //! - [`triggers`]: retries slots and the requests of applications.
+//! - [`answered`]: reopens those that a former bundle wrongly called answered.
 
+pub(crate) mod answered;
 pub(crate) mod attempt;
 mod closing;
 pub(crate) mod cursor;
@@ -221,6 +223,7 @@ impl Queue {
             }
             QueueChange::Sweep { activations, to } => sweep::confirms(self, *activations, *to).await,
             QueueChange::Floor(to) => sweep::confirms_floor(self, *to).await,
+            QueueChange::Reopen { task } => Box::pin(answered::confirms_reopen(self, *task)).await,
             QueueChange::CloseRetry { task, why } => triggers::confirms_close(self, *task, *why).await,
             QueueChange::Decline { activations, id, why, time, .. } => Ok(closing::is_verdict(ctx, *why)
                 && ctx.ledger.read(|state| state.activations) == *activations
