@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex, schemas};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::signing::guard::SignedResponse;
+use crate::util::cache::Cache;
 
 /// What one operator did with one task, as its own node reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -131,24 +131,22 @@ impl Answer {
 const MAX_TASKS: usize = 256;
 
 /// What this operator did with one task.
+#[derive(Clone)]
 struct TaskRecord {
     answer: Answer,
     /// Why the certified result was not submitted. Only the aggregator learns this.
     unsent: Option<String>,
 }
 
-/// What this operator did with the most recent tasks.
+/// What this operator did with the tasks that it worked on last. A retried task may have any index.
 #[derive(Default)]
-pub(crate) struct Answers(Mutex<BTreeMap<TaskIndex, TaskRecord>>);
+pub(crate) struct Answers(Cache<TaskIndex, TaskRecord, MAX_TASKS>);
 
 impl Answers {
     fn set(&self, task: TaskIndex, answer: Answer) {
         let mut answers = self.0.lock();
-        let unsent = answers.remove(&task).and_then(|record| record.unsent);
-        answers.insert(task, TaskRecord { answer, unsent });
-        while answers.len() > MAX_TASKS {
-            answers.pop_first();
-        }
+        let unsent = answers.pop(&task).and_then(|record| record.unsent);
+        answers.put(task, TaskRecord { answer, unsent });
     }
 
     pub fn signed(&self, task: TaskIndex, responses: &[SignedResponse]) {
@@ -175,7 +173,7 @@ impl Answers {
 
     pub fn get(&self, task: TaskIndex) -> Answer {
         let answers = self.0.lock();
-        let Some(TaskRecord { answer, unsent }) = answers.get(&task) else {
+        let Some(TaskRecord { answer, unsent }) = answers.peek(&task) else {
             return Answer::unknown("it keeps records only of recent tasks since its last start");
         };
         match (answer, unsent) {
@@ -201,6 +199,16 @@ mod tests {
             extension: Bytes::new(),
             signature: Bytes::new(),
         }
+    }
+
+    #[test]
+    fn a_retried_old_task_evicts_the_least_recently_updated_record() {
+        let answers = Answers::default();
+        for task in (1..=TaskIndex::try_from(MAX_TASKS).unwrap()).chain([0]) {
+            answers.missing(task, "no price");
+        }
+        assert_eq!(answers.get(0), Answer::missing("no price"));
+        assert!(matches!(answers.get(1), Answer::Unknown { .. }));
     }
 
     #[test]
