@@ -5,7 +5,7 @@
 use std::future::Future;
 
 use eigenshift_consensus::AskError;
-use eigenshift_ledger::command::{Claim, Command, CreateTask};
+use eigenshift_ledger::command::{Claim, Command};
 use eigenshift_ledger::{State, majority};
 use eigenshift_types::{NodeId, NodeSignature, Outcome};
 use futures::future::BoxFuture;
@@ -141,13 +141,4 @@ pub(crate) async fn propose_task_end(ctx: &AvsContext, mut command: Command) -> 
         };
     }
     ctx.ledger.propose(&command).await.map(drop).map_err(RequestError::not_now)
-}
-
-/// Returns the command that creates a task. If the task replaces another one, first collects the approvals that the ledger requires.
-pub(crate) async fn creating(ctx: &AvsContext, create: CreateTask, batch_size: u32) -> Result<Command, RequestError> {
-    let Some(id) = ctx.ledger.read(|state| state.contested_task(create.spec.index, &create.trigger)) else {
-        return Ok(Command::creating(create, batch_size));
-    };
-    let approvals = collect_checked::<messages::ApproveReplacement>(ctx, &id).await?;
-    Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals })
 }

@@ -8,7 +8,7 @@ use eigenshift_ledger::{Settings, State};
 use eigenshift_node::identity;
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{B256, Bytes};
+use eigenshift_types::{Address, B256, Bytes};
 use serde_json::{Value, json};
 
 use crate::events::{emit, listening};
@@ -127,6 +127,20 @@ async fn a_question_with_a_repeated_index_stays_open_and_names_the_cause() {
     let (Alone { mut cluster, .. }, [contract, _]) = listening(Plan { settings: take_turns, ..Plan::of(2) }).await;
     cluster.operators[1].probe = cluster.operators[1].probe.clone().timed();
     cluster.operators[1].probe.hear(contract);
+    cluster.run(1, cluster.native(1)).await;
+    cluster.wait_voters(2).await;
+    assert_repeated_index_is_refused(&cluster, contract).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_voter_does_not_replace_a_genuine_task() {
+    let (Alone { cluster, .. }, [contract, _]) = listening(with_deadline()).await;
+    assert_repeated_index_is_refused(&cluster, contract).await;
+    cluster.end().await;
+}
+
+async fn assert_repeated_index_is_refused(cluster: &Cluster, contract: Address) {
     for operator in &cluster.operators {
         operator.probe.on_triggers(|trigger| {
             let Trigger::Event(event) = trigger else { return None };
@@ -134,15 +148,12 @@ async fn a_question_with_a_repeated_index_stays_open_and_names_the_cause() {
             Some(Ok(TriggerPlan::Create(NewTask { index: Some(0), request, keys_expected: 1 })))
         });
     }
-    cluster.run(1, cluster.native(1)).await;
-    cluster.wait_voters(2).await;
-    emit(&cluster, &[contract]).await;
+    emit(cluster, &[contract]).await;
     cluster.ended(0).await;
-    let tx = emit(&cluster, &[contract]).await[0];
+    let tx = emit(cluster, &[contract]).await[0];
     let is_listed = || {
         let listed = cluster.handle(0).questions();
         listed.open.iter().any(|open| open.tx == tx && open.cause == Some(Cause::IndexTaken))
     };
     until("the second question is listed as index-taken", is_listed).await;
-    cluster.end().await;
 }

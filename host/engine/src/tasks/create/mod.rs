@@ -7,6 +7,7 @@
 //! - [`gather`](mod@gather): collects observations for a new task.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 //! - [`read_ahead`]: queries plugin and chain about the next events of a backlog.
+//! - [`replacement`]: whether a new task may take another one's index.
 
 pub(crate) mod admission;
 mod attempt;
@@ -14,6 +15,7 @@ mod error;
 pub(crate) mod gather;
 pub(crate) mod planned;
 pub(crate) mod read_ahead;
+pub(crate) mod replacement;
 pub(crate) mod standing;
 mod terms;
 
@@ -37,7 +39,6 @@ use crate::context::blocks::FreshHead;
 use crate::health::{ChainRead, Health};
 use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
-use crate::peers::approvals;
 pub use crate::peers::bodies::Triggered;
 use crate::replication::ledger::CommandError;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, is_previous, lacks_funds, lacks_stake};
@@ -489,7 +490,8 @@ impl TaskCreator {
         }
         let batch_size = batch_size(logic, &settings);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
-        let command = approvals::creating(ctx, create, batch_size).await.map_err(TriggerError::not_now)?;
+        let command =
+            replacement::creating(ctx, &self.origins, create, batch_size).await.map_err(TriggerError::not_now)?;
         let proposed = ctx.ledger.propose(&command).await;
         if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.update_demand(|demand| demand.last_was_request = matches!(trigger, Trigger::Request(_)));

@@ -18,12 +18,12 @@ use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
+use crate::tasks::create::replacement;
 use crate::tasks::create::standing::is_stalled;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
 use crate::tasks::submit::is_outdated;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
-use crate::tasks::validate::check::NoResponse;
 use crate::tasks::validate::origin::OriginChecker;
 
 /// A voter may have first seen a task up to this much later than the leader did.
@@ -100,34 +100,7 @@ impl EndingApprover {
         let task =
             task.ok_or_else(|| RequestError::not_now("this node has no such task, or the caller is not the leader"))?;
         let _check = self.checks.acquire().await;
-        if self.is_genuine(&task).await? {
-            return Err(RequestError::not_now(format_args!(
-                "index-taken: task {index} belongs to another event that is still on the chain"
-            )));
-        }
-        Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &id))
-    }
-
-    /// Whether this node derives a task from a canonical event. Fails if it cannot tell yet.
-    async fn is_genuine(&self, task: &Task) -> Result<bool, RequestError> {
-        let ctx = &self.outbox.ctx;
-        let reference = task.spec.reference_block;
-        let head = ctx.chain.head().await.map_err(RequestError::not_now)?;
-        if is_far_ahead(&*ctx.chain, head, reference.number).await.map_err(RequestError::not_now)? {
-            return Ok(false);
-        }
-        let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
-        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {reference} is not known")))?;
-        if header.block != reference && !ctx.chain.is_canonical(reference).await.map_err(RequestError::not_now)? {
-            return Ok(false);
-        }
-        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
-        match self.origins.check_request(task, logic.as_ref()).await {
-            Ok(()) => Ok(true),
-            Err(NoResponse::Invalid(_) | NoResponse::Unconfirmed(_)) => Ok(false),
-            Err(NoResponse::Later(why, _) | NoResponse::Final(why)) => Err(RequestError::not_now(why)),
-            Err(_) => Err(RequestError::not_now("the task cannot be compared with its event yet")),
-        }
+        replacement::approve(ctx, &self.origins, &task).await
     }
 
     fn unsettled_task(&self, from: NodeId, id: TaskId) -> Result<(Task, Settings), RequestError> {

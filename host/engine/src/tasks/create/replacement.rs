@@ -1,0 +1,68 @@
+//! Decides whether a new task may take the index of an event's task. The leader and the voters run the same check.
+
+use eigenshift_ledger::Task;
+use eigenshift_ledger::command::{Command, CreateTask};
+use eigenshift_types::NodeSignature;
+
+use crate::context::AvsContext;
+use crate::context::blocks::is_far_ahead;
+use crate::peers::{approvals, messages};
+use crate::rpc::requests::RequestError;
+use crate::tasks::errors::StepError;
+use crate::tasks::validate::check::NoResponse;
+use crate::tasks::validate::origin::OriginChecker;
+
+/// Returns the command that creates a task, with the voters' approvals if it replaces another one.
+pub(super) async fn creating(
+    ctx: &AvsContext,
+    origins: &OriginChecker,
+    create: CreateTask,
+    batch_size: u32,
+) -> Result<Command, RequestError> {
+    let contested = ctx.ledger.read(|state| {
+        let (index, _) = state.contested_task(create.spec.index, &create.trigger)?;
+        state.tasks.get(&index).cloned()
+    });
+    let Some(task) = contested else { return Ok(Command::creating(create, batch_size)) };
+    let id = task.id();
+    let approvals =
+        approvals::collect::<messages::ApproveReplacement, RequestError>(ctx, &id, approve(ctx, origins, &task))
+            .await?;
+    Ok(Command::ReplaceTask { create: Box::new(create), batch_size, approvals })
+}
+
+/// Approves replacing a task if a reorg has dropped its block, or if it is forged.
+pub(crate) async fn approve(
+    ctx: &AvsContext,
+    origins: &OriginChecker,
+    task: &Task,
+) -> Result<NodeSignature, RequestError> {
+    let index = task.spec.index;
+    if is_genuine(ctx, origins, task).await? {
+        return Err(RequestError::not_now(format_args!(
+            "index-taken: task {index} belongs to another event that is still on the chain"
+        )));
+    }
+    Ok(approvals::grant::<messages::ApproveReplacement>(ctx, &task.id()))
+}
+
+/// Whether this node derives a task from a canonical event. Fails if it cannot tell yet.
+async fn is_genuine(ctx: &AvsContext, origins: &OriginChecker, task: &Task) -> Result<bool, RequestError> {
+    let reference = task.spec.reference_block;
+    let head = ctx.chain.head().await.map_err(RequestError::not_now)?;
+    if is_far_ahead(&*ctx.chain, head, reference.number).await.map_err(RequestError::not_now)? {
+        return Ok(false);
+    }
+    let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
+    let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {reference} is not known")))?;
+    if header.block != reference && !ctx.chain.is_canonical(reference).await.map_err(RequestError::not_now)? {
+        return Ok(false);
+    }
+    let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
+    match origins.check_request(task, logic.as_ref()).await {
+        Ok(()) => Ok(true),
+        Err(NoResponse::Invalid(_) | NoResponse::Unconfirmed(_)) => Ok(false),
+        Err(NoResponse::Later(why, _) | NoResponse::Final(why)) => Err(RequestError::not_now(why)),
+        Err(_) => Err(RequestError::not_now("the task cannot be compared with its event yet")),
+    }
+}
