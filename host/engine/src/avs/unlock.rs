@@ -102,10 +102,11 @@ pub struct BlockedQuestion {
 struct Candidate {
     name: String,
     question: Question,
-    /// None if its task has been evicted.
+    /// None before its first attempt, or if its task has been evicted.
     task: Option<TaskIndex>,
+    /// None without operator tables. Zero without a task, because only the chain knows its table then.
     table_time: Option<u32>,
-    is_later_attempt: bool,
+    has_waited: bool,
     has_lost_guard: bool,
 }
 
@@ -115,7 +116,7 @@ impl UnlockScope {
             Self::From(bundle) => stored.index.is_some() && stored.bundle().is_none_or(|locked| locked == bundle),
             // The unlocks of other operators may have moved the question to that table already.
             Self::Table(time) => {
-                candidate.table_time.is_some_and(|own| own < time || (own == time && candidate.is_later_attempt))
+                candidate.table_time.is_some_and(|own| own < time || (own == time && candidate.has_waited))
             }
             Self::LostGuard => candidate.has_lost_guard && stored.index.is_none(),
         }
@@ -251,16 +252,18 @@ impl AvsHandle {
             question: Question::of(task),
             task: Some(task.spec.index),
             table_time: task.spec.table_time,
-            is_later_attempt: task.created_at != task.first_created_at,
+            has_waited: task.created_at != task.first_created_at
+                || QuestionId::of_task(task).is_some_and(|id| state.queue.waiting.contains_key(&id)),
             has_lost_guard: is_lost(task.first_created_at),
         });
+        let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
         let deferred = state.queue.waiting.iter().filter(|(_, waiting)| waiting.task.is_none());
         let without_task = deferred.map(|(id, waiting)| Candidate {
             name: id.to_string(),
             question: Question::of_event(id, ctx.service.chain_id),
             task: None,
-            table_time: None,
-            is_later_attempt: false,
+            table_time: has_tables.then_some(0),
+            has_waited: true,
             has_lost_guard: waiting.former.is_some_and(|former| is_lost(former.first_created_at)),
         });
         with_task.chain(without_task).collect()
@@ -329,7 +332,7 @@ mod tests {
             question: Question { id: B256::ZERO, task: 7_u32.into(), reference_block: block(1) },
             task: Some(7),
             table_time: Some(10),
-            is_later_attempt: false,
+            has_waited: false,
             has_lost_guard: true,
         };
         let lock = Lock { index: 7, reference_block: block(1), bundle: Some(broken), messages: Vec::new() };

@@ -97,6 +97,43 @@ async fn long_an_unlock_moves_a_question_to_a_later_table_while_its_own_is_still
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
+async fn long_an_unlock_gives_a_question_its_first_task_under_a_later_table() {
+    let _alone = alone();
+    let workspace = Workspace::with_operator_set().await;
+    let testbed = &workspace.testbed;
+    let mut machines = register_four_operators(&workspace).await;
+    // Operator 4 never joins. It has half of the stake in the question's table, and a quarter in the next one.
+    machines.truncate(3);
+    workspace.core.deposit(&workspace.fund(&wallet(4)).await, 2 * TOKENS).await.unwrap();
+    workspace.transport_table().await;
+    for operator in 1..=3 {
+        workspace.core.deposit(&workspace.fund(&wallet(operator)).await, 2 * TOKENS).await.unwrap();
+    }
+    let machines = start_nodes(&workspace, machines).await;
+    let _mining = testbed.mine();
+    testbed.voters(&machines).await;
+
+    let index = workspace.ask().await;
+    workspace.transport_table().await;
+    let said = machines[0].command(&["operator", "status"]).success();
+    let time = said.lines().find_map(|line| line.strip_prefix("reference timestamp of that table  ")).unwrap();
+    for machine in &machines {
+        // The plugin's timer may have asked earlier questions, which wait too.
+        let is_deferred = async || {
+            let listed: Questions = testbed.get(machine, "questions").await?;
+            listed.open.into_iter().filter(|open| open.task.is_none()).nth(index as usize)
+        };
+        testbed.until("the question waits without a task", is_deferred).await;
+    }
+    for machine in &machines {
+        assert!(!workspace.is_answered(index).await);
+        machine.command(&["task", "unlock", "--table", time, "--accept-two-answers"]).success();
+    }
+    testbed.until("the contract has the answer", async || workspace.is_answered(index).await.then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_retired_key_signs_the_questions_from_before_its_rotation() {
     let _alone = alone();
     let workspace = Workspace::with_stake_registry().await;

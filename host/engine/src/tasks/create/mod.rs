@@ -428,7 +428,7 @@ impl TaskCreator {
             Some(operators) => Ok(operators),
             None => ctx.operator_sets.for_attempt(&settings, &header).await,
         };
-        let TaskOperators { set, table_time } = operators.map_err(|error| match error {
+        let regular = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
             // Endpoints have no common error code for pruned state.
             Error::UnknownBlock(_) | Error::Refused { .. }
@@ -441,6 +441,8 @@ impl TaskCreator {
             }
             error => TriggerError::chain(error),
         })?;
+        let unlocked = terms::unlocked_operators(ctx, &settings, &header, id, &regular).await;
+        let TaskOperators { set, table_time } = unlocked.unwrap_or(regular);
         let up = ctx.reachable_operators();
         if let Some(missing) = ctx.ledger.read(|state| lacks_stake(state, &set, &up)) {
             return Err(TriggerError::NoOperators(missing));

@@ -10,16 +10,20 @@ use std::sync::Arc;
 use eigenshift_chain::Header;
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::durable::FormerAttempt;
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
+use super::admission::lacks_stake;
 use super::standing::Poll;
 use super::{TaskCreator, batch_size};
+use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
 use crate::logic::observed::Observed;
+use crate::signing::guard::locks::Question;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::sources::feeds::plan_trigger;
 use crate::tasks::sources::numbering::check_plugin_index;
@@ -64,7 +68,7 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     let active = ctx.versions.get(bundle).ok_or(NoResponse::NotLoaded)?;
     let header = ctx.chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.filter(|header| header.block == block).ok_or(NoResponse::UnknownBlock(block))?;
-    let (poll, table_time) = poll_operators(ctx, &settings, &header, old).await?;
+    let (poll, table_time) = poll_operators(ctx, &settings, &header, trigger, old).await?;
     let spec = TaskSpec {
         index: former.index,
         request: old.map(|old| ctx.task(&old.spec).request).unwrap_or_default(),
@@ -109,6 +113,7 @@ async fn poll_operators(
     ctx: &AvsContext,
     settings: &Settings,
     header: &Header,
+    trigger: &TriggerId,
     old: Option<&Task>,
 ) -> Result<(Poll, Option<u32>), NoResponse> {
     // Without tables the set cannot change, and the endpoint may have pruned its block.
@@ -117,7 +122,10 @@ async fn poll_operators(
     let (set, table_time) = match fixed {
         Some(set) => (Arc::new(set), None),
         None => {
-            let operators = ctx.operator_sets.for_attempt(settings, header).await.map_err(NoResponse::later)?;
+            let mut operators = ctx.operator_sets.for_attempt(settings, header).await.map_err(NoResponse::later)?;
+            if old.is_none() {
+                operators = unlocked_operators(ctx, settings, header, trigger, &operators).await.unwrap_or(operators);
+            }
             (operators.set, operators.table_time)
         }
     };
@@ -142,6 +150,28 @@ async fn poll_operators(
         }
     }
     Ok((poll, table_time))
+}
+
+/// The operators of the later table that this node has unlocked for a waiting event, if the `regular` ones lack stake.
+/// Without a task there is no poll, but each operator still signs only after its own unlock.
+pub(super) async fn unlocked_operators(
+    ctx: &AvsContext,
+    settings: &Settings,
+    header: &Header,
+    trigger: &TriggerId,
+    regular: &TaskOperators,
+) -> Option<TaskOperators> {
+    let regular_time = regular.table_time?;
+    let id = QuestionId::of_trigger(trigger, header.block.number)
+        .filter(|id| ctx.ledger.read(|state| state.queue.waiting.contains_key(id)))?;
+    let up = ctx.reachable_operators();
+    ctx.ledger.read(|state| lacks_stake(state, &regular.set, &up))?;
+    let guard = ctx.guard.clone();
+    let question = Question::of_event(&id, ctx.service.chain_id);
+    let stored = ctx.io_pool.run(move || guard.stored(&question)).await.ok()?.ok()?;
+    let time = stored.permit.table_time.filter(|time| *time > regular_time)?;
+    let operators = ctx.operator_sets.of_table(settings, header, Some(time)).await.ok()?;
+    (operators.table_time == Some(time)).then_some(operators)
 }
 
 /// Binds the active bundle or keeps that of `old`. The flag says whether the certificates hold under the chosen one.
