@@ -325,6 +325,27 @@ async fn a_client_above_its_rate_learns_when_to_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_the_request_quota_only_a_repeated_key_is_accepted() {
+    let settings: fn(&mut Settings) = |settings| {
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 64;
+        settings.retention = 16;
+        // With the default expiry, the cluster has a deadline.
+        settings.expiry = Settings::new(settings.registry).expiry;
+    };
+    let stage = Stage::start(Plan { settings, ..Plan::of(1) }, Some(UNLIMITED)).await;
+    stage.cluster.hold_answers();
+    for key in 0..16 {
+        let open = result(stage.request(0, SHOP, &key.to_string(), 0).await, 202);
+        stage.cluster.expire(open.index).await;
+    }
+    assert_eq!(stage.request(0, BANK, "new", 0).await.refusal(), refusal(429, "request-quota-full"));
+    assert_eq!(result(stage.request(0, SHOP, "0", 0).await, 202).index, 0);
+    stage.cluster.release_answers();
+    stage.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_clusters_rate_holds_across_members_and_leaders() {
     // Leadership moves after each task.
     let stage = Stage::start(Plan::of(2), Some(2)).await;
