@@ -47,6 +47,8 @@ rules! {
         has_complaint_quotas,
         /// A task has exactly the settings' thresholds, and an event's task has the event's block.
         pins_task_terms,
+        /// Every leader supplies the trigger of a task that it has created.
+        supplies_triggers,
         /// The newest slot of each timer stays consumed, and slots may be block numbers.
         tracks_timer_slots,
         /// At its limit of intents, a task evicts those of former aggregators.

@@ -2,7 +2,6 @@
 
 use eigenshift_ledger::command::CreateTask;
 use eigenshift_ledger::{Command, TriggerId};
-use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader};
 use eigenshift_types::logic::{CallError, NewTask, Transaction, Trigger, TriggerPlan};
 use eigenshift_types::{Address, Bytes, Outcome, TaskSpec, U256};
@@ -11,10 +10,16 @@ type Script = fn(&Trigger) -> Result<TriggerPlan, CallError>;
 
 /// Three operators whose logic has an event filter, and treats timers and requests by this script.
 async fn start(script: Script, events_only: bool) -> Cluster {
-    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(3) }).await;
+    start_with(Plan::of(3), Some(Address::repeat_byte(0x77)), script, events_only).await
+}
+
+async fn start_with(plan: Plan, filter: Option<Address>, script: Script, events_only: bool) -> Cluster {
+    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..plan }).await;
     for number in 0..3 {
-        let probe = Probe::new(false).timed();
-        probe.hear(Address::repeat_byte(0x77));
+        let probe = cluster.operators[number].probe.clone().timed();
+        if let Some(contract) = filter {
+            probe.hear(contract);
+        }
         probe.on_triggers(move |trigger| Some(script(trigger)));
         cluster.operators[number].probe = probe;
         cluster.operators[number].setup = Box::new(move |setup| setup.events_only = events_only && number > 0);
@@ -34,10 +39,11 @@ fn command(trigger: &Trigger, otherwise: Result<TriggerPlan, CallError>) -> Resu
 async fn invented(cluster: &Cluster) -> Outcome {
     let index = cluster.request("honest", *b"price").await;
     let (honest, outcome) = cluster.ended(index).await;
-    assert_eq!(outcome, Outcome::Done);
+    assert!(matches!(outcome, Outcome::Done | Outcome::Finalized { .. }), "{outcome:?}");
     cluster.blocks(3).await;
     let spec = TaskSpec { index: index + 1, request: Bytes::from_static(b"invented"), ..honest.spec };
-    let create = CreateTask { trigger: TriggerId::Request { key: "invented".to_owned() }, spec, submits: false };
+    let create =
+        CreateTask { trigger: TriggerId::Request { key: "invented".to_owned() }, spec, submits: honest.submits };
     cluster.handle(cluster.leader().await).propose(&Command::CreateTask(Box::new(create))).await.unwrap();
     cluster.ended(index + 1).await.1
 }
@@ -45,6 +51,14 @@ async fn invented(cluster: &Cluster) -> Outcome {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_respond_only_to_requests_that_the_plugin_accepts() {
     let cluster = start(|trigger| command(trigger, Ok(TriggerPlan::Ignore("unknown".to_owned()))), false).await;
+    assert!(matches!(invented(&cluster).await, Outcome::Failed { .. }));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_without_filters_signs_no_forged_request_for_its_contract() {
+    let script = |trigger: &Trigger| command(trigger, Ok(TriggerPlan::Ignore("unknown".to_owned())));
+    let cluster = start_with(Plan { submits: true, ..Plan::of(3) }, None, script, false).await;
     assert!(matches!(invented(&cluster).await, Outcome::Failed { .. }));
     cluster.end().await;
 }

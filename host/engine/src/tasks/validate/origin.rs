@@ -13,7 +13,7 @@ use eigenshift_chain::LogFilter;
 use eigenshift_config::Cron;
 use eigenshift_consensus::AskError;
 use eigenshift_ledger::state::{TaskId, first_index};
-use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_ledger::{Rules, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
 use futures::StreamExt;
@@ -292,7 +292,7 @@ impl OriginChecker {
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
         }
-        let why = if ignores_trigger_kind(logic, source, block, &trigger, &own).await? {
+        let why = if ignores_trigger_kind(self.ctx.rules(), logic, source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
         } else if matches!(own, Ok(TriggerPlan::Transact(_)))
             || self.is_numbered_by_contract(logic, source, block).await?
@@ -518,6 +518,7 @@ fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
 /// Whether the plugin ignores this kind of trigger regardless of content, and gets its tasks from timers or events instead. `own` is what
 /// this node's plugin returned for `trigger`.
 async fn ignores_trigger_kind(
+    rules: Rules,
     logic: &dyn Callbacks,
     source: &dyn TaskSource,
     block: BlockRef,
@@ -533,6 +534,10 @@ async fn ignores_trigger_kind(
     };
     if !matches!(plan(source, block, &other).await?, Ok(TriggerPlan::Ignore(_))) {
         return Ok(false);
+    }
+    // A faulty version may have lost its filters, while its contract still has questions that a forged task could answer.
+    if rules.supplies_triggers() && logic.submission().is_some() && logic.applications().is_none() {
+        return Ok(true);
     }
     let has_source_events =
         logic.source_chains().iter().any(|chain| !source.chain_event_filters(chain.id()).is_empty());
