@@ -139,17 +139,19 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
         run.arg("--outages");
     }
     if options.changes {
-        run.args(["--changes", "--limit", "600"]);
+        run.arg("--changes");
     }
     if options.verbose {
         run.arg("--verbose");
     }
     if let Some(name) = &options.scenario {
-        let limit = if BACKLOG_SCENARIOS.contains(&name.as_str()) { "3600" } else { "600" };
-        run.args(["--scenario", name, "--limit", limit]);
+        run.args(["--scenario", name]);
+        if BACKLOG_SCENARIOS.contains(&name.as_str()) {
+            run.args(["--limit", "3600"]);
+        }
     }
     if options.versions {
-        run.args(["--versions", "--limit", "300"]);
+        run.arg("--versions");
     }
     run
 }
@@ -233,10 +235,7 @@ pub fn rounds(workspace: &Workspace) -> Result<()> {
     println!("with the rotation mode `assignment`:");
     workspace::run(Command::new(&program).args(["--rounds-of-assigned", "--nodes", "4"]), "counting round trips")?;
     for mode in ["leadership", "assignment"] {
-        workspace::run(
-            Command::new(&program).args(["--rotation", mode, "--nodes", "4", "--limit", "600"]),
-            "timing tasks",
-        )?;
+        workspace::run(Command::new(&program).args(["--rotation", mode, "--nodes", "4"]), "timing tasks")?;
     }
     Ok(())
 }

@@ -157,7 +157,7 @@ fn options() -> Option<Options> {
         versions: None,
         observes: false,
         slow: None,
-        limit: 120,
+        limit: 900,
         verbose: false,
     };
     let mut scheme = None;
