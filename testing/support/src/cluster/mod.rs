@@ -473,7 +473,17 @@ impl Cluster {
     /// Requests a task, and waits until every running node knows it.
     pub async fn request(&self, key: &str, payload: impl Into<Bytes>) -> TaskIndex {
         let asked = self.live().next().unwrap();
-        let triggered = within("a request", self.handle(asked).request_task(key.to_owned(), payload.into())).await;
+        let payload = payload.into();
+        let request = async {
+            loop {
+                match self.handle(asked).request_task(key.to_owned(), payload.clone()).await {
+                    // A restarted operator counts as down until the leader has heard from it.
+                    Err(error) if error.code() == "no-operators" => tokio::time::sleep(POLL_INTERVAL).await,
+                    result => return result,
+                }
+            }
+        };
+        let triggered = within("a request", Box::pin(request)).await;
         let Ok(Triggered::Task { index }) = triggered else { panic!("no task was made: {triggered:?}") };
         for number in self.live() {
             let known = |state: &State| state.tasks.contains_key(&index).then_some(());
