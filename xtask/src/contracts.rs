@@ -17,8 +17,8 @@ const CONTRACTS: [&str; 10] = [
     "host/sim/contracts",
     "plugins/hello-world/contracts",
     "plugins/message-attestor/contracts",
-    "plugins/templates/onchain-squares/rust/contracts",
-    "plugins/templates/onchain-weather/rust/contracts",
+    "plugins/onchain-squares/contracts",
+    "testing/go/geth/contracts",
     "testing/support/contracts",
 ];
 

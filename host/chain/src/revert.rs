@@ -141,7 +141,7 @@ mod tests {
         let folders = [
             "contracts/out",
             "examples/price-oracle/contracts/out",
-            "plugins/templates/onchain-squares/rust/contracts/out",
+            "plugins/onchain-squares/contracts/out",
             "plugins/message-attestor/contracts/out",
         ];
         let files = folders.iter().filter_map(|folder| std::fs::read_dir(root.join(folder)).ok()).flatten().flatten();

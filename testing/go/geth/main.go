@@ -1,4 +1,4 @@
-// A plugin for the contract Weather of plugins/templates/onchain-weather/rust, written with go-ethereum and net/http.
+// A plugin for the contract in contracts/Weather.sol, written with go-ethereum and net/http.
 //
 // go-ethereum's library is under the LGPL 3.0. This fixture only depends on it, and its component is never distributed.
 package main

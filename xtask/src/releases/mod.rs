@@ -25,8 +25,8 @@ const SOURCES: [(&str, &str); 7] = [
     ("plugins/http-bridge/src", "http-bridge"),
     ("plugins/templates/median-weather/rust/src", "median-weather"),
     ("plugins/message-attestor/src", "message-attestor"),
-    ("plugins/templates/onchain-squares/rust/src", "onchain-squares"),
-    ("plugins/templates/onchain-weather/rust/src", "onchain-weather"),
+    ("plugins/onchain-squares/src", "onchain-squares"),
+    ("plugins/templates/weather/rust/src", "weather"),
     ("plugins/price-oracle/src", "price-oracle"),
 ];
 

@@ -45,8 +45,8 @@ sol! {
     function isAnswered(uint32 index) returns (bool);
 }
 
-pub const SQUARES: &str = include_str!("../../../../plugins/templates/onchain-squares/rust/contracts/out/Squares.json");
-const WEATHER: &str = include_str!("../../../../plugins/templates/onchain-weather/rust/contracts/out/Weather.json");
+pub const SQUARES: &str = include_str!("../../../../plugins/onchain-squares/contracts/out/Squares.json");
+const WEATHER: &str = include_str!("../../../../testing/go/geth/contracts/out/Weather.json");
 const ORACLE: &str = include_str!("../../../../examples/price-oracle/contracts/out/PriceOracle.json");
 
 /// A checker that reports all stake as signed.

@@ -21,9 +21,7 @@ const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
 const PER_TRANSACTION: usize = 250;
 
 pub async fn deploy_squares(workspace: &Workspace) -> Address {
-    let code =
-        std::fs::read_to_string(root().join("plugins/templates/onchain-squares/rust/contracts/out/Squares.json"))
-            .unwrap();
+    let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
     let owner = development_wallet().unwrap();
     setup(&workspace.chain, &workspace.env, &owner)
         .deploy(&code, workspace.registry.into_word().as_slice())

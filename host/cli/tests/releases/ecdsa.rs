@@ -137,7 +137,7 @@ impl Avs {
             assert_eq!(source.deploy("plugins/message-attestor/contracts/out/Outbox.json", &[]), OUTBOX);
             "plugins/message-attestor/contracts/out/Inbox.json"
         } else {
-            "plugins/templates/onchain-squares/rust/contracts/out/Squares.json"
+            "plugins/onchain-squares/contracts/out/Squares.json"
         };
         assert_eq!(self.chain.deploy(contract, &[checker]), SERVICE_MANAGER);
         self.start(&["--bootstrap", ID]);

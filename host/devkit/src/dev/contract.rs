@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn errors_of_the_contract_and_the_registry_have_names_and_arguments() {
-        let template = include_str!("../../../../plugins/templates/onchain-squares/rust/contracts/out/Squares.json");
+        let template = include_str!("../../../../plugins/onchain-squares/contracts/out/Squares.json");
         let Contract { errors, .. } = parse(template, &[]).unwrap();
         let too_little = ThresholdNotMet { signed: "200".parse().unwrap(), total: "300".parse().unwrap() }.abi_encode();
         assert_eq!(errors.explain(&too_little).unwrap(), "ThresholdNotMet(signedStake 200, totalStake 300)");

@@ -26,7 +26,7 @@ use crate::machines::{AvsTestbed, Machine, wallet};
 use crate::operators::write;
 
 const CHECKER: &str = include_str!("../../../../../contracts/out/EcdsaTableChecker.json");
-const SQUARES: &str = include_str!("../../../../../plugins/templates/onchain-squares/rust/contracts/out/Squares.json");
+const SQUARES: &str = include_str!("../../../../../plugins/onchain-squares/contracts/out/Squares.json");
 
 /// Each operator's deposit.
 pub const TOKENS: u128 = 1_000;

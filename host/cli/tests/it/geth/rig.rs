@@ -107,7 +107,7 @@ impl Rig {
         for index in 0..avss {
             let registry = self.chain.deploy("contracts/out/OperatorRegistry.json", &[]);
             self.chain.send_call(registry, &allowCall { operators: accounts.clone() });
-            let artifact = "plugins/templates/onchain-squares/rust/contracts/out/Squares.json";
+            let artifact = "plugins/onchain-squares/contracts/out/Squares.json";
             let contract = self.chain.deploy(artifact, registry.into_word().as_slice());
             self.avss.push(Avs { id: format!("squares-{index}"), registry, contract });
         }

@@ -18,7 +18,7 @@ use crate::nodes::{OPERATORS, Workspace};
 use crate::program::PROGRAM;
 
 const WEATHER: Contract = Contract {
-    artifact: "plugins/templates/onchain-weather/rust/contracts/out/Weather.json",
+    artifact: "testing/go/geth/contracts/out/Weather.json",
     ask: "ask(uint32)",
     answered: "Answered(uint32,int16)",
 };
@@ -92,7 +92,7 @@ pub async fn answer(program: &Path, count: u32) {
     std::fs::write(folder.join("geth.wasm"), component).unwrap();
     std::fs::write(folder.join("avs.toml"), &manifest).unwrap();
     // The plugin in Rust has recorded these digests.
-    test_components(&workspace, &["geth.wasm"], &root().join("plugins/templates/onchain-weather/rust/tasks.toml"));
+    test_components(&workspace, &["geth.wasm"], &root().join("testing/go/geth/tasks.toml"));
 
     let service = Server::registry();
     service.intercept(|request| Some(reply(request)));

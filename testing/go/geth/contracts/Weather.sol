@@ -1,31 +1,37 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.28;
 
-import {Batches} from "../../../../../contracts/Batches.sol";
-import {ICertificateChecker} from "../../../../../contracts/ICertificateChecker.sol";
-import {NotesTables} from "../../../../../contracts/NotesTables.sol";
+import {Batches} from "../../../../contracts/Batches.sol";
+import {ICertificateChecker} from "../../../../contracts/ICertificateChecker.sol";
+import {NotesTables} from "../../../../contracts/NotesTables.sol";
 
-/// @title Asks operators for the squares of numbers, and keeps their answers
+/// @title Asks operators for the temperature at a weather station, and keeps their answers
 /// @notice Anybody may ask, and anybody may bring an answer: the contract checks the operators' signatures.
 /// @dev `Batches` lets many answers share one signature check, once `avs.toml` has `[batch]`.
-contract Squares is Batches, NotesTables {
+contract Weather is Batches, NotesTables {
     /// @notice A question. `ask` emits it, and `answer` needs the same values.
     struct Request {
         uint32 index;
         uint32 createdBlock;
-        uint256 number;
+        uint32 station;
     }
 
-    /// @notice What operators sign.
+    /// @notice What operators sign: the median of their observations, in tenths of a degree Celsius.
     struct Response {
         uint32 taskIndex;
-        uint256 numberSquared;
+        int16 tenths;
+    }
+
+    /// @dev One storage slot. Each further slot would add 22,100 gas to an answer.
+    struct Record {
+        bool isAnswered;
+        int16 tenths;
     }
 
     /// @notice Somebody asked.
     event Asked(uint32 indexed index, Request request);
     /// @notice The operators answered.
-    event Answered(uint32 indexed index, uint256 numberSquared);
+    event Answered(uint32 indexed index, int16 tenths);
 
     /// @notice There is no such question, or it has other values.
     error UnknownRequest(uint32 index);
@@ -52,21 +58,19 @@ contract Squares is Batches, NotesTables {
     mapping(uint32 index => bytes32) public requestHashes;
     /// @notice The last block time at which each question can be answered, in unix seconds.
     mapping(uint32 index => uint256) public deadlines;
-    /// @dev Zero means no answer. A separate flag would cost a second storage slot, 22,100 gas. If your answers can be
-    /// `type(uint256).max`, which no square is, you need that flag.
-    mapping(uint32 index => uint256) private _answersPlusOne;
+    mapping(uint32 index => Record) private _records;
 
     /// @param registry_ the operators' registry
     constructor(ICertificateChecker registry_) NotesTables(registry_) {
         registry = registry_;
     }
 
-    /// @notice Asks for the square of a number.
+    /// @notice Asks for the temperature at a station.
     /// @return index the question's index, starting from 0
-    function ask(uint256 number) external returns (uint32 index) {
+    function ask(uint32 station) external returns (uint32 index) {
         _noteTable();
         index = count++;
-        Request memory request = Request(index, uint32(block.number), number);
+        Request memory request = Request(index, uint32(block.number), station);
         requestHashes[index] = keccak256(abi.encode(request));
         deadlines[index] = block.timestamp + RESPONSE_WINDOW;
         emit Asked(index, request);
@@ -82,24 +86,24 @@ contract Squares is Batches, NotesTables {
         if (isAnswered(request.index)) revert AlreadyAnswered(request.index);
         uint256 deadline = deadlines[request.index];
         if (block.timestamp > deadline) revert ResponseWindowClosed(request.index, deadline);
-        _answersPlusOne[request.index] = response.numberSquared + 1;
+        _records[request.index] = Record(true, response.tenths);
         (uint96[] memory signed, uint96[] memory total) =
             _checkCertificate(digest(response), hex"00", request.createdBlock, proof);
         if (uint256(signed[0]) * 100 < uint256(total[0]) * THRESHOLD_PERCENTAGE) {
             revert ThresholdNotMet(signed[0], total[0]);
         }
-        emit Answered(request.index, response.numberSquared);
+        emit Answered(request.index, response.tenths);
     }
 
     /// @notice Returns whether a question has an answer. Keep it false for a question that missed its deadline: nodes
     /// would otherwise report that question as answered, and raise no alert.
     function isAnswered(uint32 index) public view returns (bool) {
-        return _answersPlusOne[index] != 0;
+        return _records[index].isAnswered;
     }
 
-    /// @notice Returns the answer to a question, or zero if it has none. Look at `isAnswered` first.
-    function answers(uint32 index) external view returns (uint256) {
-        return isAnswered(index) ? _answersPlusOne[index] - 1 : 0;
+    /// @notice Returns the answer to a question, in tenths of a degree Celsius. Look at `isAnswered` first.
+    function answers(uint32 index) external view returns (int16) {
+        return _records[index].tenths;
     }
 
     /// @notice Returns what operators sign for a response. It covers the chain, this contract and the question, so that
