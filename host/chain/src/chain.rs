@@ -156,7 +156,12 @@ pub trait Chain: Send + Sync + 'static {
         nonce: u64,
         bid: Bid,
     ) -> Result<SignedTransaction, Error> {
-        self.prepare(signer, request, nonce, bid.bump).await
+        let signed = self.prepare(signer, request, nonce, bid.bump).await?;
+        if signed.fees_and_gas().is_none_or(|(_, gas)| gas >= bid.min_gas) {
+            return Ok(signed);
+        }
+        let raised = TransactionRequest { gas: Some(bid.min_gas), ..request.clone() };
+        self.prepare(signer, &raised, nonce, bid.bump).await
     }
 
     /// Returns what gas costs now. If it is `None`, a node replaces transactions only after a timeout.

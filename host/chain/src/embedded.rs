@@ -174,6 +174,7 @@ impl Chain for EmbeddedChain {
         let simulated = request.clone();
         let estimate = self.run(move |blockchain| blockchain.estimate_gas(from, simulated)).await??;
         let gas = request.gas.unwrap_or_else(|| gas_limit(estimate));
+        let gas = gas.max(bid.min_gas);
         let payment = Payment { account: from, balance: self.balance(from).await?, gas, value: request.value };
         let fees = bid.offer(self.price(), payment)?;
         sign_transaction(signer, self.0.chain_id(), request, nonce, gas, fees).await

@@ -48,6 +48,8 @@ pub struct Bid {
     pub budget: Option<U256>,
     /// Whether the transaction is useful even below the current gas price, because it only cancels another one.
     pub is_cancellation: bool,
+    /// The lowest gas limit. A higher estimate takes precedence.
+    pub min_gas: u64,
 }
 
 /// What a transaction draws from which account.

@@ -122,7 +122,8 @@ impl EthereumChain {
         nonce: u64,
         bid: Bid,
     ) -> Result<SignedTransaction, Error> {
-        let (payment, price) = self.quote(signer.address(), request, bid.bump).await?;
+        let (mut payment, price) = self.quote(signer.address(), request, bid.bump).await?;
+        payment.gas = payment.gas.max(bid.min_gas);
         let max_fee_per_gas = bid.max_fee_per_gas.into_iter().chain(self.max_fee_per_gas()).min();
         let fees = Bid { max_fee_per_gas, ..bid }.offer(price, payment)?;
         sign_transaction(signer, self.connection.chain_id, request, nonce, payment.gas, fees).await

@@ -84,6 +84,11 @@ pub trait Callbacks: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The lowest gas limit of a transaction from the logic, and of its replacements. With 0, the estimate decides.
+    fn min_gas(&self, _: &Transaction) -> u64 {
+        0
+    }
+
     /// The part that combines differing observations into one result, if the AVS has one. If it does, the engine never calls
     /// [`Callbacks::on_task_request`].
     fn observer(&self) -> Option<&dyn Observer> {

@@ -105,6 +105,10 @@ impl Callbacks for WasmCallbacks {
         self.plugin.check_transaction(&self.service, transaction)
     }
 
+    fn min_gas(&self, transaction: &Transaction) -> u64 {
+        self.plugin.manifest().min_gas(self.service.service_manager, transaction)
+    }
+
     fn observer(&self) -> Option<&dyn Observer> {
         self.plugin.observe_settings().is_some().then_some(self)
     }

@@ -56,10 +56,11 @@ use records::{Records, TxRecord, intent_nonces};
 pub(crate) struct AllowedCall {
     request: TransactionRequest,
     is_batch: bool,
+    min_gas: u64,
 }
 
 impl AllowedCall {
-    /// Wraps calls to the service manager, none of which has value, in one call to its `submitBatch`.
+    /// Wraps calls to the service manager, none of which has value or a gas floor, in one call to its `submitBatch`.
     pub fn batch<'a>(
         statement: Statement,
         quorums: &[u8],
@@ -68,11 +69,15 @@ impl AllowedCall {
     ) -> Self {
         let to = statement.service_manager;
         let data = statement.calldata(quorums, proof, calls.map(|call| call.calldata().clone()).collect());
-        Self { request: TransactionRequest::call(to, data), is_batch: true }
+        Self { request: TransactionRequest::call(to, data), is_batch: true, min_gas: 0 }
     }
 
     pub const fn calldata(&self) -> &Bytes {
         &self.request.data
+    }
+
+    pub const fn has_gas_floor(&self) -> bool {
+        self.min_gas > 0
     }
 
     pub const fn is_batch(&self) -> bool {
@@ -153,8 +158,13 @@ impl Outbox {
                 self.funds.record_error(error.clone().into(), None);
             }
         })?;
+        let min_gas = logic.min_gas(&transaction);
         let Transaction { to, data, value } = transaction;
-        Ok(AllowedCall { request: TransactionRequest { to: Some(to), data, value, gas: None }, is_batch: false })
+        Ok(AllowedCall {
+            request: TransactionRequest { to: Some(to), data, value, gas: None },
+            is_batch: false,
+            min_gas,
+        })
     }
 
     /// Signs a transaction, records its intent in the ledger, broadcasts it, and returns its hash. The transaction gets a fresh nonce, or
@@ -242,6 +252,8 @@ impl Outbox {
     /// Signs a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
     #[eigenshift_env::boxed]
     async fn sign(&self, call: &AllowedCall, nonce: u64, bid: Bid) -> Result<SignedTransaction, IntentError> {
+        let mut bid = bid;
+        bid.min_gas = call.min_gas;
         let prepared = self.ctx.chain.prepare_bid(self.sender.as_ref(), &call.request, nonce, bid).await;
         let (payment_error, error) = match prepared {
             // A single answer has no alternative, and the chain may have no cap.
@@ -265,7 +277,7 @@ impl Outbox {
     }
 
     fn empty_transaction(&self) -> AllowedCall {
-        AllowedCall { request: TransactionRequest::call(self.funds.account, Bytes::new()), is_batch: false }
+        AllowedCall { request: TransactionRequest::call(self.funds.account, Bytes::new()), is_batch: false, min_gas: 0 }
     }
 
     /// Whether the endpoint also rejects an empty transaction. If the endpoint accepts the empty transaction, the rejected transaction

@@ -108,7 +108,8 @@ mod tests {
 
     fn record(hash: B256, nonce: u64) -> TxRecord {
         let signed = SignedTransaction { hash, ..crate::outbox::fixtures::signed(nonce, 0) };
-        let call = AllowedCall { request: TransactionRequest::call(signed.from, Bytes::new()), is_batch: false };
+        let call =
+            AllowedCall { request: TransactionRequest::call(signed.from, Bytes::new()), is_batch: false, min_gas: 0 };
         TxRecord { call, signed, replacements: 0, is_unsent: false.into() }
     }
 

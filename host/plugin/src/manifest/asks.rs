@@ -111,6 +111,9 @@ impl Manifest {
         if self.batch.is_some() {
             asks.push(permission("batches of answers, through the service manager's submitBatch".to_owned()));
         }
+        if let Some(gas) = self.gas_floors.iter().map(|floor| floor.gas).max() {
+            asks.push(limit("transactions.min-gas", gas));
+        }
         asks.push(limit("limits.fuel", self.limits.fuel));
         asks.push(limit("limits.memory-bytes", self.limits.memory_bytes));
         asks.push(limit("runtime.reuse-calls", self.reuse_calls.into()));

@@ -43,6 +43,7 @@ pub use chains::SourceChain;
 pub use read::schema;
 use subscriptions::SubscriptionTable;
 pub use transactions::{Function, Receiver, TransactionRule};
+use transactions::{GasFloor, TransactionTable};
 pub(crate) use transactions::{delegates_privileges, signature};
 pub use triggers::Trigger;
 use triggers::TriggerTable;
@@ -459,9 +460,11 @@ pub struct Manifest {
     pub subscriptions: Vec<Subscription>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
-    #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]
-    #[schemars(length(max = 16), extend("default" = null))]
+    #[serde(default = "TransactionRule::default_rules", deserialize_with = "transactions::deserialize")]
+    #[schemars(with = "Vec<TransactionTable>", length(max = 16), extend("default" = null))]
     pub transactions: Vec<TransactionRule>,
+    #[serde(skip)]
+    gas_floors: Vec<GasFloor>,
     /// How many calls one instance serves. 0: every call gets a fresh instance.
     #[serde(default, rename = "runtime", deserialize_with = "reuse_calls")]
     #[schemars(with = "Runtime", description = "How the host runs calls.", extend("default" = null))]

@@ -6,6 +6,7 @@ use eigenshift_types::logic::Numbering;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
+use super::transactions::gas_floors;
 use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError, Trigger};
 
 impl From<TomlError> for ManifestError {
@@ -55,7 +56,8 @@ impl Manifest {
         if text.len() > MAX_MANIFEST_BYTES {
             return Err(ManifestError::TooLarge { len: text.len() });
         }
-        let manifest: Self = from_str_strict(text)?;
+        let mut manifest: Self = from_str_strict(text)?;
+        manifest.gas_floors = gas_floors(text)?;
         let refuse = |key: &str, fix: String| {
             let line = line_of(text, key).unwrap_or(1);
             Err(ManifestError::Value { line, key: key.to_owned(), fix })

@@ -6,15 +6,21 @@ use std::str::FromStr;
 
 use alloy_json_abi::Function as AbiFunction;
 use alloy_json_abi::parser::TypeSpecifier;
+use eigenshift_config::toml::{TomlError, from_str_strict};
 use eigenshift_config::{FromText, InvalidText};
+use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, Amount, keccak256};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
-use super::values::{InvalidValue, List, One};
+use super::Manifest;
+use super::values::{InvalidValue, List, Number, One, entries};
 
 const SERVICE_MANAGER: &str = "service-manager";
 const ANY: &str = "any";
+
+/// Chains refuse a transaction with a higher gas limit (EIP-7825).
+const MAX_GAS: u64 = 1 << 24;
 
 /// These functions of `contracts/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account. `submitBatch` of
 /// `Batches.sol` can call them, so only the host builds that call.
@@ -130,24 +136,78 @@ impl FromText for Function {
 }
 
 /// Allows transactions to some contracts. By default: to every function of the service manager, without value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TransactionRule {
+    pub receiver: Receiver,
+    /// `None` allows all functions that delegate no privileges.
+    pub functions: Option<Vec<Function>>,
+    /// Maximum value of one transaction.
+    pub max_value: Amount,
+}
+
+/// One `[[transactions]]` of `avs.toml`: a rule, and the gas floor of its transactions.
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[schemars(inline, description = "")]
-pub struct TransactionRule {
+pub(super) struct TransactionTable {
     /// The contract to call: `service-manager`, an address, or `any`: the contracts that the operator allows, if you do not know their
     /// addresses.
     #[serde(rename = "contract", with = "One::<Receiver>")]
-    pub receiver: Receiver,
+    receiver: Receiver,
     /// The functions to call, with the types of their arguments: `respond(uint32,bytes)`. Without this key, all
     /// functions except those that delegate the account's privileges: `nameSubmitter(address,bool)`,
     /// `transferOwnership(address)`, and `submitBatch`, which can call them.
     #[serde(default, deserialize_with = "functions")]
     #[schemars(with = "List::<Function, 64>")]
-    pub functions: Option<Vec<Function>>,
+    functions: Option<Vec<Function>>,
     /// Maximum value of one transaction: `0.5 ether`, `20 gwei`.
     #[serde(default, with = "One::<Amount>")]
     #[schemars(extend("default" = "0 ether"))]
-    pub max_value: Amount,
+    max_value: Amount,
+    /// The lowest gas limit of these transactions. Set it if the contract catches the failure of an inner call, such as
+    /// a callback: an estimate leaves that call too little gas. They are not sent in batches. Nodes of release 0.3
+    /// refuse this key.
+    #[serde(default, with = "Number::<0, MAX_GAS>")]
+    min_gas: u64,
+}
+
+impl TransactionTable {
+    fn rule(self) -> TransactionRule {
+        TransactionRule { receiver: self.receiver, functions: self.functions, max_value: self.max_value }
+    }
+}
+
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TransactionRule>, D::Error> {
+    Ok(entries::<16, TransactionTable, D>(deserializer)?.into_iter().map(TransactionTable::rule).collect())
+}
+
+/// The `min-gas` of a rule. It is not a field of the rule, which also serves as an operator's grant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct GasFloor {
+    pub gas: u64,
+    rule: TransactionRule,
+}
+
+/// Reads the gas floors from the text of an `avs.toml`.
+pub(super) fn gas_floors(text: &str) -> Result<Vec<GasFloor>, TomlError> {
+    #[derive(Deserialize)]
+    struct Tables {
+        #[serde(default)]
+        transactions: Vec<TransactionTable>,
+    }
+    let tables = from_str_strict::<Tables>(text)?.transactions.into_iter().filter(|table| table.min_gas > 0);
+    Ok(tables.map(|table| GasFloor { gas: table.min_gas, rule: table.rule() }).collect())
+}
+
+impl Manifest {
+    /// Returns the highest `min-gas` of the rules that cover a transaction, or 0.
+    #[must_use]
+    pub fn min_gas(&self, service_manager: Address, transaction: &Transaction) -> u64 {
+        let Some(selector) = transaction.data.first_chunk::<4>().copied() else { return 0 };
+        let floors =
+            self.gas_floors.iter().filter(|floor| floor.rule.is_for(transaction.to, service_manager, selector));
+        floors.map(|floor| floor.gas).max().unwrap_or(0)
+    }
 }
 
 fn functions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Function>>, D::Error> {

@@ -1,7 +1,7 @@
 //! Which transactions of a plugin the host signs.
 
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
-use eigenshift_plugin::{Grants, Import, LoadError, Plugin};
+use eigenshift_plugin::{Grants, Import, LoadError, Manifest, Plugin};
 use eigenshift_testing::sandbox::fixtures::{host, service};
 use eigenshift_testing::sandbox::guest::{Guest, manifest};
 use eigenshift_types::logic::Transaction;
@@ -131,4 +131,26 @@ async fn a_refused_call_has_the_name_that_a_rule_gives_its_function() {
     let refused = |function| plugin.check_transaction(&service(), &call(OTHER, function, "0 ether")).unwrap_err();
     assert!(refused("respond(uint32)").to_string().contains(" (respond(uint32)); "));
     assert!(refused("leave()").to_string().contains("function 0xd66d9e19; "));
+}
+
+#[test]
+fn a_gas_floor_is_bounded_covers_only_its_rule_and_needs_approval_when_it_rises() {
+    let parse = |gas: i64| {
+        let all = "[[transactions]]\ncontract = \"service-manager\"\n";
+        Manifest::parse(&manifest("", &format!("{all}{all}functions = [\"respond(uint32)\"]\nmin-gas = {gas}\n")))
+    };
+    let manager = service().service_manager;
+    let floored = parse(3_000_000).unwrap();
+    let min_gas = |to, function| floored.min_gas(manager, &call(to, function, "0 ether"));
+    assert_eq!(min_gas(manager, "respond(uint32)"), 3_000_000);
+    assert_eq!([min_gas(manager, "leave()"), min_gas(manager, ""), min_gas(OTHER, "respond(uint32)")], [0; 3]);
+
+    for before in [0, 2_999_999] {
+        let asks: Vec<String> = floored.asks_beyond(&parse(before).unwrap()).iter().map(ToString::to_string).collect();
+        assert_eq!(asks, ["transactions.min-gas = 3000000"]);
+    }
+    assert!(floored.asks_beyond(&parse(16_777_216).unwrap()).is_empty());
+    for gas in [-1, 16_777_217] {
+        assert!(parse(gas).unwrap_err().to_string().contains("from 0 to 16777216"));
+    }
 }

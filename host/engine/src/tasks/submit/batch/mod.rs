@@ -53,6 +53,9 @@ pub(crate) enum Fallback {
         "with empty proofs, the plugin returns no allowed call to the service manager without value: it must pass proofs on as bytes"
     )]
     UnsuitableCall,
+    /// The calls of a batch share its gas, so one greedy callback could take the others below their floor.
+    #[error("a batch cannot guarantee min-gas to each call: guarantee the gas in the contract, and remove min-gas")]
+    GasFloor,
     #[error("operators with enough stake did not sign a batch: they are slow, down, or disagree")]
     TooFewSignatures,
     #[error("a batch needs {0} gas, more than a transaction may use: lower batch.size in avs.toml")]
@@ -75,6 +78,7 @@ impl Fallback {
         match self {
             Self::NoBatchFunction => "no-batch-function",
             Self::UnsuitableCall => "unsuitable-call",
+            Self::GasFloor => "gas-floor",
             Self::TooFewSignatures => "too-few-signatures",
             Self::TooMuchGas(_) => "too-much-gas",
             Self::Refused(_) => "refused",
@@ -271,6 +275,9 @@ impl Batcher {
             _ => return Err(Fallback::UnsuitableCall),
         };
         let call = self.outbox.allow(logic.as_ref(), transaction).map_err(|_| Fallback::UnsuitableCall)?;
+        if call.has_gas_floor() {
+            return Err(Fallback::GasFloor);
+        }
         let mut digests = Vec::with_capacity(certificates.len());
         for certificate in task.certificates.values() {
             digests.push(logic_digest(ctx, task, certificate).await.map_err(|error| match error {
