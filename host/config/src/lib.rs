@@ -11,6 +11,7 @@
 //! - `values`: [`FromText`], and the parsers for durations, numbers, Ethereum addresses, digests, and listen addresses and URLs.
 //! - [`url`]: a strict parser for HTTP URLs.
 //! - [`toml`]: deserializes a TOML file.
+//! - [`lookalikes`]: characters that look like ASCII or are invisible.
 //!
 //! # Guarantees
 //! - An error about a value states the expected format. An error in a TOML file also reports the line and the key.
@@ -23,6 +24,7 @@
 
 mod checksum;
 mod cron;
+pub mod lookalikes;
 pub mod text;
 pub mod toml;
 pub mod url;

@@ -10,6 +10,8 @@ use serde::de::{
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
 
+use crate::lookalikes::{Lookalike, replace_with_ascii};
+
 /// An error in a TOML file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TomlError {
@@ -138,9 +140,25 @@ pub fn line_of(text: &str, path: &str) -> Option<usize> {
     at.map(|at| line(text, at))
 }
 
+/// Names the character in a line that causes its syntax error, if an editor does not show the difference.
+fn hidden_cause(text: &str, number: usize, content: &str) -> Option<String> {
+    if content.contains('\r') {
+        return Some("a carriage return (CR) ends the line: save the file with LF or CRLF line endings".to_owned());
+    }
+    let (column, lookalike) = Lookalike::find(content)?;
+    // Comments and strings may contain any character, so blame this one only if the line is valid without it.
+    let repaired = text.replace(content, &replace_with_ascii(content));
+    let next = DeTable::parse(&repaired).err().map(|error| line(&repaired, error.span().unwrap_or_default().start));
+    (next != Some(number)).then(|| format!("column {column} has {lookalike}"))
+}
+
 fn syntax(text: &str, error: &Error) -> TomlError {
     let span = error.span().unwrap_or_default();
-    let content = text.lines().nth(line(text, span.start) - 1).unwrap_or_default();
+    let number = line(text, span.start);
+    let content = text.lines().nth(number - 1).unwrap_or_default();
+    if let Some(cause) = hidden_cause(text, number, content) {
+        return TomlError::new(TomlErrorKind::Syntax(cause)).at(text, &span);
+    }
     let value = content.split_once('=').map(|(_, value)| value.split(" #").next().unwrap_or_default().trim());
     let is_flag = |value: &str| ["true", "false", "yes", "no"].iter().any(|flag| value.eq_ignore_ascii_case(flag));
     // Keep only the first clause of the parser's message: the rest lists grammar tokens.
@@ -378,5 +396,23 @@ impl<'de, 'a, I: Iterator<Item = Entry<'a>>> MapAccess<'de> for Entries<'a, I> {
         let (key, value) = self.next.ok_or_else(|| TomlError::new(TomlErrorKind::Missing))?;
         let read = seed.deserialize(Node { file: self.file, value });
         read.map_err(|why| why.prepend_key(self.file.text, &value.span(), key.get_ref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hidden_character_is_named_only_where_it_causes_the_error() {
+        for (text, expected) in [
+            ("a = 1\nformat =\u{a0} 1\n", "line 2: column 9 has a non-breaking space (U+00A0)"),
+            ("format\u{a0}= 1\n", "line 1: column 7 has a non-breaking space (U+00A0)"),
+            ("a = 1\rb = 2\r", "line 1: a carriage return (CR)"),
+            ("a = 1\r\nb = word # \u{a0}\r\n", "line 2: write text in quotes"),
+        ] {
+            let error = from_str_strict::<de::IgnoredAny>(text).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{text:?}: {error}");
+        }
     }
 }

@@ -68,7 +68,6 @@ mod error;
 pub mod join;
 pub mod keys;
 pub mod logs;
-mod lookalikes;
 pub mod operator;
 pub mod releases;
 mod run;

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use eigenshift_config::listener_url;
+use eigenshift_config::lookalikes::{self, Lookalike};
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
 use eigenshift_env::files::{FileError, file_error, is_utf16, not_utf8, read_text};
 use eigenshift_types::AvsId;
 
 use super::{Config, validate};
-use crate::lookalikes::{self, Lookalike};
 
 const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 

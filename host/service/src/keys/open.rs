@@ -6,6 +6,7 @@ use std::sync::Arc;
 use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
 use eigenshift_bls::{Curve, Scheme, SecretKey};
 use eigenshift_chain::{Elsewhere, RpcUrl, Signer, Wallet, Web3Signer};
+use eigenshift_config::lookalikes::Lookalike;
 use eigenshift_env::Env;
 use eigenshift_env::files::{is_utf16, read_zeroizing, warn_if_world_readable, without_bom};
 use eigenshift_types::Address;
@@ -15,7 +16,6 @@ use super::password::Password;
 use super::{KeyError, SigningKey};
 use crate::config::AvsConfig;
 use crate::logs;
-use crate::lookalikes::Lookalike;
 
 /// The content of a key file.
 pub enum Content {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lookalike {
+pub struct Lookalike {
     character: char,
     name: &'static str,
     /// The ASCII text that it stands for. Empty for an invisible character.
@@ -27,7 +27,7 @@ impl Lookalike {
     }
 
     /// Returns the first lookalike in a line, with its 1-based column.
-    pub(crate) fn find(line: &str) -> Option<(usize, Self)> {
+    pub fn find(line: &str) -> Option<(usize, Self)> {
         line.chars().enumerate().find_map(|(index, character)| Some((index + 1, Self::of(character)?)))
     }
 }
@@ -45,7 +45,7 @@ impl fmt::Display for Lookalike {
 }
 
 /// Replaces each lookalike with its ASCII equivalent.
-pub(crate) fn replace_with_ascii(text: &str) -> String {
+pub fn replace_with_ascii(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.chars() {
         match Lookalike::of(character) {
