@@ -6,7 +6,7 @@ use eigenshift_types::{Address, B256, Bytes, ResponseKey, U256};
 use crate::capability::secrets::Redactor;
 
 /// Maximum size of an encoded response (`K`).
-pub(super) const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
+const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
 /// Maximum size of the extension that the AVS adds to a signed response.
 pub(super) const MAX_EXTENSION_BYTES: usize = 1024;
 /// Maximum size of a task's request (`T`).
@@ -28,6 +28,18 @@ pub(super) fn check_limit(what: &str, len: usize, max: usize) -> Result<(), Call
 
 pub(super) fn bytes(what: &str, value: Vec<u8>, max: usize) -> Result<Bytes, CallError> {
     check_limit(&format!("bytes of {what}"), value.len(), max)?;
+    Ok(value.into())
+}
+
+/// Checks the size of an encoded response.
+pub(super) fn payload(what: &str, value: Vec<u8>) -> Result<Bytes, CallError> {
+    let len = value.len();
+    if len > MAX_PAYLOAD_BYTES {
+        return Err(bad_output(format!(
+            "{len} bytes of {what}, at most {MAX_PAYLOAD_BYTES} are allowed: respond with the hash of large data, and \
+             publish the data elsewhere"
+        )));
+    }
     Ok(value.into())
 }
 
@@ -53,4 +65,16 @@ pub(super) fn rejection_code(value: String, redactor: &Redactor) -> String {
     let kebab = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let is_valid = (1..=64).contains(&value.len()) && value.bytes().all(kebab) && redactor.text(&value) == value;
     if is_valid { value } else { "rejected".to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_response_is_told_the_alternative() {
+        assert!(payload("a response", vec![0; MAX_PAYLOAD_BYTES]).is_ok());
+        let error = payload("a response", vec![0; MAX_PAYLOAD_BYTES + 1]).unwrap_err().to_string();
+        assert!(error.contains("16385 bytes") && error.contains("the hash"), "{error}");
+    }
 }

@@ -10,8 +10,8 @@ use eigenshift_types::logic::{
 };
 
 use super::bounds::{
-    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, bad_output,
-    bytes, check_limit, key, number, word,
+    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_REQUEST_BYTES, address, bad_output, bytes, check_limit,
+    key, number, payload, word,
 };
 use super::{wit, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
 use crate::capability::ErrorFormatter;
@@ -135,7 +135,7 @@ pub(super) fn signables(
         }
         signables.push(Signable {
             key,
-            payload: bytes("a payload", item.payload, MAX_PAYLOAD_BYTES)?,
+            payload: payload("a payload", item.payload)?,
             digest: word("a digest", &item.digest)?,
             extension: bytes("an extension", item.extension, MAX_EXTENSION_BYTES)?,
         });

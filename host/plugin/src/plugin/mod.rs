@@ -12,9 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bounds::{
-    MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_URL_BYTES, bad_output, bytes, check_limit, key, rejection_code, word,
-};
+use bounds::{MAX_FILTERS, MAX_URL_BYTES, bad_output, bytes, check_limit, key, payload, rejection_code, word};
 pub(crate) use convert::from_task;
 use convert::{
     decision, directory_error, filter, from_candidate, from_certificate, from_observation, from_question, from_service,
@@ -274,7 +272,7 @@ impl Plugin {
 
     fn check_responses(&self, responses: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
         check_limit("responses", responses.len(), self.0.program.limits.keys_per_task as usize)?;
-        responses.into_iter().map(|response| bytes("a response", response, MAX_PAYLOAD_BYTES)).collect()
+        responses.into_iter().map(|response| payload("a response", response)).collect()
     }
 
     /// Returns the value that this operator observes for `question`, a request that is not yet a task. The value has at most
