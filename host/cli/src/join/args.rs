@@ -51,6 +51,9 @@ pub struct JoinArgs {
     /// A contract that the plugin may call, if its avs.toml leaves the choice to the operator. May be repeated.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     pub(super) contract: Vec<Address>,
+    /// Allow a host in the plugin's avs.toml to have a private address, as the key http-addresses does. May be repeated.
+    #[arg(long, value_name = "HOST=RANGE", value_parser = exception)]
+    pub(super) http_addresses: Vec<String>,
     /// Public URL of a member, instead of those in the descriptor. May be repeated.
     #[arg(long, value_name = "URL", value_parser = http_url)]
     pub(super) member: Vec<String>,

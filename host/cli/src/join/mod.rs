@@ -20,7 +20,7 @@ use eigenshift_release::descriptor::{Descriptor, DescriptorError, MAX_DESCRIPTOR
 use eigenshift_release::{Client, Source, SourceError};
 use eigenshift_service::config::edit::{self, Document};
 use eigenshift_service::config::{self, ClusterConfig};
-use eigenshift_service::join::{JoinError, check_needs, review};
+use eigenshift_service::join::{JoinError, blocked_services, check_needs, review};
 use serde::Deserialize;
 use tokio::task::block_in_place;
 
@@ -92,6 +92,13 @@ async fn configure(
     let review = review(env, &args.review_options(), descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
     review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
+    for (target, address) in blocked_services(&section.parse()?, &review.manifest) {
+        eprintln!(
+            "warning: the node will block the plugin's requests to {target}, which is not public; if you run that \
+             service for it, add --http-addresses {}={address}",
+            target.host
+        );
+    }
     let missing = section.parse()?.missing_chains(&review.manifest);
     let needs_endpoints = (!missing.is_empty()).then(|| {
         let flags: Vec<String> = missing.iter().map(|id| format!("--chain-rpc {id}=URL")).collect();

@@ -67,6 +67,9 @@ impl Section {
         if has_channel && !args.channel_addresses.is_empty() {
             table.insert("channel-addresses", list(&args.channel_addresses));
         }
+        if !args.http_addresses.is_empty() {
+            table.insert("http-addresses", list(&args.http_addresses));
+        }
         table.insert("operator", value(args.operator.to_string()));
         let (key_name, password_name) = if descriptor.registry_kind.is_ecdsa() {
             ("signing-key", "signing-password")

@@ -261,3 +261,17 @@ async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itsel
         second.refuses(&following(&channel), &flags, code);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_on_loopback_gets_a_warning_until_the_operator_allows_it() {
+    let team = Team::new().await;
+    let imports = format!("imports = [\"log\", \"http\"]\n[http]\nallow = [\"{}\"]", team.server.url(""));
+    let descriptor = team.descriptor(&team.publish(&publisher(), team.service(), &imports));
+    let machine = team.machine("operator");
+    let allow = ["--http-addresses", "127.0.0.1=127.0.0.1"];
+    for flags in [&allow[..0], &allow[..]] {
+        let checked = machine.join(&descriptor, &[&LOOPBACK[..], &["--bootstrap", "--check"], flags].concat());
+        assert_eq!(checked.code, Some(0), "{checked:#?}");
+        assert_eq!(checked.err.contains(&allow.join(" ")), flags.is_empty(), "{checked:#?}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Checks a descriptor against the chain, its release and a member of the cluster. Writes nothing.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
-use eigenshift_plugin::egress::{Host, Policy, Target, filter};
+use eigenshift_plugin::egress::{Host, Pattern, Policy, Rule, Target, filter};
 use eigenshift_plugin::{Manifest, files};
 use eigenshift_release::descriptor::{Descriptor, printable};
 use eigenshift_release::{Client, ClientOptions, Credentials, InvalidSource, Source, SourceError, Unavailable};
@@ -221,4 +221,22 @@ pub fn check_needs(env: &Env, avs: &AvsConfig, bundle: &Bundle, new_host: NewHos
     let tenant = host.tenant_with(provided::options(avs, provided::secrets(&avs.secrets)?)?);
     host.check_manifest(&tenant, bundle.manifest(), &provided::grants(avs)).map_err(|why| needs(&why))?;
     Ok(())
+}
+
+/// Returns the plugin's web services that this section does not let it reach, each with its private address. It resolves
+/// no names, because the operator has not consented yet; `doctor` does.
+#[must_use]
+pub fn blocked_services(avs: &AvsConfig, manifest: &Manifest) -> Vec<(Target, IpAddr)> {
+    let policy = provided::address_policy(&avs.http_addresses);
+    let blocked = |rule: &Rule| {
+        let Pattern::Exact(host) = &rule.pattern else { return None };
+        let address = match host {
+            Host::Address(address) => *address,
+            Host::Name(name) if name.rsplit('.').next() == Some("localhost") => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            Host::Name(_) => return None,
+        };
+        let target = Target { scheme: rule.scheme, host: host.clone(), port: rule.port };
+        filter(&target, &[address], &policy).is_err().then_some((target, address))
+    };
+    manifest.http.allow.iter().filter_map(blocked).collect()
 }
