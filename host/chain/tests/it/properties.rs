@@ -4,7 +4,7 @@ use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolError, SolEvent};
 use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::{
-    Chain, EmbeddedChain, EmbeddedOptions, Error, LogFilter, SignedTransaction, TransactionRequest,
+    Bid, Chain, EmbeddedChain, EmbeddedOptions, Error, LogFilter, SignedTransaction, TransactionRequest,
 };
 use eigenshift_types::BlockRef;
 
@@ -48,6 +48,7 @@ macro_rules! properties {
 
 properties! {
     a_past_block_is_read_as_it_was: OnTimer,
+    a_gas_floor_raises_the_limit_and_the_cost_but_never_lowers_them: OnTimer,
     logs_are_those_of_the_range_and_event_asked_for: OnTimer,
     headers_are_linked_and_canonical: OnTimer,
     finality_follows_the_head: OnTimer,
@@ -271,6 +272,22 @@ async fn a_transaction_that_is_not_valid_on_this_chain_is_refused(world: World) 
     assert!(matches!(chain.send(&foreign).await, Err(Error::Refused { .. })));
     world.mine().await;
     assert_eq!(chain.transaction_count(owner).await.unwrap(), valid.nonce, "none of them was accepted");
+}
+
+async fn a_gas_floor_raises_the_limit_and_the_cost_but_never_lowers_them(world: World) {
+    let request = TransactionRequest::call(Address::repeat_byte(3), vec![]);
+    for (bump, min_gas, expected) in
+        [(0, 1, 121_000..200_000), (0, 3_000_000, 3_000_000..3_000_001), (1, 900_000, 900_000..900_001)]
+    {
+        let mut bid = Bid::default();
+        bid.bump = bump;
+        bid.min_gas = min_gas;
+        let signed = world.chain().prepare_bid(&world.owner, &request, 0, bid).await.unwrap();
+        let (fees, gas) = signed.fees_and_gas().unwrap();
+        assert!(expected.contains(&gas), "{bid:?}: {gas}");
+        // Spending limits count this amount.
+        assert_eq!(signed.max_fee, U256::from(fees.max) * U256::from(gas));
+    }
 }
 
 async fn an_account_without_funds_is_refused(world: World) {

@@ -115,6 +115,7 @@ struct Avs {
     /// The number of questions whose answers may be submitted.
     released: watch::Sender<TaskIndex>,
     is_pruned: watch::Sender<bool>,
+    min_gas: watch::Sender<u64>,
 }
 
 impl Avs {
@@ -123,6 +124,7 @@ impl Avs {
         cluster.service.service_manager = contract;
         let released = watch::Sender::new(0);
         let is_pruned = watch::Sender::new(false);
+        let min_gas = watch::Sender::new(0);
         let operators = cluster.operators.len();
         for number in 0..operators {
             let logic = Answerer {
@@ -132,11 +134,12 @@ impl Avs {
                 dissents_on: dissents.iter().filter(|(who, _)| *who == number).map(|(_, task)| *task).collect(),
                 released: released.subscribe(),
                 is_pruned: is_pruned.subscribe(),
+                min_gas: min_gas.subscribe(),
             };
             cluster.run(number, Logic::Native(Arc::new(logic))).await;
         }
         cluster.wait_voters(operators).await;
-        Self { cluster, size, released, is_pruned }
+        Self { cluster, size, released, is_pruned, min_gas }
     }
 
     /// Starts a cluster on this project's own registry, with batches of four.
@@ -253,6 +256,15 @@ async fn a_call_that_reverted_in_a_batch_is_finalized_with_its_own_transaction_o
 
 fn each_alone(tasks: Range<TaskIndex>) -> Vec<Vec<TaskIndex>> {
     tasks.map(|index| vec![index]).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_with_a_gas_floor_go_alone_with_a_warning() {
+    let avs = Avs::small(BATCHED, 1, &[]).await;
+    avs.min_gas.send_replace(2_000_000);
+    assert_eq!(avs.ask(0).await, each_alone(0..4));
+    avs.assert_warns("min-gas");
+    avs.cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -405,7 +405,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 23);
+    assert_eq!(count, 24);
 }
 
 #[test]

@@ -26,6 +26,7 @@ pub struct Answerer {
     pub released: watch::Receiver<TaskIndex>,
     /// While true, `is_answered` fails for blocks before the head, as it does if the endpoint has pruned their state.
     pub is_pruned: watch::Receiver<bool>,
+    pub min_gas: watch::Receiver<u64>,
 }
 
 fn digest(task: &Task, payload: &Bytes) -> B256 {
@@ -36,6 +37,10 @@ fn digest(task: &Task, payload: &Bytes) -> B256 {
 impl Callbacks for Answerer {
     fn bundle_digest(&self) -> B256 {
         keccak256("questions")
+    }
+
+    fn min_gas(&self, _: &Transaction) -> u64 {
+        *self.min_gas.borrow()
     }
 
     fn max_keys(&self) -> usize {
