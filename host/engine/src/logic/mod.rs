@@ -89,6 +89,11 @@ pub trait Callbacks: Send + Sync + 'static {
         0
     }
 
+    /// Says why a transaction from the logic reverted with this data.
+    fn explain_revert(&self, data: &Bytes) -> String {
+        eigenshift_chain::revert::explain(data)
+    }
+
     /// The part that combines differing observations into one result, if the AVS has one. If it does, the engine never calls
     /// [`Callbacks::on_task_request`].
     fn observer(&self) -> Option<&dyn Observer> {

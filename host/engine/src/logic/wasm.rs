@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use eigenshift_chain::Chain;
+use eigenshift_chain::revert::{self, ContractErrors};
 use eigenshift_chain::source::SourceChain;
 use eigenshift_env::Clock;
 use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
@@ -34,6 +35,7 @@ pub struct WasmCallbacks {
     /// Calls to `observe` may wait for a slow service, so their concurrency is limited to half of what an AVS's default call slots and
     /// memory allow.
     observe_permits: Semaphore,
+    errors: ContractErrors,
 }
 
 impl WasmCallbacks {
@@ -45,7 +47,8 @@ impl WasmCallbacks {
             (memory_bytes_per_tenant / plugin.manifest().limits.memory_bytes.max(1)).min(slots_per_tenant.into());
         let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
         let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
-        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits }
+        let errors = ContractErrors::parse(plugin.contract_errors());
+        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits, errors }
     }
 
     /// Connects the source chains of the plugin's manifest to `endpoints`, which are keyed by chain id. Reads of a chain without an
@@ -107,6 +110,10 @@ impl Callbacks for WasmCallbacks {
 
     fn min_gas(&self, transaction: &Transaction) -> u64 {
         self.plugin.manifest().min_gas(self.service.service_manager, transaction)
+    }
+
+    fn explain_revert(&self, data: &Bytes) -> String {
+        revert::explain_with(data, &self.errors)
     }
 
     fn observer(&self) -> Option<&dyn Observer> {

@@ -17,6 +17,8 @@ pub(crate) struct Transactions {
     listed: Vec<TransactionRule>,
     /// The operator's rules.
     granted: Vec<TransactionRule>,
+    /// The errors with which they may revert, as the component lists them.
+    pub contract_errors: String,
 }
 
 impl Grants {
@@ -45,8 +47,8 @@ pub(super) fn check_grants(manifest: &Manifest, grants: &Grants) -> Result<(), L
 }
 
 impl Transactions {
-    pub fn new(manifest: &Manifest, grants: &Grants) -> Self {
-        Self { listed: manifest.transactions.clone(), granted: grants.transaction_rules() }
+    pub fn new(manifest: &Manifest, grants: &Grants, contract_errors: String) -> Self {
+        Self { listed: manifest.transactions.clone(), granted: grants.transaction_rules(), contract_errors }
     }
 
     pub fn check(&self, service_manager: Address, transaction: &Transaction) -> Result<(), TransactionError> {

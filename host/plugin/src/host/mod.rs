@@ -254,7 +254,7 @@ impl Host {
             tenant: Arc::clone(&tenant.sandbox),
             reuse: Reuse::new(&self.0.kept_instances, tenant.sandbox.id, manifest.reuse_calls),
             usage,
-            transactions: Transactions::new(&manifest, grants),
+            transactions: Transactions::new(&manifest, grants, report.contract_errors),
             sources: tenant.options.sources.clone(),
         };
         let mut descriptor = exports.describe(&program).await?;

@@ -38,6 +38,10 @@ const MAGIC: &[u8] = b"\0asm";
 const CORE_MODULE: [u8; 4] = [1, 0, 0, 0];
 const COMPONENT_LAYER: [u8; 2] = [1, 0];
 
+/// The custom section in which `plugin build` lists the errors of the plugin's contract.
+const ERRORS_SECTION: &str = "eigenshift:errors";
+const MAX_ERRORS_BYTES: usize = 64 * 1024;
+
 /// An interface, or a single function outside of one, that a component imports or exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
@@ -57,6 +61,7 @@ pub struct Report {
     pub exports: Vec<Interface>,
     /// Whether Go's own compiler built one of its modules.
     pub(crate) is_go: bool,
+    pub(crate) contract_errors: String,
     tally: Tally,
 }
 
@@ -127,6 +132,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         imports: Vec::new(),
         exports: Vec::new(),
         is_go: false,
+        contract_errors: String::new(),
     };
     let mut types = None;
     for payload in Parser::new(0).parse_all(bytes) {
@@ -147,6 +153,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         imports: interfaces(&pass.imports, true),
         exports: interfaces(&pass.exports, false),
         is_go: pass.is_go,
+        contract_errors: pass.contract_errors,
         tally: pass.tally,
     })
 }
@@ -182,6 +189,7 @@ struct Pass<'a> {
     imports: Vec<String>,
     exports: Vec<String>,
     is_go: bool,
+    contract_errors: String,
 }
 
 impl Pass<'_> {
@@ -190,6 +198,14 @@ impl Pass<'_> {
     fn take(&mut self, payload: &Payload<'_>) -> Result<Option<Types>, LoadError> {
         self.count(payload)?;
         self.is_go |= names_go_compiler(payload);
+        // Earlier releases load a component whatever this section has, so an invalid one is ignored.
+        if let Payload::CustomSection(section) = payload
+            && section.name() == ERRORS_SECTION
+            && section.data().len() <= MAX_ERRORS_BYTES
+            && let Ok(text) = std::str::from_utf8(section.data())
+        {
+            text.clone_into(&mut self.contract_errors);
+        }
         if let Payload::ComponentTypeSection(section) = payload {
             types::section(section, self.component_bytes, &mut self.validator, &mut self.extents, &mut self.tally)?;
             return Ok(None);

@@ -242,6 +242,12 @@ impl Plugin {
         self.0.program.transactions.check(service.service_manager, transaction)
     }
 
+    /// The errors of the plugin's contract, one signature in each line. The text is untrusted, and has at most 64 KiB.
+    #[must_use]
+    pub fn contract_errors(&self) -> &str {
+        &self.0.program.transactions.contract_errors
+    }
+
     /// Returns the formatter for the errors of this call.
     fn formatter(&self, callback: &Callback) -> ErrorFormatter<'_> {
         ErrorFormatter { redactor: self.redactor(), hint: callback.hint.clone() }

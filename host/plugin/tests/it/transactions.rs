@@ -3,9 +3,9 @@
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest, Plugin};
 use eigenshift_testing::sandbox::fixtures::{host, service};
-use eigenshift_testing::sandbox::guest::{Guest, manifest};
+use eigenshift_testing::sandbox::guest::{Guest, leb, manifest};
 use eigenshift_types::logic::Transaction;
-use eigenshift_types::{Address, Amount, Bytes, U256, keccak256};
+use eigenshift_types::{Address, Amount, Bundle, Bytes, U256, keccak256};
 
 const OTHER: Address = Address::repeat_byte(0x44);
 
@@ -152,5 +152,18 @@ fn a_gas_floor_is_bounded_covers_only_its_rule_and_needs_approval_when_it_rises(
     assert!(floored.asks_beyond(&parse(16_777_216).unwrap()).is_empty());
     for gas in [-1, 16_777_217] {
         assert!(parse(gas).unwrap_err().to_string().contains("from 0 to 16777216"));
+    }
+}
+
+#[tokio::test]
+async fn the_contracts_errors_come_from_the_component_and_an_invalid_section_is_ignored() {
+    const NAME: &str = "eigenshift:errors";
+    const ERRORS: &str = "TooLate(uint64 deadline)\n";
+    let guest = Guest::default();
+    for (data, expected) in [(ERRORS.as_bytes().to_vec(), ERRORS), (vec![0xff], ""), (vec![b'a'; 64 * 1024 + 1], "")] {
+        let section = [leb(NAME.len()), NAME.as_bytes().to_vec(), data].concat();
+        let component = [guest.component(), vec![0], leb(section.len()), section].concat();
+        let plugin = host().load(Bundle::new(component, guest.manifest.clone()), &Grants::all()).await.unwrap();
+        assert_eq!(plugin.contract_errors(), expected);
     }
 }

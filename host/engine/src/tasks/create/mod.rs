@@ -22,7 +22,7 @@ mod terms;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::{Error, revert};
+use eigenshift_chain::Error;
 use eigenshift_ledger::command::{Cause, Command, CreateTask};
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
@@ -300,7 +300,7 @@ impl TaskCreator {
                 match planned::record_and_send(&self.outbox, cause, call, None).await {
                     Ok(tx) => Ok(Triggered::Planned { tx }),
                     Err(IntentError::Chain(Error::Reverted(data))) => {
-                        Err(TriggerError::Reverted(revert::explain(&data)))
+                        Err(TriggerError::Reverted(logic.explain_revert(&data)))
                     }
                     Err(error) => Err(TriggerError::not_now(error)),
                 }

@@ -132,11 +132,8 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
             if is_queued || head <= plan_state.reverted_since.get_or_insert(head).saturating_add(grace) {
                 return Ok(outbox.ensure_sent(latest.tx).await?);
             }
-            tracing::warn!(
-                ?trigger,
-                "no task created: its transaction reverts in simulation: {}",
-                revert::explain(&data)
-            );
+            let why = ctx.active_logic().map_or_else(|| revert::explain(&data), |logic| logic.explain_revert(&data));
+            tracing::warn!(?trigger, "no task created: its transaction reverts in simulation: {why}");
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
         sent => sent.map(|_| plan_state.reverted_since = None).map_err(SubmitError::Intent),

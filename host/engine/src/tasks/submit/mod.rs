@@ -347,7 +347,10 @@ impl Submission<'_> {
                 Ok(Step::Wait(WakeUp::Retry))
             }
             Err(IntentError::Chain(Error::Reverted(data))) => {
-                let why = revert::explain(&data);
+                let why = self
+                    .ctx
+                    .logic_of(&task.spec)
+                    .map_or_else(|| revert::explain(&data), |logic| logic.explain_revert(&data));
                 tracing::debug!(task = index, "the contract refuses the result: {why}");
                 // Report the revert only while the task is open. After that, a revert can also mean that the recorded transaction has
                 // already submitted the result.
