@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.27;
 
-import {BN254} from "../BN254.sol";
+import {BN254} from "../libraries/BN254.sol";
 
 /// @dev The parts of EigenLayer's registry coordinator that the reader uses. All versions of the middleware have them.
 interface IRegistryCoordinator {

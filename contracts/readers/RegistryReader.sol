@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.27;
 
-import {BN254} from "../BN254.sol";
-import {Membership} from "../Membership.sol";
-import {OperatorRegistry} from "../OperatorRegistry.sol";
-import {OperatorRegistry12381} from "../OperatorRegistry12381.sol";
+import {BN254} from "../libraries/BN254.sol";
+import {Membership} from "../registries/Membership.sol";
+import {OperatorRegistry} from "../registries/OperatorRegistry.sol";
+import {OperatorRegistry12381} from "../registries/OperatorRegistry12381.sol";
 
 /// @title Rebuilds the `operatorState` of a past block from a registry's checkpoints, in one call
 /// @notice Nobody deploys this contract: a node sends its code with `eth_call`, as the code of an unused address.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT OR Apache-2.0
 pragma solidity ^0.8.27;
 
-import {BN254} from "../BN254.sol";
+import {BN254} from "../libraries/BN254.sol";
 
 /// @dev An operator set of EigenLayer.
 struct OperatorSet {

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.27;
+
+import {BN254} from "../libraries/BN254.sol";
+import {ICertificateChecker} from "../interfaces/ICertificateChecker.sol";
+import {TableHistory} from "./TableHistory.sol";
+
+/// @dev EigenLayer's `BN254CertificateVerifier`.
+interface IBN254CertificateVerifier {
+    struct OperatorSet {
+        address avs;
+        uint32 id;
+    }
+
+    struct BN254OperatorInfo {
+        BN254.G1Point pubkey;
+        uint256[] weights;
+    }
+
+    struct BN254OperatorInfoWitness {
+        uint32 operatorIndex;
+        bytes operatorInfoProof;
+        BN254OperatorInfo operatorInfo;
+    }
+
+    struct BN254Certificate {
+        uint32 referenceTimestamp;
+        bytes32 messageHash;
+        BN254.G1Point signature;
+        BN254.G2Point apk;
+        BN254OperatorInfoWitness[] nonSignerWitnesses;
+    }
+
+    function verifyCertificate(OperatorSet memory operatorSet, BN254Certificate memory cert)
+        external
+        returns (uint256[] memory signedWeights);
+
+    function getTotalStakeWeights(OperatorSet memory operatorSet, uint32 referenceTimestamp)
+        external
+        view
+        returns (uint256[] memory totalWeights);
+
+    function latestReferenceTimestamp(OperatorSet memory operatorSet) external view returns (uint32);
+}
+
+/// @title The `ICertificateChecker` of an AVS whose operators are in an operator set of EigenLayer
+/// @notice Works on every chain to which EigenLayer brings operator tables. A quorum is a type of weight: its number is
+/// the position in the operators' weights.
+contract TableChecker is ICertificateChecker, TableHistory {
+    /// @notice A certificate's signature is valid. Anybody can have a certificate checked, and more than once: to measure
+    /// participation, count only the service manager's calls, once per digest.
+    /// @param nonSigners the positions in the table of the operators that did not sign
+    event CertificateChecked(address indexed caller, bytes32 indexed digest, uint32 tableTimestamp, uint32[] nonSigners);
+
+    /// @notice The certificate is for another digest.
+    error OtherDigest(bytes32 certified);
+    /// @notice The table has no such type of weight, or nobody has weight of this type.
+    error EmptyQuorum(uint8 quorum);
+    /// @notice A weight is too large for the interface.
+    error WeightTooLarge(uint256 weight);
+
+    IBN254CertificateVerifier public immutable verifier;
+    address public immutable avs;
+    uint32 public immutable operatorSetId;
+
+    constructor(IBN254CertificateVerifier verifier_, address avs_, uint32 operatorSetId_) {
+        verifier = verifier_;
+        avs = avs_;
+        operatorSetId = operatorSetId_;
+        noteTable();
+    }
+
+    /// @notice Always true. Operators register on another chain, and this contract cannot see them.
+    function isRegistered(address) external pure returns (bool) {
+        return true;
+    }
+
+    /// @inheritdoc ICertificateChecker
+    /// @dev The certificate names its table, which must be at least as new as the one noted at the reference block.
+    function checkCertificate(bytes32 digest, bytes calldata quorumNumbers, uint32 referenceBlock, bytes calldata proof)
+        external
+        returns (uint96[] memory signedStakes, uint96[] memory totalStakes)
+    {
+        (uint256[] memory signedWeights, uint256[] memory totalWeights) = _verify(digest, referenceBlock, proof);
+        signedStakes = new uint96[](quorumNumbers.length);
+        totalStakes = new uint96[](quorumNumbers.length);
+        for (uint256 i = 0; i < quorumNumbers.length; i++) {
+            uint8 quorum = uint8(quorumNumbers[i]);
+            if (quorum >= totalWeights.length || totalWeights[quorum] == 0) revert EmptyQuorum(quorum);
+            signedStakes[i] = _uint96(signedWeights[quorum]);
+            totalStakes[i] = _uint96(totalWeights[quorum]);
+        }
+    }
+
+    function _newestTable() internal view override returns (uint32) {
+        return verifier.latestReferenceTimestamp(_set());
+    }
+
+    function _verify(bytes32 digest, uint32 referenceBlock, bytes calldata proof)
+        private
+        returns (uint256[] memory signedWeights, uint256[] memory totalWeights)
+    {
+        IBN254CertificateVerifier.BN254Certificate memory cert =
+            abi.decode(proof, (IBN254CertificateVerifier.BN254Certificate));
+        if (cert.messageHash != digest) revert OtherDigest(cert.messageHash);
+        _checkTable(cert.referenceTimestamp, referenceBlock);
+        signedWeights = verifier.verifyCertificate(_set(), cert);
+        uint32[] memory nonSigners = new uint32[](cert.nonSignerWitnesses.length);
+        for (uint256 i = 0; i < nonSigners.length; i++) {
+            nonSigners[i] = cert.nonSignerWitnesses[i].operatorIndex;
+        }
+        totalWeights = verifier.getTotalStakeWeights(_set(), cert.referenceTimestamp);
+        emit CertificateChecked(msg.sender, digest, cert.referenceTimestamp, nonSigners);
+    }
+
+    function _set() private view returns (IBN254CertificateVerifier.OperatorSet memory) {
+        return IBN254CertificateVerifier.OperatorSet(avs, operatorSetId);
+    }
+
+    function _uint96(uint256 weight) private pure returns (uint96) {
+        if (weight > type(uint96).max) revert WeightTooLarge(weight);
+        return uint96(weight);
+    }
+}
