@@ -9,15 +9,18 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 10] = [
+const CONTRACTS: [&str; 13] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
     "host/eigenlayer/contracts",
     "host/sim/contracts",
+    "plugins/flights/rust/contracts",
     "plugins/hello-world/contracts",
     "plugins/message-attestor/contracts",
     "plugins/onchain-squares/contracts",
+    "plugins/templates/squares/rust/contracts",
+    "plugins/templates/weather/rust/contracts",
     "testing/go/geth/contracts",
     "testing/support/contracts",
 ];

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.28;
+
+import {IAvsConsumer} from "../interfaces/IAvsConsumer.sol";
+import {ICertificateChecker} from "../interfaces/ICertificateChecker.sol";
+import {Batches} from "./Batches.sol";
+import {NotesTables} from "./NotesTables.sol";
+
+/// @title Asks an AVS's operators, and accepts one certified answer to each question
+/// @notice Declare a request struct and a response struct, name both in `event Schema(Request, Response)`, call `_ask`,
+/// and implement `_onAnswer`. Operators pay for every answer, so charge for questions, or restrict who may ask.
+/// @dev A proxy needs no initializer: the checker is immutable, and storage is namespaced. Needs transient storage
+/// (EIP-1153). Like `Batches`, it must not be combined with ERC-2771 forwarders.
+abstract contract AvsBase is Batches, NotesTables {
+    /// @param createdBlock the block whose keys and stakes count
+    /// @param deadline the last block time for an answer, in unix seconds
+    /// @param consumer receives the callback; zero for none
+    /// @param request the ABI encoding of the request struct
+    struct Question {
+        uint32 index;
+        uint32 createdBlock;
+        uint64 deadline;
+        address consumer;
+        uint32 callbackGas;
+        bytes request;
+    }
+
+    /// @dev A question below `count` has a hash until it is answered. Clearing the hash earns a refund, whereas a flag
+    /// would cost gas. Expired questions keep theirs, or nodes would report them as answered.
+    /// @custom:storage-location erc7201:eigenshift.storage.AvsBase
+    struct AvsStorage {
+        uint32 count;
+        mapping(uint32 index => bytes32) unanswered;
+    }
+
+    /// @notice `answer` needs this question unchanged.
+    event Asked(uint32 indexed index, Question question);
+    /// @notice `response` is the ABI encoding of the response struct.
+    event Answered(uint32 indexed index, bytes response);
+    /// @notice The consumer reverted, ran out of gas, or has no code. The answer stands, and nobody calls again.
+    event CallbackFailed(uint32 indexed index, address indexed consumer);
+
+    /// @notice There is no such question, or it has other values.
+    error UnknownRequest(uint32 index);
+    /// @notice The question has an answer already.
+    error AlreadyAnswered(uint32 index);
+    /// @notice The question could only be answered until `deadline`, in unix seconds.
+    error ResponseWindowClosed(uint32 index, uint256 deadline);
+    /// @notice Too little stake of one quorum has signed the response.
+    error ThresholdNotMet(uint96 signedStake, uint96 totalStake);
+    /// @notice `answer` was called during another answer.
+    error ReentrantAnswer();
+    /// @notice Less than `needed` gas was left before the callback. Raise the transaction's gas limit.
+    error InsufficientCallbackGas(uint256 needed);
+    /// @notice The question asks for more than `maxCallbackGas`.
+    error CallbackGasTooHigh(uint32 requested, uint32 cap);
+    /// @notice This contract does not call back that address.
+    error ForbiddenConsumer(address consumer);
+
+    /// @dev The location of `AvsStorage`. The transient slot with the same number is the reentrancy lock.
+    bytes32 private constant AVS_SLOT = 0xa916474cbf5e65844b33b46400eeec599b94258e81fb7228e887c0ba6815ea00;
+    /// @dev Pays for the call itself, with cold access to an EIP-7702 delegate (2,700 gas), and for ending the answer
+    /// after a consumer has burnt its gas. The rest is a margin for repriced opcodes.
+    uint256 private constant CALLBACK_OVERHEAD_GAS = 20_000;
+
+    /// @notice Knows the operators and checks their signatures.
+    ICertificateChecker public immutable registry;
+
+    /// @param checker must be deployed already
+    constructor(ICertificateChecker checker) NotesTables(checker) {
+        registry = checker;
+    }
+
+    /// @notice Accepts a response that enough operators have signed. Anybody may call it.
+    /// @param question from the event `Asked`
+    /// @param response the ABI encoding of the response struct
+    /// @param proof the signature over `digest`, in the registry's encoding; empty inside a batch
+    function answer(Question calldata question, bytes calldata response, bytes calldata proof) external {
+        uint256 startGas = gasleft();
+        if (_swapAnswerLock(true)) revert ReentrantAnswer();
+        bytes32 questionHash = _requireUnanswered(question);
+        // forge-lint: disable-next-line(block-timestamp)
+        if (block.timestamp > question.deadline) revert ResponseWindowClosed(question.index, question.deadline);
+        _requireThreshold(_answerDigest(questionHash, response), question.createdBlock, proof);
+        delete _avsStorage().unanswered[question.index];
+        emit Answered(question.index, response);
+        _onAnswer(question, response);
+        if (question.consumer != address(0)) _callConsumer(question, _callbackData(question, response));
+        _afterAnswer(question, startGas);
+        _swapAnswerLock(false);
+    }
+
+    /// @notice Returns what operators sign. It covers the chain, this contract, the question and the response.
+    function digest(Question calldata question, bytes calldata response) public view returns (bytes32) {
+        return _answerDigest(keccak256(abi.encode(question)), response);
+    }
+
+    /// @notice Returns whether a question has an answer. It stays false for one that missed its deadline.
+    function isAnswered(uint32 index) public view returns (bool) {
+        return index < count() && _avsStorage().unanswered[index] == 0;
+    }
+
+    /// @notice Returns the number of questions, which is also the index of the next one.
+    function count() public view returns (uint32) {
+        return _avsStorage().count;
+    }
+
+    /// @notice The share of each quorum's stake that must sign. The cluster's tasks must require at least as much.
+    function thresholdPercentage() public view virtual returns (uint8) {
+        return 66;
+    }
+
+    /// @notice The quorums that must sign: one byte each, in ascending order. The cluster's tasks must use the same.
+    function quorums() public view virtual returns (bytes memory) {
+        return hex"00";
+    }
+
+    /// @notice For how many seconds a new question can be answered. The stakes of the question's block count, so keep
+    /// it well below the time that operators need to withdraw. Give the cluster the same `deadline`.
+    function responseWindow() public view virtual returns (uint64) {
+        return 1 days;
+    }
+
+    /// @notice The most gas that a new question may request for its callback. Operators pay for it.
+    function maxCallbackGas() public view virtual returns (uint32) {
+        return 1_000_000;
+    }
+
+    /// @dev Asks without a callback. `request` is `abi.encode` of the request struct.
+    function _ask(bytes memory request) internal returns (uint32 index) {
+        return _ask(request, address(0), 0);
+    }
+
+    /// @dev Asks, and has the answer call `consumer` with exactly `callbackGas`. A zero `consumer` means no callback.
+    function _ask(bytes memory request, address consumer, uint32 callbackGas) internal returns (uint32 index) {
+        if (consumer == address(0)) {
+            callbackGas = 0;
+        } else if (consumer == address(this) || consumer == address(registry) || !_isAllowedConsumer(consumer)) {
+            revert ForbiddenConsumer(consumer);
+        } else if (callbackGas > maxCallbackGas()) {
+            revert CallbackGasTooHigh(callbackGas, maxCallbackGas());
+        }
+        _noteTable();
+        index = _avsStorage().count++;
+        Question memory question = Question({
+            index: index,
+            createdBlock: uint32(block.number),
+            deadline: uint64(block.timestamp) + responseWindow(),
+            consumer: consumer,
+            callbackGas: callbackGas,
+            request: request
+        });
+        _avsStorage().unanswered[index] = keccak256(abi.encode(question));
+        emit Asked(index, question);
+        _afterAsk(question);
+    }
+
+    /// @dev Handles a certified response, before the callback. A revert refuses the answer, so leave calls to untrusted
+    /// contracts to the callback.
+    function _onAnswer(Question calldata question, bytes calldata response) internal virtual;
+
+    /// @dev Returns the callback's calldata. The call comes from this contract, so never let the asker choose the
+    /// selector, and use one that means nothing to tokens and other contracts that trust this one.
+    function _callbackData(Question calldata question, bytes calldata response)
+        internal
+        view
+        virtual
+        returns (bytes memory)
+    {
+        return abi.encodeCall(IAvsConsumer.onAnswer, (question.index, response));
+    }
+
+    /// @dev Override it to refuse more consumers. This contract and the checker are always refused.
+    function _isAllowedConsumer(address) internal view virtual returns (bool) {
+        return true;
+    }
+
+    /// @dev For extensions, such as one that charges a fee. A revert refuses the question.
+    function _afterAsk(Question memory question) internal virtual {}
+
+    /// @dev For extensions, such as one that refunds `msg.sender`. Runs after the callback, under the reentrancy lock.
+    /// @param startGas `gasleft()` when `answer` began
+    function _afterAnswer(Question calldata question, uint256 startGas) internal virtual {}
+
+    /// @dev Reverts unless exactly this question was asked and has no answer. It may have expired.
+    function _requireUnanswered(Question calldata question) internal view returns (bytes32 questionHash) {
+        questionHash = keccak256(abi.encode(question));
+        if (_avsStorage().unanswered[question.index] != questionHash) {
+            if (isAnswered(question.index)) revert AlreadyAnswered(question.index);
+            revert UnknownRequest(question.index);
+        }
+    }
+
+    function _certificateChecker() internal view override returns (ICertificateChecker) {
+        return registry;
+    }
+
+    /// @dev A batch must not skip an answer that more gas would save, or a gas estimate would drop that answer.
+    function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool) {
+        uint256 startGas = gasleft();
+        if (super._runBatchCall(position, data)) return true;
+        bytes4 selector;
+        assembly ("memory-safe") {
+            if gt(returndatasize(), 3) {
+                mstore(0, 0)
+                returndatacopy(0, 0, 4)
+                selector := mload(0)
+            }
+        }
+        // Each level of calls keeps 1/64 when the next runs out. A quarter covers 18 levels, including proxies.
+        if (selector == InsufficientCallbackGas.selector || gasleft() < startGas / 4) revert BatchOutOfGas(position);
+        return false;
+    }
+
+    function _requireThreshold(bytes32 signedDigest, uint32 referenceBlock, bytes calldata proof) private {
+        bytes memory quorumNumbers = quorums();
+        if (quorumNumbers.length == 0) revert ThresholdNotMet(0, 0);
+        (uint96[] memory signed, uint96[] memory total) =
+            _checkCertificate(signedDigest, quorumNumbers, referenceBlock, proof);
+        uint256 percentage = thresholdPercentage();
+        for (uint256 i = 0; i < quorumNumbers.length; i++) {
+            uint256 stake = signed[i];
+            if (stake == 0 || stake * 100 < total[i] * percentage) revert ThresholdNotMet(signed[i], total[i]);
+        }
+    }
+
+    function _callConsumer(Question calldata question, bytes memory data) private {
+        address consumer = question.consumer;
+        uint256 callbackGas = question.callbackGas;
+        bool hasCode = consumer.code.length != 0;
+        // A call forwards at most 63/64 of the remaining gas (EIP-150). The check also applies to a consumer without
+        // code, which could get some between the estimate and the transaction.
+        uint256 needed = callbackGas * 64 / 63 + CALLBACK_OVERHEAD_GAS;
+        if (gasleft() < needed) revert InsufficientCallbackGas(needed);
+        bool delivered;
+        if (hasCode) {
+            // Solidity's `call` would copy the return data, whose size the consumer chooses.
+            assembly ("memory-safe") {
+                delivered := call(callbackGas, consumer, 0, add(data, 32), mload(data), 0, 0)
+            }
+        }
+        if (!delivered) emit CallbackFailed(question.index, consumer);
+    }
+
+    /// @dev The chain id comes first, so that no response's digest can equal a batch's.
+    function _answerDigest(bytes32 questionHash, bytes calldata response) private view returns (bytes32) {
+        return keccak256(abi.encode(block.chainid, address(this), questionHash, keccak256(response)));
+    }
+
+    function _swapAnswerLock(bool locked) private returns (bool wasLocked) {
+        assembly ("memory-safe") {
+            wasLocked := tload(AVS_SLOT)
+            tstore(AVS_SLOT, locked)
+        }
+    }
+
+    function _avsStorage() private pure returns (AvsStorage storage state) {
+        assembly ("memory-safe") {
+            state.slot := AVS_SLOT
+        }
+    }
+}
