@@ -31,6 +31,7 @@ mod checks;
 mod contracts;
 mod demo_plugin;
 mod docs;
+mod forge;
 mod fuzz;
 mod geth;
 mod go;

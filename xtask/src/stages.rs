@@ -69,6 +69,7 @@ const STAGES: &[Stage] = &[
     background(Tier::Extended, "api", releases::api::check),
     stage(Tier::Extended, "operators", walkthroughs::operators),
     background(Tier::Extended, "script-lints", walkthroughs::lints::stage),
+    background(Tier::Extended, "forge", crate::forge::stage),
     stage(Tier::Extended, "go", go::stage),
     stage(Tier::Release, "long", |workspace| {
         Suite::build(workspace)?.run_group(Group::Long, |_| true, &Options::default())

@@ -1,0 +1,45 @@
+//! Lint and test the Solidity library, and the contracts that inherit `AvsBase`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use eigenshift_testing::setup::workspace::{self, Workspace};
+use eigenshift_testing::setup::{chain_tools, packages};
+
+/// The library's sources that follow forge's format and lints.
+const LINTED: [&str; 4] =
+    ["contracts/avs/AvsBase.sol", "contracts/interfaces/IAvsConsumer.sol", "contracts/test", "contracts/testing"];
+
+/// The contracts of plugin projects. Each folder has its tests in `test`.
+const PROJECTS: [&str; 3] = [
+    "plugins/flights/rust/contracts",
+    "plugins/templates/squares/rust/contracts",
+    "plugins/templates/weather/rust/contracts",
+];
+
+/// Returns a command that runs forge in `folder` with npm's solc, so that forge downloads no compiler.
+pub fn command(workspace: &Workspace, folder: &Path) -> Result<Command> {
+    let source = workspace.root.join("xtask/forge");
+    let installed = packages::npm(workspace, &source, "forge", "forge (the contracts' test runner)")?;
+    let mut forge = workspace.child(installed.join("node_modules/@foundry-rs/forge-linux-amd64/bin/forge"), folder);
+    forge.env("NODE_PATH", chain_tools::install(workspace)?.modules);
+    forge.env("FOUNDRY_SOLC", source.join("solc.js")).env("FOUNDRY_OFFLINE", "true");
+    Ok(forge)
+}
+
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    let forge = || command(workspace, &workspace.root);
+    workspace::run(forge()?.args(["fmt", "--check"]).args(LINTED).args(PROJECTS), "forge fmt")?;
+    let test = |folder: &str, optimizer: &str| -> Result<()> {
+        let settings = [("FOUNDRY_SRC", folder), ("FOUNDRY_TEST", folder), ("FOUNDRY_OPTIMIZER", optimizer)];
+        workspace::run(forge()?.arg("test").envs(settings), &format!("the Solidity tests in {folder}"))
+    };
+    test("contracts/test", "true")?;
+    for project in PROJECTS {
+        // Foundry's default, with which the base and the kit must not exceed the stack.
+        test(project, "false")?;
+    }
+    crate::walkthroughs::foundry::follow(workspace)?;
+    workspace::run(forge()?.args(["lint", "--deny", "notes"]).args(LINTED).args(PROJECTS), "forge lint")
+}
