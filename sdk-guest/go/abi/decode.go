@@ -36,15 +36,15 @@ func (d *decoder) size(data []byte, limit int) (int, error) {
 	return int(number.Int64()), nil
 }
 
-func (d *decoder) tuple(data []byte, items []reflect.Value) error {
+func (d *decoder) tuple(data []byte, items []operand) error {
 	head := data
 	for _, item := range items {
-		size := headBytes(item.Type())
+		size := item.solType().headBytes()
 		if size > len(head) {
 			return errShort
 		}
 		content := head
-		if staticBytes(item.Type()) == 0 {
+		if item.solType().staticBytes() == 0 {
 			offset, err := d.size(head, len(data))
 			if err != nil {
 				return err
@@ -59,19 +59,19 @@ func (d *decoder) tuple(data []byte, items []reflect.Value) error {
 	return nil
 }
 
-func (d *decoder) value(data []byte, target reflect.Value) error {
-	switch t := target.Type(); {
-	case t.Kind() == reflect.String, t.Kind() == reflect.Slice && isBytes(t):
+func (d *decoder) value(data []byte, target operand) error {
+	switch t := target.solType(); {
+	case t.Kind() == reflect.String, t.Kind() == reflect.Slice && t.isBytes():
 		return d.bytes(data, target)
 	case t.Kind() == reflect.Slice:
-		length, err := d.size(data, min(len(data), d.budget)/headBytes(t.Elem()))
+		length, err := d.size(data, min(len(data), d.budget)/t.element().headBytes())
 		if err != nil {
 			return err
 		}
-		target.Set(reflect.MakeSlice(t, length, length))
-		return d.tuple(data[wordBytes:], members(target))
-	case t.Kind() == reflect.Struct && t != int256Type, t.Kind() == reflect.Array && !isBytes(t):
-		return d.tuple(data, members(target))
+		target.Set(reflect.MakeSlice(t.Type, length, length))
+		return d.tuple(data[wordBytes:], target.members())
+	case t.Kind() == reflect.Struct && t.Type != int256Type, t.Kind() == reflect.Array && !t.isBytes():
+		return d.tuple(data, target.members())
 	}
 	word, err := d.take(data, wordBytes)
 	if err != nil {
@@ -80,12 +80,12 @@ func (d *decoder) value(data []byte, target reflect.Value) error {
 	setWord(word, target)
 	// A value that was truncated to fit the target has another encoding.
 	if again, err := encode(target); err != nil || !bytes.Equal(again, word) {
-		return fmt.Errorf("abi: 0x%x does not fit %v", word, target.Type())
+		return fmt.Errorf("abi: 0x%x does not fit %v", word, target.solType())
 	}
 	return nil
 }
 
-func (d *decoder) bytes(data []byte, target reflect.Value) error {
+func (d *decoder) bytes(data []byte, target operand) error {
 	length, err := d.size(data, len(data))
 	if err != nil {
 		return err
@@ -104,24 +104,24 @@ func (d *decoder) bytes(data []byte, target reflect.Value) error {
 	return nil
 }
 
-func setWord(word []byte, target reflect.Value) {
+func setWord(word []byte, target operand) {
 	number := new(big.Int).SetBytes(word)
-	t := target.Type()
-	if (t == int256Type || isSigned(t)) && number.Bit(255) == 1 {
+	t := target.solType()
+	if t.isSigned() && number.Bit(255) == 1 {
 		number.Sub(number, modulus())
 	}
 	switch {
-	case t == uint256Type:
+	case t.Type == bigType:
 		target.Set(reflect.ValueOf(number))
-	case t == int256Type:
+	case t.Type == int256Type:
 		target.Set(reflect.ValueOf(Int256{number}))
-	case isUnsigned(t):
+	case t.isGoUint():
 		target.SetUint(number.Uint64())
-	case isSigned(t):
+	case t.isGoInt():
 		target.SetInt(number.Int64())
 	case t.Kind() == reflect.Bool:
 		target.SetBool(number.Sign() != 0)
 	default:
-		copy(target.Bytes(), fixedPart(word, t.Len()))
+		copy(target.Bytes(), t.fixedPart(word))
 	}
 }
