@@ -8,14 +8,16 @@ import (
 	"strings"
 )
 
-// Run calls callback. A panic traps with its message, file and line, so that the host blames the plugin and drops the
-// instance. Outside a component, it becomes an error.
+// Run calls callback. A panic prints its stack, and traps with its message, file and line, so that the host blames the
+// plugin and drops the instance. Outside a component, it becomes an error.
 func Run[T any](callback func() (T, error)) (value T, err error) {
 	returned := false
+	var stack []frame
 	supervise(func() {
 		defer func() {
 			if cause := recover(); cause != nil {
-				err = fmt.Errorf("panic: %v (%s)", cause, panicPlace())
+				stack = panicStack()
+				err = fmt.Errorf("panic: %v (%s)", cause, authorPlace(stack))
 			}
 		}()
 		// This stays if the callback calls runtime.Goexit.
@@ -25,7 +27,12 @@ func Run[T any](callback func() (T, error)) (value T, err error) {
 	})
 	if !returned && runtime.GOOS == "wasip1" {
 		// The host quotes only one line, and the place comes last.
-		Abort(strings.ReplaceAll(err.Error(), "\n", " "))
+		reason := strings.ReplaceAll(err.Error(), "\n", " ")
+		if len(stack) > 0 {
+			// The reason also comes first. Otherwise the host takes the frames for warnings that led to the panic.
+			print(reason + "\n" + trace(stack))
+		}
+		Abort(reason)
 	}
 	return value, err
 }
@@ -41,8 +48,8 @@ func Must[T any](callback func() T) T {
 	return value
 }
 
-// panicPlace returns the innermost place of the author's code on the panicking stack.
-func panicPlace() string {
+// panicStack returns the frames of the panicking goroutine, innermost first.
+func panicStack() []frame {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers[:])])
 	var stack []frame
@@ -51,7 +58,25 @@ func panicPlace() string {
 		next, more = frames.Next()
 		stack = append(stack, frame{next.Function, fmt.Sprintf("%s:%d", next.File, next.Line)})
 	}
-	return authorPlace(stack)
+	return stack
+}
+
+// maxTraceFrames keeps a deep recursion within the 64 lines that the host logs for a call.
+const maxTraceFrames = 56
+
+// trace returns one line for each frame, without those of Run and its callers.
+func trace(stack []frame) string {
+	text := ""
+	for i, frame := range stack {
+		if strings.HasPrefix(frame.function, "eigenshift/internal/guard.Run") {
+			break
+		}
+		if i == maxTraceFrames {
+			return text + "  ...\n"
+		}
+		text += "  at " + frame.function + " (" + frame.place + ")\n"
+	}
+	return text
 }
 
 type frame struct{ function, place string }

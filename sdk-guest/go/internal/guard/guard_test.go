@@ -2,6 +2,7 @@ package guard
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -10,6 +11,16 @@ func TestAPanicBecomesAnErrorWithTheAuthorsLine(t *testing.T) {
 	_, err := Run(func() (string, error) { return strings.Repeat("a", -len(t.Name())), nil })
 	if err == nil || !regexp.MustCompile(`^panic: strings: negative .*guard_test.go:\d+\)$`).MatchString(err.Error()) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestATraceIsBoundedAndEndsAtTheCallback(t *testing.T) {
+	stack := []frame{{"main.delay", "a.go:3"}, {"main.respond", "a.go:9"}, {"eigenshift/internal/guard.Run[...]", ""}}
+	if got := trace(stack); got != "  at main.delay (a.go:3)\n  at main.respond (a.go:9)\n" {
+		t.Errorf("got %q", got)
+	}
+	if got := strings.Count(trace(slices.Repeat(stack[:1], 100)), "main.delay"); got != maxTraceFrames {
+		t.Errorf("got %d frames of a recursion", got)
 	}
 }
 
