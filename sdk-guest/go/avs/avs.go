@@ -5,6 +5,8 @@
 //	func init() { avs.Register(logic.Plugin{}) }
 //	func main() {}
 //
+// For a contract that inherits AvsBase, use package onchain instead: it needs only one function.
+//
 // The packages chain, chains, config, log, secrets, state and wasihttp call the host; avs.toml must list what a plugin
 // uses. The packages observe, source, chainevents, submit, rotation and directory each add one optional interface.
 // Package avstest replaces the host in go test.
@@ -18,7 +20,7 @@
 //   - Random bytes, and so the order of a map, differ between callbacks. Sort before you encode.
 //   - Goroutines share one thread, and are not preempted. Wait for them before the callback returns.
 //   - There are no sockets, no files and no cgo.
-//   - A panic ends the call with its message, file and line.
+//   - A panic ends the call with its message, file and line. eigenshift plugin test also shows the stack.
 package avs
 
 import "eigenshift/internal/codec"
