@@ -3,11 +3,9 @@ package logic
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 
 	"eigenshift/avs"
 	"eigenshift/observe"
@@ -28,23 +26,8 @@ type Response struct {
 	Tenths    int16
 }
 
-// Tenths is tenths of a degree Celsius. It is encoded as text, so that each operator's observation is human-readable.
-type Tenths int16
-
-// MarshalBinary returns the only encoding that the SDK accepts from other operators.
-func (t Tenths) MarshalBinary() ([]byte, error) {
-	return strconv.AppendInt(nil, int64(t), 10), nil
-}
-
-// UnmarshalBinary reads a decimal number.
-func (t *Tenths) UnmarshalBinary(text []byte) error {
-	number, err := strconv.ParseInt(string(text), 10, 16)
-	if err != nil {
-		return errors.New("expected a whole number of tenths, like 215")
-	}
-	*t = Tenths(number)
-	return nil
-}
+// Tenths is tenths of a degree Celsius.
+type Tenths = observe.Text[int16]
 
 // Plugin implements [avs.Plugin] and [observe.Observer].
 type Plugin struct {
@@ -64,30 +47,23 @@ func (Plugin) Describe() avs.Descriptor {
 func (Plugin) Observe(asked observe.Question[Request]) (Tenths, error) {
 	reply, err := http.Get(fmt.Sprintf("%s/stations/%d", serviceURL, asked.Request.Station))
 	if err != nil {
-		return 0, err
+		return Tenths{}, err
 	}
 	defer reply.Body.Close()
 	if reply.StatusCode/100 != 2 {
-		return 0, fmt.Errorf("the service answered with status %d", reply.StatusCode)
+		return Tenths{}, fmt.Errorf("the service answered with status %d", reply.StatusCode)
 	}
 	body, err := io.ReadAll(reply.Body)
 	if err != nil {
-		return 0, err
+		return Tenths{}, err
 	}
-	var tenths Tenths
-	if err := tenths.UnmarshalBinary(bytes.TrimSpace(body)); err != nil {
-		return 0, fmt.Errorf("the service sent no temperature: %w", err)
-	}
-	return tenths, nil
+	return observe.ParseText[int16](bytes.TrimSpace(body))
 }
 
 // Combine returns the median. It must be deterministic, and a malicious operator can report any value.
 func (Plugin) Combine(task avs.Task[Request], seen []observe.Observation[Tenths]) ([]Response, error) {
-	median, err := observe.Median(seen)
-	if err != nil {
-		return nil, err
-	}
-	return []Response{{TaskIndex: task.Index, Tenths: int16(median)}}, nil
+	median, err := observe.Median(observe.Numbers(seen))
+	return []Response{{TaskIndex: task.Index, Tenths: median}}, err
 }
 
 // Check rejects a response to another task. The response may come from a malicious operator.

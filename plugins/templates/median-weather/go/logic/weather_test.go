@@ -24,7 +24,7 @@ func observeReply(t *testing.T, status int, body string) (Tenths, error) {
 }
 
 func TestAnOperatorReportsTheValueOfTheService(t *testing.T) {
-	if got, err := observeReply(t, 200, "-31\n"); err != nil || got != -31 {
+	if got, err := observeReply(t, 200, "-31\n"); err != nil || got.Number != -31 {
 		t.Errorf("got %v, %v; want -31", got, err)
 	}
 }
@@ -38,7 +38,8 @@ func TestAFailureOfTheServiceGivesNoObservation(t *testing.T) {
 }
 
 func TestOneOutlierDoesNotMoveTheResult(t *testing.T) {
-	got, err := Plugin{}.Combine(avstest.Task(4, request), avstest.Observations[Tenths](-31, -29, 9000, -30))
+	seen := avstest.Observations([]Tenths{{Number: -31}, {Number: -29}, {Number: 9000}, {Number: -30}}...)
+	got, err := Plugin{}.Combine(avstest.Task(4, request), seen)
 	if want := []Response{{TaskIndex: 4, Tenths: -30}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %v, %v; want %v", got, err, want)
 	}

@@ -2,19 +2,14 @@
 package main
 
 import (
-	"eigenshift/avs"
-	"eigenshift/observe"
-	"eigenshift/source"
-	"eigenshift/submit"
+	"eigenshift/onchain/observing"
 
+	"example.com/onchain-weather-go/bindings"
 	"example.com/onchain-weather-go/logic"
 )
 
 func init() {
-	avs.Register(logic.Plugin{})
-	observe.Register(logic.Plugin{})
-	source.Register(logic.Plugin{})
-	submit.Register(logic.Plugin{})
+	observing.Register(bindings.Plugin("onchain-weather", "0.1.0"), logic.Observe, logic.Combine)
 }
 
 // main never runs: the host calls the functions that init has registered.

@@ -4,14 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"testing"
 
 	"eigenshift/avs"
 	"eigenshift/avstest"
+	"eigenshift/onchain"
+
+	"example.com/onchain-weather-go/bindings"
 )
 
-var request = Request{Index: 4, CreatedBlock: 9, Station: 42}
+var request = bindings.Request{Station: 42}
 
 // observeReply runs Observe against a service that demands the API key, and sends this reply for station 42.
 func observeReply(t *testing.T, status int, body string) (Tenths, error) {
@@ -26,11 +28,11 @@ func observeReply(t *testing.T, status int, body string) (Tenths, error) {
 	host := avstest.NewHost(t)
 	host.HTTP = service
 	host.Secrets = map[string]string{"api-key": "key\n"}
-	return Plugin{}.Observe(avstest.Question(request))
+	return Observe(request, onchain.Context{})
 }
 
 func TestAnOperatorQueriesTheServiceWithItsAPIKey(t *testing.T) {
-	if got, err := observeReply(t, 200, `{"station":42,"tenths":-31}`); err != nil || got != -31 {
+	if got, err := observeReply(t, 200, `{"station":42,"tenths":-31}`); err != nil || got.Number != -31 {
 		t.Errorf("got %v, %v; want -31", got, err)
 	}
 }
@@ -47,7 +49,7 @@ func TestAnUnknownStationIsInvalidAndOtherFailuresAreRetried(t *testing.T) {
 }
 
 func TestOnlyValidJSONWithTheExactKeyIsATemperature(t *testing.T) {
-	if got, err := observeReply(t, 200, `{ "tenths": 1 , "Tenths": 2 }`); err != nil || got != 1 {
+	if got, err := observeReply(t, 200, `{ "tenths": 1 , "Tenths": 2 }`); err != nil || got.Number != 1 {
 		t.Errorf("got %v, %v; want 1", got, err)
 	}
 	for _, body := range []string{`{"TENTHS":1}`, `{"tenths":1}x`, `{"tenths":"1"}`, `{"tenths":null}`, "null"} {
@@ -58,16 +60,8 @@ func TestOnlyValidJSONWithTheExactKeyIsATemperature(t *testing.T) {
 }
 
 func TestOneOutlierDoesNotMoveTheResult(t *testing.T) {
-	got, err := Plugin{}.Combine(avstest.Task(4, request), avstest.Observations[Tenths](-31, -29, 9000, -30))
-	if want := []Response{{TaskIndex: 4, Tenths: -30}}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v, %v; want %v", got, err, want)
-	}
-}
-
-func TestAResponseToAnotherTaskIsRejected(t *testing.T) {
-	for index, valid := range map[uint32]bool{4: true, 5: false} {
-		if err := (Plugin{}).Check(avstest.Task(4, request), avs.Peer{}, Response{TaskIndex: index}); (err == nil) != valid {
-			t.Errorf("a response to task %d: got %v", index, err)
-		}
+	seen := avstest.Observations([]Tenths{{Number: -31}, {Number: -29}, {Number: 9000}, {Number: -30}}...)
+	if got, err := Combine(request, seen, onchain.Context{}); err != nil || got.Tenths != -30 {
+		t.Errorf("got %v, %v; want -30", got, err)
 	}
 }

@@ -1,4 +1,4 @@
-module example.com/onchain-squares-go
+module example.com/squares-avs-go
 
 go 1.25
 

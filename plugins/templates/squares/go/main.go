@@ -2,17 +2,14 @@
 package main
 
 import (
-	"eigenshift/avs"
-	"eigenshift/source"
-	"eigenshift/submit"
+	"eigenshift/onchain"
 
-	"example.com/onchain-squares-go/logic"
+	"example.com/squares-avs-go/bindings"
+	"example.com/squares-avs-go/logic"
 )
 
 func init() {
-	avs.Register(logic.Plugin{})
-	source.Register(logic.Plugin{})
-	submit.Register(logic.Plugin{})
+	onchain.Register(bindings.Plugin("squares-avs", "0.1.0"), logic.Respond)
 }
 
 // main never runs: the host calls the functions that init has registered.
