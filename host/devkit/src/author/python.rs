@@ -2,6 +2,9 @@
 //!
 //! `componentize-py --stub-wasi` stubs out all WASI interfaces, because Python itself imports files and sockets that no node
 //! provides. The interfaces that the author's code needs are therefore renamed during the build.
+//!
+//! A project's copy of the SDK does that itself, and derives the world from the plugin. Projects of releases up to 0.3
+//! have no SDK, and name their world.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -14,6 +17,12 @@ use super::build::{MAX_LOCK_BYTES, finish, install_once, run, temp_component_pat
 use super::error::AuthorError;
 
 const ADVICE: &str = "install Python 3.10 or later with venv (Debian: `apt-get install python3-venv`)";
+
+/// The SDK's build script in a project.
+const SDK_BUILD: &str = "eigenshift/eigenshift/build.py";
+
+/// Lets the project's interpreter find the SDK and the plugin. The paths are relative to `site-packages`.
+const MODULE_PATHS: &str = "../../../../eigenshift\n../../../../src\n";
 
 /// The real namespace, and its replacement during the build. They must have the same length: the binary is patched in place.
 const WASI: &str = "wasi:";
@@ -100,52 +109,75 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
         let what = "python3 is missing, too old, or has no venv".to_owned();
         return Err(AuthorError::Tool { what, advice: ADVICE });
     }
-    let own = || {
-        let mut python = Command::new(folder.join(".venv/bin/python3"));
-        python.current_dir(folder).env("PYTHONDONTWRITEBYTECODE", "1");
-        python
-    };
     install_once(folder, "requirements.txt", ".venv/installed", || {
         let mut venv = Command::new("python3");
         run(venv.current_dir(folder).args(["-m", "venv", ".venv"]), "python3 -m venv", ADVICE)?;
         // pip rejects a file that mixes requirements with and without hashes.
         let text = read_text(&folder.join("requirements.txt"), MAX_LOCK_BYTES)?.replace("\\\n", " ");
         let (hashed, plain): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.contains("--hash"));
-        for (name, lines) in [("hashed.txt", hashed), ("plain.txt", plain)] {
+        // With hashes, the list is complete already. The SDK's list leaves out native packages on purpose.
+        for (name, lines, option) in [("hashed.txt", hashed, Some("--no-deps")), ("plain.txt", plain, None)] {
             let path = folder.join(".venv").join(name);
             std::fs::write(&path, lines.join("\n")).map_err(|error| file_error(&path, error))?;
-            let mut pip = own();
+            let mut pip = interpreter(folder);
             pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:", "-r"]);
-            run(pip.arg(path), "pip install", ADVICE)?;
+            run(pip.arg(path).args(option), "pip install", ADVICE)?;
         }
         Ok(())
     })?;
-    if folder.join("test").is_dir() {
-        run(own().args(["-m", "unittest", "discover", "-s", "test"]), "the project's tests", ADVICE)?;
-    }
     let packages = packages(folder);
+    let has_sdk = folder.join(SDK_BUILD).is_file();
+    if let Some(packages) = packages.as_ref().filter(|_| has_sdk) {
+        let path = packages.join("eigenshift.pth");
+        std::fs::write(&path, MODULE_PATHS).map_err(|error| file_error(&path, error))?;
+    }
+    if folder.join("test").is_dir() {
+        run(interpreter(folder).args(["-m", "unittest", "discover", "-s", "test"]), "the project's tests", ADVICE)?;
+    }
+    let built = if has_sdk {
+        let mut script = interpreter(folder);
+        script.args(["-m", "eigenshift.build", "component"]).arg(temp_component_path(folder));
+        run(&mut script, "componentize-py", ADVICE)
+    } else {
+        componentize_world(folder, world, packages.as_deref())
+    };
+    built.inspect_err(|_| {
+        let native = packages.as_deref().map(native_packages).unwrap_or_default();
+        if !native.is_empty() {
+            let names = Vec::from_iter(native).join(", ");
+            eprintln!(
+                "look for these packages in the error above. They have native code, which cannot be part of a \
+                 component: {names}"
+            );
+        }
+    })?;
+    finish(folder)
+}
+
+/// The interpreter of the project's virtual environment.
+fn interpreter(folder: &Path) -> Command {
+    let mut python = Command::new(folder.join(".venv/bin/python3"));
+    python.current_dir(folder).env("PYTHONDONTWRITEBYTECODE", "1");
+    python
+}
+
+/// Builds a project that has no SDK.
+fn componentize_world(folder: &Path, world: &str, packages: Option<&Path>) -> Result<(), AuthorError> {
     let aliased = AliasedWit::new(folder)?;
     let tool = |names: &[String]| {
-        let mut tool = own();
+        let mut tool = interpreter(folder);
         tool.arg(".venv/bin/componentize-py").arg("-d").arg(aliased.folder.path()).args(["-w", world]).args(names);
         tool
     };
     let names = aliased.names(|types| run(tool(&[]).arg("bindings").arg(types), "componentize-py", ADVICE))?;
     let mut componentize = tool(&names);
     componentize.args(["componentize", "plugin", "-p", "src"]);
-    if let Some(packages) = &packages {
+    if let Some(packages) = packages {
         componentize.arg("-p").arg(packages);
     }
     componentize.arg("--stub-wasi").arg("-o").arg(temp_component_path(folder));
-    run(&mut componentize, "componentize-py", ADVICE).inspect_err(|_| {
-        let native = packages.as_deref().map(native_packages).unwrap_or_default();
-        if !native.is_empty() {
-            let names = Vec::from_iter(native).join(", ");
-            eprintln!("look for these packages in the error above. They have native code, which cannot be part of a component: {names}");
-        }
-    })?;
-    restore_wasi_names(&temp_component_path(folder))?;
-    finish(folder)
+    run(&mut componentize, "componentize-py", ADVICE)?;
+    restore_wasi_names(&temp_component_path(folder))
 }
 
 /// The folder of the installed packages.

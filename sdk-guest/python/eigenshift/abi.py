@@ -1,0 +1,152 @@
+"""Solidity's ABI for annotated Python types, on top of eth-abi.
+
+| Solidity | Python |
+|---|---|
+| `bool`, `string`, `bytes` | `bool`, `str`, `bytes` |
+| `uint64`, `int24`, ... | `Annotated[int, "uint64"]`; a plain `int` is a `uint256` |
+| `address`, `bytes32`, ... | `Annotated[bytes, "address"]` |
+| `T[]`, `T[3]` | `list[T]`, `Annotated[list[T], 3]` |
+| a struct | a dataclass, or `tuple[A, B]` |
+
+Create codecs and functions at module or class level: that work is done during the build, and costs no fuel.
+"""
+
+import dataclasses
+import re
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin, get_type_hints
+
+from . import _eth_abi
+from .codec import Codec
+from .errors import Malformed
+from .keccak import keccak256
+
+T = TypeVar("T")
+
+Address = Annotated[bytes, "address"]
+Bytes32 = Annotated[bytes, "bytes32"]
+Uint32 = Annotated[int, "uint32"]
+Uint64 = Annotated[int, "uint64"]
+Uint256 = Annotated[int, "uint256"]
+
+_PLAIN: dict[object, str] = {bool: "bool", str: "string", bytes: "bytes", int: "uint256"}
+
+
+def _identity(value: object) -> object:
+    return value
+
+
+@dataclasses.dataclass
+class _Shape:
+    """A type's name in signatures and in eth-abi, and the conversions of its values to and from eth-abi's."""
+
+    name: str
+    wire: str
+    lower: Callable[[Any], Any] = _identity
+    lift: Callable[[Any], Any] = _identity
+
+
+def _integer(name: str, bits: int, path: str) -> _Shape:
+    low = 0 if name.startswith("u") else -(1 << bits - 1)
+    end = low + (1 << bits)
+
+    def lower(value: object) -> int:
+        if not isinstance(value, int) or isinstance(value, bool) or not low <= value < end:
+            raise Malformed(f"{path} is not in the range of {name}")
+        return value
+
+    return _Shape(name, name, lower)
+
+
+def _sized(value: object, size: int, path: str) -> bytes:
+    # eth-abi would pad a short value.
+    if not isinstance(value, bytes | bytearray) or len(value) != size:
+        raise Malformed(f"{path} must be {size} bytes")
+    return bytes(value)
+
+
+def _tuple(parts: list[_Shape], split: Callable[[Any], Sequence[Any]], join: Callable[[list[Any]], Any]) -> _Shape:
+    return _Shape(
+        f"({','.join(part.name for part in parts)})",
+        f"({','.join(part.wire for part in parts)})",
+        lambda value: [part.lower(field) for part, field in zip(parts, split(value), strict=True)],
+        lambda fields: join([part.lift(field) for part, field in zip(parts, fields, strict=True)]),
+    )
+
+
+def _struct(kind: type[Any]) -> _Shape:
+    hints = get_type_hints(kind, include_extras=True)
+    names = [field.name for field in dataclasses.fields(kind)]
+    return _tuple(
+        [_shape(hints[name], f"{kind.__name__}.{name}") for name in names],
+        lambda value: [getattr(value, name) for name in names],
+        lambda fields: kind(**dict(zip(names, fields, strict=True))),
+    )
+
+
+def _shape(kind: object, path: str = "a value") -> _Shape:
+    detail = ""
+    if get_origin(kind) is Annotated:
+        detail = str(get_args(kind)[1])
+        kind = get_args(kind)[0]
+    plain = _PLAIN.get(kind, "")
+    if get_origin(kind) is list:
+        item = _shape(get_args(kind)[0], f"{path}[]")
+        return _Shape(
+            f"{item.name}[{detail}]",
+            f"{item.wire}[{detail}]",
+            lambda items: list(map(item.lower, items)),
+            lambda items: list(map(item.lift, items)),
+        )
+    if get_origin(kind) is tuple:
+        return _tuple([_shape(part, path) for part in get_args(kind)], tuple, tuple)
+    if isinstance(kind, type) and dataclasses.is_dataclass(kind):
+        return _struct(kind)
+    name = detail or plain
+    if kind is int and (bits := re.fullmatch(r"u?int(\d+)", name)):
+        return _integer(name, int(bits[1]), path)
+    if kind is bytes and (size := re.fullmatch(r"bytes(\d+)", name)):
+        return _Shape(name, name, lambda value: _sized(value, int(size[1]), path))
+    if kind is bytes and name == "address":
+        # The same encoding, without eth-abi's detour through hexadecimal text.
+        return _Shape(
+            name,
+            "uint160",
+            lambda value: int.from_bytes(_sized(value, 20, path), "big"),
+            lambda number: number.to_bytes(20, "big"),
+        )
+    if plain and name == plain:
+        return _Shape(name, name)
+    raise TypeError(f"{path} has no Solidity type; the documentation of eigenshift.abi lists the annotations")
+
+
+def parameters(*kinds: object) -> Codec[tuple[Any, ...]]:
+    """`abi.encode(a, b, ...)`: arguments, return values, or an event's data. Decoding ignores trailing bytes."""
+    if not kinds:
+        return Codec(lambda _: b"", lambda _: ())
+    shape = _tuple([_shape(kind) for kind in kinds], tuple, tuple)
+    wire = _eth_abi.parameters(shape.wire)
+    return Codec(lambda values: wire.encode(shape.lower(values)), lambda data: shape.lift(wire.decode(data)))
+
+
+def codec(kind: type[T]) -> Codec[T]:
+    """`abi.encode(value)`. A value that does not fit its type raises `Malformed`, and is never truncated."""
+    single = parameters(kind)
+    return Codec(lambda value: single.encode((value,)), lambda data: single.decode(data)[0])
+
+
+def signature_hash(name: str, *kinds: object) -> bytes:
+    """An event's first topic. For a function or an error, the first four bytes are the selector."""
+    return keccak256(f"{name}({','.join(_shape(kind).name for kind in kinds)})".encode())
+
+
+class Function(Generic[T]):
+    """A contract's function: `Function("balanceOf", Address, returns=codec(int))`."""
+
+    def __init__(self, name: str, *kinds: object, returns: Codec[T]) -> None:
+        self.selector = signature_hash(name, *kinds)[:4]
+        self.arguments = parameters(*kinds)
+        self.returns = returns
+
+    def calldata(self, *arguments: object) -> bytes:
+        return self.selector + self.arguments.encode(arguments)
