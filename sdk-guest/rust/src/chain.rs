@@ -25,6 +25,7 @@ pub trait Reads {
 ///
 /// In WebAssembly this type is empty and calls the host's imports. A plugin that never reads the chain does not import
 /// them.
+#[derive(Clone)]
 pub struct Chain<'a> {
     #[cfg(not(target_arch = "wasm32"))]
     reads: &'a dyn Reads,

@@ -2,7 +2,7 @@
 //!
 //! Choose one of two codecs for each type: [`abi_payload!`](crate::abi_payload) for types of [`sol!`](crate::sol), with
 //! the same bytes as `abi.encode` in a contract, or [`json_payload!`](crate::json_payload) for serde types. `()` has no
-//! bytes, and `Vec<u8>` is used as it is.
+//! bytes, and `Vec<u8>` is used as it is. [`Text`] suits an observation that is one number.
 //!
 //! ```
 //! use eigenshift_guest::{Payload, codec::DecodeError, json_payload};
@@ -22,6 +22,7 @@
 //! ```
 
 use std::fmt;
+use std::str::FromStr;
 
 #[doc(hidden)]
 pub use serde_json as json;
@@ -96,6 +97,36 @@ impl Payload for Vec<u8> {
 
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         Ok(bytes.to_vec())
+    }
+}
+
+/// A value that is encoded as text, so that each operator's observation is human-readable.
+///
+/// ```
+/// use eigenshift_guest::{Payload, codec::Text};
+///
+/// assert_eq!(Text(-31_i16).encode(), b"-31");
+/// assert_eq!(Text::<i16>::decode(b"215\n"), Ok(Text(215)));
+/// for text in ["215\n", "007", "+7", "-0", "32768", "warm"] {
+///     assert!(Text::<i16>::decode_canonical(text.as_bytes()).is_err());
+/// }
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Text<T>(pub T);
+
+impl<T> Payload for Text<T>
+where
+    T: fmt::Display + FromStr,
+    T::Err: fmt::Display,
+{
+    fn encode(&self) -> Vec<u8> {
+        self.0.to_string().into_bytes()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let text = std::str::from_utf8(bytes).map_err(Malformed::new)?;
+        // Surrounding whitespace is part of a string, but not of a number.
+        text.parse::<T>().or_else(|_| text.trim().parse::<T>()).map(Self).map_err(Malformed::new)
     }
 }
 

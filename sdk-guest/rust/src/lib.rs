@@ -1,5 +1,7 @@
 //! Write the logic of an AVS as an EigenShift plugin: implement [`Avs`], call [`export!`], compile to WebAssembly.
 //!
+//! If your contract inherits `AvsBase`, start at [`onchain`] instead: you write only one function.
+//!
 //! This is a complete plugin, followed by a test that runs natively, without a host:
 //!
 //! ```
@@ -46,6 +48,7 @@
 //! - [`Avs`] (`avs`): the callbacks that handle a task. All but one have defaults.
 //! - [`TaskSource`], [`ChainEvents`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
 //! - [`Observe`], [`median`], [`majority`], [`within`] (`observe`): for operators that see different values.
+//! - [`onchain`]: implements these traits for a contract that inherits `AvsBase`.
 //! - [`codec`]: encodes requests, responses and extensions as Solidity ABI or JSON.
 //! - [`types`]: tasks, blocks, response keys, certificates.
 //! - [`error`]: the errors that callbacks return.
@@ -99,6 +102,7 @@ pub mod http;
 pub mod keyvalue;
 pub mod log;
 mod observe;
+pub mod onchain;
 mod optional;
 pub mod secrets;
 #[cfg(not(target_arch = "wasm32"))]

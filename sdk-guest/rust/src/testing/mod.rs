@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use alloy_sol_types::SolCall;
 
-use crate::{Address, B256, Chain, ChainError, EventLog, Header, Observed, U256, chain::Reads};
+use crate::onchain::{Context, Origin};
+use crate::{Address, B256, BlockId, Chain, ChainError, EventLog, Header, Observed, Service, U256, chain::Reads};
 pub use outside::Outside;
 pub(crate) use outside::{outside, source_chain};
 
@@ -19,6 +20,19 @@ pub fn observed<T>(values: impl IntoIterator<Item = T>) -> Vec<Observed<T>> {
         value,
     };
     values.into_iter().zip(1_u64..).map(one).collect()
+}
+
+/// Returns a context for the callbacks of [`onchain`](crate::onchain), with chain id 1 and zeros. Set the fields that
+/// your logic reads. Chain reads are denied until you set `chain` to [`FakeChain::chain`].
+#[must_use]
+pub fn context<'a>() -> Context<'a> {
+    Context {
+        question: Origin::default(),
+        service: Service { avs: "test".to_owned(), chain_id: 1, service_manager: Address::ZERO },
+        reference_block: BlockId { number: 0, hash: B256::ZERO },
+        reference_time: 0,
+        chain: Chain::host(),
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]

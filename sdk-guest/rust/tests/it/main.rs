@@ -7,4 +7,5 @@ mod codecs;
 mod http;
 mod lifecycle;
 mod observe;
+mod onchain;
 mod optional;
