@@ -26,7 +26,7 @@ const SOURCES: [(&str, &str); 7] = [
     ("plugins/templates/median-weather/rust/src", "median-weather"),
     ("plugins/message-attestor/src", "message-attestor"),
     ("plugins/onchain-squares/src", "onchain-squares"),
-    ("plugins/templates/weather/rust/src", "weather"),
+    ("plugins/templates/weather/rust/src", "onchain-weather"),
     ("plugins/price-oracle/src", "price-oracle"),
 ];
 

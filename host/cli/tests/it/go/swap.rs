@@ -11,9 +11,9 @@ use crate::cluster::Cluster;
 use crate::nodes::{OPERATORS, Workspace};
 
 const SQUARES: Contract = Contract {
-    artifact: "plugins/templates/onchain-squares/rust/contracts/out/Squares.json",
+    artifact: "plugins/templates/squares/rust/contracts/out/Squares.json",
     ask: "ask(uint256)",
-    answered: "Answered(uint32,uint256)",
+    answered: "Answered(uint32,bytes)",
 };
 
 const RUST: &str = "rust.wasm";
@@ -25,12 +25,8 @@ const OPEN_QUESTIONS: u32 = 4;
 fn write_files(workspace: &Workspace, go: &[u8]) {
     let folder = workspace.folder.path();
     std::fs::write(folder.join(GO), go).unwrap();
-    std::fs::copy(components().join("onchain-squares.wasm"), folder.join(RUST)).unwrap();
-    let mut manifest: toml::Table =
-        std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
-    // Only the test asks.
-    manifest.remove("trigger");
-    std::fs::write(folder.join("avs.toml"), manifest.to_string()).unwrap();
+    std::fs::copy(components().join("squares-avs.wasm"), folder.join(RUST)).unwrap();
+    std::fs::copy(components().join("squares-avs.avs.toml"), folder.join("avs.toml")).unwrap();
     std::fs::write(folder.join("publisher.key"), hex::encode(PUBLISHER_KEY)).unwrap();
 }
 
@@ -68,12 +64,12 @@ async fn replace(workspace: &Workspace, questions: &mut Questions, component: &s
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Go: run `cargo xtask test go`"]
 async fn rust_and_go_sign_equal_digests_and_replace_each_other_while_each_question_is_answered_once() {
-    let go = eigenshift_build::go::build(&root().join("plugins/templates/onchain-squares/go")).unwrap();
+    let go = eigenshift_build::go::build(&root().join("plugins/templates/squares/go")).unwrap();
     let _alone = alone();
     let workspace = Workspace::new().await;
     write_files(&workspace, &go);
     // The command fails if their responses or digests differ. Later, the contract computes each digest itself.
-    test_components(&workspace, &[RUST, GO], &root().join("plugins/templates/onchain-squares/rust/tasks.toml"));
+    test_components(&workspace, &[RUST, GO], &root().join("plugins/templates/squares/rust/tasks.toml"));
 
     let mut questions = Questions::deploy(&workspace, SQUARES, RUST).await;
     let publishers = vec![Wallet::from_bytes(&PUBLISHER_KEY).unwrap().address().to_string()];

@@ -1,6 +1,6 @@
 //! Agree on a temperature. Each operator queries a service and may get a different value. All sign the median.
 
-use eigenshift_guest::codec::Malformed;
+use eigenshift_guest::codec::Text;
 use eigenshift_guest::{
     Avs, Chain, Observe, Observed, Payload, Peer, Question, Rejection, Task, TaskError, abi_payload, http, median, sol,
 };
@@ -12,20 +12,6 @@ sol! {
     struct Response { uint32 taskIndex; int16 tenths; }
 }
 abi_payload!(Request, Response);
-
-/// Tenths of a degree Celsius. It is encoded as text, so that each operator's observation is human-readable.
-pub struct Tenths(pub i16);
-
-impl Payload for Tenths {
-    fn encode(&self) -> Vec<u8> {
-        self.0.to_string().into_bytes()
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let malformed = |_| Malformed::new("expected a whole number of tenths, like 215");
-        String::from_utf8_lossy(bytes).trim().parse::<i16>().map(Self).map_err(malformed)
-    }
-}
 
 pub struct Weather;
 
@@ -47,14 +33,15 @@ impl Avs for Weather {
 }
 
 impl Observe for Weather {
-    type Observation = Tenths;
+    /// Tenths of a degree Celsius.
+    type Observation = Text<i16>;
 
-    fn observe(asked: &Question<Request>, _chain: &Chain) -> Result<Tenths, TaskError> {
+    fn observe(asked: &Question<Request>, _chain: &Chain) -> Result<Text<i16>, TaskError> {
         let body = http::get(&format!("https://api.example.org/stations/{}", asked.request.station))?;
-        Tenths::decode(&body).map_err(|why| TaskError::Other(format!("the service sent no temperature: {why}")))
+        Text::decode(&body).map_err(|why| TaskError::Other(format!("the service sent no temperature: {why}")))
     }
 
-    fn combine(task: &Task<Request>, seen: &[Observed<Tenths>]) -> Result<Vec<Response>, TaskError> {
+    fn combine(task: &Task<Request>, seen: &[Observed<Text<i16>>]) -> Result<Vec<Response>, TaskError> {
         Ok(vec![Response { taskIndex: task.index, tenths: median(seen, |tenths| tenths.0)? }])
     }
 }
