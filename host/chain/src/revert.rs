@@ -1,10 +1,13 @@
 //! Explains why a contract reverted.
 
+mod errors;
+
 use std::sync::OnceLock;
 
 use alloy_primitives::{Bytes, keccak256};
 use alloy_sol_types::{GenericContractError, SolInterface};
 
+pub use self::errors::ContractErrors;
 use crate::error::sanitize_message;
 
 /// Errors of EigenLayer's contracts and of this project's registries, each with its cause or fix.
@@ -29,7 +32,10 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("OperatorAlreadyRegistered()", "the operator has already registered a key for this operator set"),
     ("OperatorSetNotConfigured()", "the AVS has not set the curve of the operator set's keys"),
     ("InvalidCurveType()", "the operator set uses keys of a different curve"),
-    ("InvalidSignature()", "the proof does not match the key"),
+    (
+        "InvalidSignature()",
+        "the signature is for another digest or key; if this is an answer, compare the digests of plugin and contract",
+    ),
     ("KeyNotRegistered()", "the operator must first register a key for the operator set"),
     ("UninitializedAllocationDelay()", "the operator's allocation delay has not taken effect yet; wait a few days"),
     ("ModificationAlreadyPending()", "the last change of this allocation has not taken effect yet; wait for it"),
@@ -90,6 +96,7 @@ const OWN_ERRORS: &str = "
     ResponseWindowClosed(uint32,uint256) StalePrice(uint64,uint64) TaskMismatch(uint32)
     ThresholdNotMet(bytes32,uint8,uint96,uint96) ThresholdNotMet(uint96,uint96) TooFewSources(uint256,uint32)
     UnknownFeed(bytes32) UnknownNonSigner(bytes32) UnknownRequest(uint32) UnknownSource(bytes32) UnknownTask(uint32)
+    CallbackGasTooHigh(uint32,uint32) ForbiddenConsumer(address) InsufficientCallbackGas(uint256) ReentrantAnswer()
     WeightTooLarge(uint256) WrongTask(uint32,uint32) WrongTaskIndex(uint32,uint32) ZeroOwner() ZeroPubkey() ZeroRegistry()";
 
 /// A function that explains revert data, or returns `None` if it does not recognise the data.
@@ -129,6 +136,13 @@ pub fn explain(data: &Bytes) -> String {
     sanitize_message(&explained.unwrap_or_else(|| data.to_string()))
 }
 
+/// Like [`explain`], with the errors of an AVS's contract. A known error keeps its cause or fix.
+#[must_use]
+pub fn explain_with(data: &Bytes, errors: &ContractErrors) -> String {
+    let is_known = KNOWN_ERRORS.iter().any(|(signature, _)| data.get(..4) == keccak256(signature).get(..4));
+    errors.describe(data).filter(|_| !is_known).map_or_else(|| explain(data), |text| sanitize_message(&text))
+}
+
 #[cfg(test)]
 mod tests {
     use alloy_sol_types::{Revert, SolError};
@@ -142,6 +156,7 @@ mod tests {
             "contracts/out",
             "examples/price-oracle/contracts/out",
             "plugins/onchain-squares/contracts/out",
+            "plugins/templates/squares/rust/contracts/out",
             "plugins/message-attestor/contracts/out",
         ];
         let files = folders.iter().filter_map(|folder| std::fs::read_dir(root.join(folder)).ok()).flatten().flatten();
@@ -175,5 +190,17 @@ mod tests {
         explain_more(Box::new(|data: &Bytes| data.starts_with(&[1, 2, 3, 4]).then(|| "TooEarly()".repeat(100))));
         assert_eq!(text(&[1, 2, 3, 4, 5]), "TooEarly()".repeat(26).split_at(256).0);
         assert_eq!(text(&[5, 4, 3, 2, 1]), "0x0504030201");
+    }
+
+    #[test]
+    fn a_contracts_errors_are_named_and_an_invalid_signature_points_to_the_digest() {
+        let errors = ContractErrors::parse("TooLate(uint64 deadline)\nInvalidSignature()\n");
+        let text = |signature: &str, arguments: &[u8]| {
+            let data = [keccak256(signature).split_at(4).0, arguments].concat();
+            explain_with(&data.into(), &errors)
+        };
+        assert_eq!(text("TooLate(uint64)", &[0; 32]), "TooLate(deadline 0)");
+        assert!(text("InvalidSignature()", &[]).contains("digest"));
+        assert!(text("Unlisted()", &[]).starts_with("0x"));
     }
 }
