@@ -14,6 +14,9 @@ pub trait Sources: fmt::Debug + Send + Sync {
     fn advice(&self, _offsets: &[usize]) -> Option<String> {
         None
     }
+
+    /// Shows the author the stack trace of a crash at these offsets.
+    fn report_stack(&self, _offsets: &[usize]) {}
 }
 
 /// Returns the offsets, in the component's file, of the trapping instruction and its callers.

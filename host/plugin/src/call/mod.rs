@@ -407,6 +407,9 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
     if error.is::<ClockWait>() {
         return CallError::Trap(state.log.hint.explain(ClockWait.to_string()));
     }
+    if let Some(sources) = state.sources.as_ref().filter(|_| error.is::<Trap>()) {
+        sources.report_stack(&offsets(error));
+    }
     let crash = state.wasi.as_ref().and_then(|wasi| wasi.crash());
     let explain = |ending: String| {
         let why = crash.as_deref().map_or(ending, |cause| clean(cause, MAX_TEXT_BYTES));
