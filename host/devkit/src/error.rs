@@ -7,6 +7,7 @@ use eigenshift_env::files::FileError;
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::{Address, Outcome, TaskIndex};
 
+use crate::author::contract::CallDataError;
 use crate::author::{AuthorError, InputError};
 use crate::cluster::STEP_TIMEOUT;
 
@@ -83,6 +84,8 @@ pub enum Error {
     SourceChainChanged(u64),
     #[error(transparent)]
     Input(#[from] InputError),
+    #[error(transparent)]
+    Question(CallDataError),
     #[error("standard input: {0}")]
     Stdin(io::Error),
     #[error("a line of standard input has more than {max_bytes} bytes")]

@@ -3,7 +3,7 @@
 //! Versions differ only in the defaults of their `avs.toml`, so the component is compiled once. Every bug except
 //! `wrong-filter` spares the number 1, which lets a test ask working questions among failing ones.
 
-use eigenshift_guest::alloy_sol_types::{SolEvent, SolValue};
+use eigenshift_guest::alloy_sol_types::{SolCall, SolEvent, SolValue};
 use eigenshift_guest::{
     Address, Avs, B256, BlockId, Certificate, Chain, Decision, EventFilter, Observe, Observed, Plan, Question, Service,
     SourceError, SubmissionError, Task, TaskError, TaskSource, TaskSubmission, Transaction, Trigger, U256, abi_payload,
@@ -116,6 +116,18 @@ impl TaskSource for TestFaults {
     }
 }
 
+fn calldata(Squares::answerCall { request, response, proof }: Squares::answerCall) -> Vec<u8> {
+    let selector = if hits("wrong-selector", &request) { [1, 2, 3, 4] } else { Squares::answerCall::SELECTOR };
+    let arguments = if hits("swapped-arguments", &request) {
+        (response, request, proof).abi_encode_params()
+    } else if hits("missing-argument", &request) {
+        (request, response).abi_encode_params()
+    } else {
+        (request, response, proof).abi_encode_params()
+    };
+    [selector.to_vec(), arguments].concat()
+}
+
 impl TaskSubmission for TestFaults {
     fn submit(
         task: &Task<Request>,
@@ -133,10 +145,13 @@ impl TaskSubmission for TestFaults {
             request.createdBlock = 0;
         }
         let call = Squares::answerCall { request, response: response.clone(), proof: proof.clone().into() };
-        Ok(Decision::Submit(Transaction::call(contract(task), &call)))
+        Ok(Decision::Submit(Transaction { to: contract(task), data: calldata(call), value: U256::ZERO }))
     }
 
     fn is_answered(task: &Task<Request>, _block: &BlockId, chain: &Chain) -> Result<bool, SubmissionError> {
+        if hits("always-answered", &task.request) || hits("never-answered", &task.request) {
+            return Ok(hits("always-answered", &task.request));
+        }
         Ok(chain.call(contract(task), &Squares::isAnsweredCall { index: task.request.index })?)
     }
 }

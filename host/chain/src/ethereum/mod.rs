@@ -292,6 +292,22 @@ impl EthereumChain {
         call.block(BlockId::hash_canonical(at)).with_block_overrides(block).await.map_err(simulation_error)
     }
 
+    /// Simulates a transaction on the state after the block `at`, as if the account `replaced` had this code.
+    #[eigenshift_env::boxed]
+    pub async fn call_with_code(
+        &self,
+        from: Address,
+        request: TransactionRequest,
+        at: B256,
+        replaced: Address,
+        code: Bytes,
+    ) -> Result<Bytes, Error> {
+        let account = AccountOverride { code: Some(code), ..AccountOverride::default() };
+        let changes = StateOverride::from_iter([(replaced, account)]);
+        let call = self.provider.call(RpcRequest { from: Some(from), ..rpc_request(&request) });
+        call.block(BlockId::hash_canonical(at)).overrides(changes).await.map_err(simulation_error)
+    }
+
     /// Former name of [`Self::call_with_block_number`].
     #[doc(hidden)]
     pub async fn call_as_if(&self, to: Address, data: Bytes, at: B256, number: u64) -> Result<Bytes, Error> {

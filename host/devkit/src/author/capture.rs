@@ -16,6 +16,7 @@ use eigenshift_plugin::{Host, Manifest};
 use eigenshift_types::{Address, B256};
 
 use super::chain::LiveSources;
+use super::contract::Contract;
 use super::error::AuthorError;
 use super::hosts::RecordedHosts;
 use super::project::{Project, ProjectBundle};
@@ -34,6 +35,7 @@ pub struct Live<'a> {
     /// Only the events of this transaction run. Needs `rpc`.
     pub tx: Option<B256>,
     pub service_manager: Option<Address>,
+    pub contract: Option<Arc<Contract>>,
     /// The secrets of the command line.
     pub secrets: &'a SecretValues,
 }
@@ -43,6 +45,8 @@ pub struct Captured {
     pub text: String,
     /// The live run of each task, by name.
     pub runs: BTreeMap<String, Run>,
+    /// The endpoint of `--rpc`.
+    pub endpoint: Option<EthereumChain>,
     /// Keeps the compiled code in memory for the replays.
     _version: LoadedVersion,
 }
@@ -69,18 +73,19 @@ pub async fn capture(
     mut text: String,
     live: &Live<'_>,
 ) -> Result<Captured, AuthorError> {
-    let chain = match live.rpc {
+    let endpoint = match live.rpc {
         Some(url) => {
             let chain = EthereumChain::connect(url, EthereumOptions::default(), env).await;
-            Some(Arc::new(chain.map_err(AuthorError::Endpoint)?) as Arc<dyn Chain>)
+            Some(chain.map_err(AuthorError::Endpoint)?)
         }
         None => None,
     };
+    let chain = endpoint.clone().map(|chain| Arc::new(chain) as Arc<dyn Chain>);
     let mut tasks = tasks::parse_file(path, &text)?;
     tasks.secrets.merge(live.secrets);
     let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online));
     let source_chains = connect_sources(env, live.chain_rpcs, &bundle.manifest).await?;
-    let sources = DataSources { chain: chain.clone(), source_chains, hosts };
+    let sources = DataSources { chain: chain.clone(), source_chains, hosts, contract: live.contract.clone() };
     let version = LoadedVersion::load(env, host, project, bundle, &tasks, sources).await?;
     match (chain, live.tx) {
         (Some(chain), Some(tx)) => {
@@ -106,5 +111,5 @@ pub async fn capture(
         runs.insert(task.name.clone(), version.run(task).await);
     }
     let text = record_reads(&text, &tasks.tasks).map_err(|why| AuthorError::Tasks(file_error(path, why)))?;
-    Ok(Captured { text, runs, _version: version })
+    Ok(Captured { text, runs, endpoint, _version: version })
 }

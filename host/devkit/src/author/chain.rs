@@ -35,17 +35,34 @@ pub struct RecordedChain {
     real: Option<Arc<dyn Chain>>,
     /// The same for source chains.
     real_sources: LiveSources,
+    /// For a question: the chain with the project's contract. Its replies are not recorded.
+    test_chain: Option<Arc<dyn ChainReader>>,
     /// Reads that were not recorded, on all chains of the task. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Arc<Notes>,
 }
 
 impl RecordedChain {
     pub(super) fn new(bound: BlockRef, time: u64, reads: Arc<RecordedReads>, real: Option<Arc<dyn Chain>>) -> Self {
-        Self { id: None, bound, time, reads, real, real_sources: LiveSources::new(), missed: Arc::default() }
+        Self {
+            id: None,
+            bound,
+            time,
+            reads,
+            real,
+            real_sources: LiveSources::new(),
+            test_chain: None,
+            missed: Arc::default(),
+        }
     }
 
     pub(super) fn with_sources(self, real_sources: LiveSources) -> Self {
         Self { real_sources, ..self }
+    }
+
+    /// Reads `chain` first. The recordings then stand in for contracts that it does not have.
+    pub(super) fn with_test_chain(self, chain: Arc<dyn Chain>) -> Self {
+        let reader = Self::new(self.bound, self.time, Arc::default(), Some(chain));
+        Self { test_chain: Some(Arc::new(reader)), real: None, ..self }
     }
 
     /// Returns a source chain's recorded anchor. If there is none, finds it on the real chain, and records it.
@@ -130,6 +147,13 @@ fn answer(call: &Call) -> Result<Bytes, ChainReadError> {
 #[async_trait]
 impl ChainReader for RecordedChain {
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
+        if let Some(chain) = &self.test_chain {
+            let reply = chain.call(to, data.clone(), at).await?;
+            // An address without code returns nothing.
+            if !reply.is_empty() {
+                return Ok(reply);
+            }
+        }
         let same = |call: &Call| {
             let block = call.block.unwrap_or(self.bound.number);
             call.chain == self.id && call.to == to && call.data.0 == data && block == at.number
@@ -161,8 +185,13 @@ impl ChainReader for RecordedChain {
         topics0: &[B256],
         from: u64,
         to: u64,
-        _bound: BlockRef,
+        bound: BlockRef,
     ) -> Result<Vec<EventLog>, ChainReadError> {
+        if let Some(chain) = &self.test_chain
+            && self.reads.logs.iter().all(|log| log.chain.is_some() || log.address != address)
+        {
+            return chain.logs(address, topics0, from, to, bound).await;
+        }
         if let Some(chain) = &self.real
             && self.reads.logs.iter().all(|log| log.chain != self.id)
         {
@@ -190,6 +219,9 @@ impl ChainReader for RecordedChain {
     }
 
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
+        if let Some(chain) = &self.test_chain {
+            return chain.header(number, bound).await;
+        }
         let number = number.unwrap_or(bound.number);
         if number == self.bound.number {
             return Ok(BlockHeader { block: self.bound, timestamp: self.time });

@@ -1,5 +1,6 @@
 //! Serves a plugin's HTTP requests from a task's recorded exchanges.
 
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use eigenshift_plugin::Answers;
@@ -20,6 +21,8 @@ pub struct RecordedHosts {
     redactor: Redactor,
     /// Whether unrecorded requests go to the network.
     pub is_online: bool,
+    /// Number of requests that went to the network, minus their replies.
+    in_flight: AtomicIsize,
     /// Requests that were not recorded. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Notes,
     /// Why requests were refused, for example because `avs.toml` does not list the host.
@@ -42,6 +45,12 @@ impl RecordedHosts {
     /// Serves subsequent requests from the recordings in `reads`.
     pub(super) fn begin(&self, reads: Vec<Arc<RecordedReads>>) {
         *self.reads() = reads;
+        self.in_flight.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether a request has gone to the network since [`Self::begin`], and got no complete reply.
+    pub(super) fn lacks_reply(&self) -> bool {
+        self.in_flight.load(Ordering::Relaxed) > 0
     }
 
     fn reads(&self) -> MutexGuard<'_, Vec<Arc<RecordedReads>>> {
@@ -67,7 +76,9 @@ impl Answers for RecordedHosts {
         if let Some(response) = reads.iter().find_map(|reads| reads.captured.find(search)) {
             return response;
         }
-        if !self.is_online {
+        if self.is_online {
+            self.in_flight.fetch_add(1, Ordering::Relaxed);
+        } else {
             // Log only the host name: the rest of the URL may contain an API key.
             let host = request.uri().host().unwrap_or_default();
             tracing::warn!("tasks.toml has no entry for a {} request to {host}", request.method());
@@ -81,6 +92,7 @@ impl Answers for RecordedHosts {
     }
 
     fn learn(&self, request: &Request<Bytes>, response: &Response<Bytes>) {
+        self.in_flight.fetch_sub(1, Ordering::Relaxed);
         if let Some(reads) = self.reads().first() {
             reads.captured.add(CapturedRead::Http(Exchange::of(request, response, &self.redactor)));
         }

@@ -22,17 +22,18 @@ pub(super) struct TaskUpdate {
 pub enum RecordingError {
     #[error(transparent)]
     Toml(#[from] TomlError),
-    #[error("write each task as a table of its own, with the header [[task]]")]
+    #[error("write each task as a table of its own, with the header [[task]] or [[question]]")]
     InlineTasks,
-    #[error("write each {name} with the header [[task.{name}]]")]
+    #[error("write each {name} with the header [[task.{name}]] or [[question.{name}]]")]
     InlineEntries { name: &'static str },
 }
 
 /// Returns the table of the task with this name.
 fn task_table<'a>(file: &'a mut DocumentMut, name: &str) -> Result<&'a mut Table, RecordingError> {
-    let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut).ok_or(RecordingError::InlineTasks)?;
+    // The only arrays of tables are [[task]] and [[question]].
+    let arrays = file.iter_mut().filter_map(|(_, item)| item.as_array_of_tables_mut());
     let has_name = |task: &&mut Table| task.get("name").and_then(Item::as_str) == Some(name);
-    tasks.iter_mut().find(has_name).ok_or(RecordingError::InlineTasks)
+    arrays.flat_map(|array| array.iter_mut()).find(has_name).ok_or(RecordingError::InlineTasks)
 }
 
 /// Sets a value. An existing key keeps its place and its comments.
@@ -93,6 +94,7 @@ pub(super) fn record_reads(text: &str, tasks: &[RecordedTask]) -> Result<String,
             set(task, "time", number(timestamp));
         }
         for (name, entry) in recorded.reads.captured.entries() {
+            let name = if name == "call" && recorded.question.is_some() { "read" } else { name };
             let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
             entries.as_array_of_tables_mut().ok_or(RecordingError::InlineEntries { name })?.push(entry);
         }

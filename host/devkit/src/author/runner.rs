@@ -4,6 +4,8 @@
 //! the plugin reuses them. So a response that depends on other tasks, time or randomness usually differs between the two runs.
 
 mod event;
+mod question;
+mod results;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +24,11 @@ use eigenshift_types::logic::{CallError, Observation, PeerResponse, ProcessError
 use eigenshift_types::{B256, Bytes, OperatorId};
 use tempfile::TempDir;
 
-use super::chain::LiveSources;
+use self::question::Asked;
+pub use self::results::{Answer, Run, RunPair, Step, TestedVersion};
+use super::chain::{LiveSources, RecordedChain};
+use super::contract::Contract;
+use super::contract::test_chain::TestChain;
 use super::error::AuthorError;
 use super::event::Submission;
 use super::hosts::RecordedHosts;
@@ -30,7 +36,7 @@ use super::observers;
 use super::project::{Project, ProjectBundle};
 use super::schema::Schema;
 use super::sources::SourceLocator;
-use super::tasks::{RECORDED, RecordedTask, Response, TaskResult, Tasks};
+use super::tasks::{QuestionCall, RECORDED, RecordedTask, Response, TaskResult, Tasks};
 
 const STORE_CACHE_BYTES: usize = 1024 * 1024;
 /// Maximum number of queued store operations.
@@ -51,6 +57,22 @@ const OBSERVATION_TOO_LONG_CODE: &str = "observation-too-long";
 /// Error code for a plugin whose transaction no node would send.
 const TRANSACTION_REFUSED_CODE: &str = "transaction-refused";
 
+/// Error code for a question that cannot be asked, or whose event the plugin does not select.
+const QUESTION_FAILED_CODE: &str = "question-failed";
+
+/// Error code for a response that does not become the contract's answer.
+const ANSWER_REFUSED_CODE: &str = "answer-refused";
+
+/// The codes that fail a test, and are never recorded.
+const FAILURE_CODES: [&str; 6] = [
+    NOT_COUNTED_CODE,
+    STOPPED_BY_BYZANTINE_CODE,
+    OBSERVATION_TOO_LONG_CODE,
+    TRANSACTION_REFUSED_CODE,
+    QUESTION_FAILED_CODE,
+    ANSWER_REFUSED_CODE,
+];
+
 /// Error code for an event from which the plugin creates no task. This is a result, and can be recorded.
 const NO_TASK_CODE: &str = "event-creates-no-task";
 
@@ -63,72 +85,6 @@ pub fn host(env: &Env) -> Result<Host, AuthorError> {
     Ok(Host::new(HostOptions { cache_dir, compiler, compile_limits: limits, ..HostOptions::default() }, env)?)
 }
 
-/// One run of a task. `fuel`, `memory` and `wall` are each the highest value of a single plugin call.
-#[derive(Clone, Debug)]
-pub struct Run {
-    pub result: TaskResult,
-    /// The message of the plugin's error; empty without an error.
-    pub why: String,
-    /// Whether the plugin crashed, rejected its own response, or could not finish.
-    pub crashed: bool,
-    pub fuel: u64,
-    /// In bytes.
-    pub memory: u64,
-    pub wall: Duration,
-    /// Entries that `tasks.toml` lacks for this task.
-    pub missed: Vec<String>,
-    /// Why HTTP requests of the plugin were refused.
-    pub denied: Vec<String>,
-    /// What each callback returned, for a task with an event.
-    pub steps: Vec<Step>,
-    /// The transaction for the result of a task with an event.
-    pub(super) submission: Option<Submission>,
-}
-
-/// One stage on the way from an event to its answer.
-#[derive(Clone, Debug)]
-pub struct Step {
-    pub name: &'static str,
-    pub outcome: String,
-}
-
-/// Both runs of a task.
-#[derive(Clone, Debug)]
-pub struct RunPair {
-    pub name: String,
-    pub first: Run,
-    pub second: Run,
-    /// Whether both runs must use the same fuel. False if the plugin has a key-value store or reuses instances, because the second run may
-    /// then find data that the first one left.
-    pub same_fuel: bool,
-}
-
-impl Run {
-    /// Whether the run failed in a way that says nothing about the plugin's logic. Such a result is never recorded as expected.
-    pub fn is_broken(&self) -> bool {
-        self.crashed || !self.missed.is_empty()
-    }
-}
-
-impl RunPair {
-    pub fn agrees(&self) -> bool {
-        self.first.result == self.second.result
-            && self.first.submission == self.second.submission
-            && (!self.same_fuel || self.first.fuel == self.second.fuel)
-    }
-}
-
-/// A version of a plugin, with the runs of all tasks in the file's order.
-#[derive(Debug)]
-pub struct TestedVersion {
-    /// Name and version from the manifest.
-    pub label: String,
-    pub schema: Schema,
-    pub digest: B256,
-    pub manifest: Manifest,
-    pub runs: Vec<RunPair>,
-}
-
 /// Runs one task, and measures each call of the plugin.
 struct Runner<'a> {
     env: &'a Env,
@@ -139,6 +95,7 @@ struct Runner<'a> {
     wall: Duration,
     steps: Vec<Step>,
     submission: Option<Submission>,
+    answer: Option<Answer>,
 }
 
 impl Runner<'_> {
@@ -257,10 +214,7 @@ fn outcome(responses: Result<Vec<Signable>, ProcessError>) -> (TaskResult, Strin
         Err(ProcessError::Rejected { code, message }) if code == NO_TASK_CODE => {
             (TaskResult::Refused(code), message, false)
         }
-        Err(ProcessError::Rejected { code, message })
-            if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE, TRANSACTION_REFUSED_CODE]
-                .contains(&code.as_str()) =>
-        {
+        Err(ProcessError::Rejected { code, message }) if FAILURE_CODES.contains(&code.as_str()) => {
             (TaskResult::Refused(code), message, true)
         }
         // The plugin rejected its own response. Its error code is meant for other operators' responses, so it goes into the message
@@ -294,6 +248,8 @@ pub struct DataSources {
     pub chain: Option<Arc<dyn Chain>>,
     pub source_chains: LiveSources,
     pub hosts: Arc<RecordedHosts>,
+    /// Present if there are questions.
+    pub contract: Option<Arc<Contract>>,
 }
 
 /// A loaded plugin with its own key-value store.
@@ -334,7 +290,8 @@ impl LoadedVersion {
         let grants = Grants { config: tasks.config.clone(), ..Grants::for_author(manifest) };
         let plugin = host.load_for(&tenant, bundle.clone(), &grants).await;
         let plugin = plugin.map_err(|error| AuthorError::Refused { path: project.component.clone(), error })?;
-        let schema = Schema::of(&plugin.descriptor().schema);
+        let names = sources.contract.as_deref().map(Contract::request_names).unwrap_or_default();
+        let schema = Schema::of(&plugin.descriptor().schema).with_request_names(names);
         Ok(Self { env: env.clone(), plugin, schema, sources, _store_folder: folder })
     }
 
@@ -353,9 +310,47 @@ impl LoadedVersion {
 
     /// Runs a task once.
     pub async fn run(&self, recorded: &RecordedTask) -> Run {
+        if let (Some(call), Some(contract)) = (&recorded.question, &self.sources.contract) {
+            return self.run_question(recorded, call, contract).await;
+        }
+        let (mut runner, chain) = self.begin(recorded);
+        let chain = Arc::new(chain);
+        let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
+        let responses = match recorded.event_log() {
+            Some((log, source)) => runner.answer_event(log, source, reader).await,
+            None => runner.responses(&recorded.task, reader).await,
+        };
+        self.finish(runner, &chain, responses)
+    }
+
+    #[eigenshift_env::boxed]
+    async fn run_question(&self, recorded: &RecordedTask, call: &QuestionCall, contract: &Contract) -> Run {
+        let (test, mined) = match TestChain::ask(&self.env, contract, call, recorded.task.reference_time).await {
+            Ok(asked) => asked,
+            Err(error) => {
+                let (runner, chain) = self.begin(recorded);
+                let code = QUESTION_FAILED_CODE.to_owned();
+                return self.finish(runner, &chain, Err(ProcessError::Rejected { code, message: error.to_string() }));
+            }
+        };
+        let located = test.locate(recorded, &mined);
+        let (mut runner, chain) = self.begin(&located);
+        let chain = Arc::new(chain.with_test_chain(Arc::new(test.chain.clone())));
+        let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
+        let asked = Asked { test: &test, abi: contract.abi(), mined: &mined, reader };
+        let responses = runner.answer_question(&asked).await;
+        let mut run = self.finish(runner, &chain, responses);
+        for entry in &mut run.missed {
+            *entry = entry.replacen("[[task.call]]", "[[task.read]]", 1).replacen("[[task.", "[[question.", 1);
+        }
+        run
+    }
+
+    fn begin<'a>(&'a self, recorded: &'a RecordedTask) -> (Runner<'a>, RecordedChain) {
         let Self { env, plugin, schema, sources, .. } = self;
-        let hosts = &sources.hosts;
-        let mut runner = Runner {
+        sources.hosts.begin(vec![Arc::clone(&recorded.reads)]);
+        plugin.take_memory_peak();
+        let runner = Runner {
             env,
             plugin,
             schema,
@@ -364,20 +359,20 @@ impl LoadedVersion {
             wall: Duration::ZERO,
             steps: Vec::new(),
             submission: None,
+            answer: None,
         };
-        let chain = Arc::new(recorded.chain(sources.chain.clone()).with_sources(sources.source_chains.clone()));
-        hosts.begin(vec![Arc::clone(&recorded.reads)]);
-        plugin.take_memory_peak();
-        let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
-        let responses = match recorded.event_log() {
-            Some((log, source)) => runner.answer_event(log, source, reader).await,
-            None => runner.responses(&recorded.task, reader).await,
-        };
+        (runner, recorded.chain(sources.chain.clone()).with_sources(sources.source_chains.clone()))
+    }
+
+    fn finish(&self, runner: Runner<'_>, chain: &RecordedChain, responses: Result<Vec<Signable>, ProcessError>) -> Run {
+        let hosts = &self.sources.hosts;
         let (result, why, crashed) = outcome(responses);
-        let Runner { fuel, wall, steps, submission, .. } = runner;
+        let Runner { fuel, wall, steps, submission, answer, .. } = runner;
         let missed = [chain.missed.take(), hosts.missed.take()].concat();
-        let memory = plugin.take_memory_peak();
-        Run { result, why, crashed, fuel, memory, wall, missed, denied: hosts.denied.take(), steps, submission }
+        let memory = self.plugin.take_memory_peak();
+        let denied = hosts.denied.take();
+        let lacks_reply = hosts.lacks_reply();
+        Run { result, why, crashed, fuel, memory, wall, missed, denied, steps, submission, answer, lacks_reply }
     }
 
     /// Explains why some of the plugin's output is missing.
@@ -401,12 +396,13 @@ pub async fn test_version(
     project: &Project,
     bundle: ProjectBundle,
     tasks: &mut Tasks,
+    contract: Option<Arc<Contract>>,
 ) -> Result<TestedVersion, AuthorError> {
     if tasks.tasks.is_empty() && bundle.manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
     let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, false));
-    let sources = DataSources { chain: None, source_chains: LiveSources::new(), hosts };
+    let sources = DataSources { chain: None, source_chains: LiveSources::new(), hosts, contract };
     let version = LoadedVersion::load(env, host, project, &bundle, tasks, sources).await?;
     let dropped_at_load = version.plugin.totals().log_lines_dropped;
     let manifest = bundle.manifest;

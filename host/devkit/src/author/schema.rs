@@ -34,6 +34,8 @@ pub struct Schema {
     /// `None` if the schema declares no types.
     request: Option<Fields>,
     response: Option<Fields>,
+    /// For a contract with the base: the names within the last field of `request`, which is the team's own struct.
+    request_names: Vec<String>,
 }
 
 fn parse_fields(text: &str) -> Option<Fields> {
@@ -47,7 +49,19 @@ impl Schema {
     /// Parses a plugin's schema string. It is untrusted input, and need not declare any types.
     pub fn of(description: &str) -> Self {
         let (request, response) = description.split_once("->").unwrap_or_default();
-        Self { request: parse_fields(request), response: parse_fields(response) }
+        Self { request: parse_fields(request), response: parse_fields(response), request_names: Vec::new() }
+    }
+
+    /// Shows only the team's own struct of a request, with these names. A schema has none within nested tuples.
+    pub(crate) fn with_request_names(self, request_names: Vec<String>) -> Self {
+        Self { request_names, ..self }
+    }
+
+    fn format_own_request(&self, bytes: &Bytes) -> Option<String> {
+        let tuple = DynSolType::Tuple(self.request.as_ref()?.iter().map(|(_, kind)| kind.clone()).collect());
+        let decoded = tuple.abi_decode(bytes).ok()?;
+        let values = decoded.as_tuple()?.last()?.as_tuple().filter(|own| own.len() == self.request_names.len())?;
+        Some(format_fields(self.request_names.iter().map(String::as_str), values))
     }
 
     /// Encodes a request entered by the user: its field values, 0x-prefixed ABI-encoded hex, or any text if the plugin declares no types.
@@ -64,6 +78,8 @@ impl Schema {
             [(_, only)] => only.coerce_str(text).map(|value| DynSolValue::Tuple(vec![value])),
             _ => tuple.coerce_str(&format!("({})", text.trim_start_matches('(').trim_end_matches(')'))),
         };
+        // The first or the last field may be a tuple, with parentheses of its own.
+        let value = value.or_else(|_| tuple.coerce_str(&format!("({text})"))).or_else(|_| tuple.coerce_str(text));
         value.map(|value| value.abi_encode().into()).map_err(|_| {
             let declarations: Vec<String> =
                 fields.iter().map(|(name, kind)| format!("{kind} {name}").trim_end().to_owned()).collect();
@@ -78,7 +94,7 @@ impl Schema {
     }
 
     pub fn format_request(&self, bytes: &Bytes) -> String {
-        format_payload(self.request.as_ref(), bytes)
+        self.format_own_request(bytes).unwrap_or_else(|| format_payload(self.request.as_ref(), bytes))
     }
 
     /// Formats an observation. The schema has no type for it, so a single ABI word is shown as a signed number.
@@ -168,6 +184,10 @@ mod tests {
         let whole = ("EUR".to_owned(), Address::repeat_byte(7)).abi_encode();
         for text in [format!("EUR, {}", Address::repeat_byte(7)), format!("(\"EUR\", {})", Address::repeat_byte(7))] {
             assert_eq!(pair.encode(&text), Ok(whole.clone().into()), "{text}");
+        }
+        let nested = Schema::of("(uint32 index, (uint32) request) -> ()").with_request_names(vec!["id".to_owned()]);
+        for text in ["0, (42)", "(0, (42))"] {
+            assert_eq!(nested.format_request(&nested.encode(text).unwrap()), "id 42");
         }
         let transfer = Schema::of("(address to, uint8 amount) -> ()");
         assert!(transfer.encode("0x5FbDB2315678afecb367f032d93F642f64180aa3, 1").is_ok());

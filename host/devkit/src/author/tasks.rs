@@ -3,6 +3,8 @@
 //! The header comment of `plugins/templates/incredible-squaring/rust/tasks.toml` explains every key. Each new project
 //! gets this file.
 
+mod question;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, Service};
 use serde::Deserialize;
 use toml_edit::{Table, value};
 
+pub use self::question::QuestionCall;
+use self::question::RecordedQuestion;
 use super::anchor::Anchor;
 pub use super::bytes::{InvalidHex, TextOrHex};
 use super::chain::{RecordedChain, synthetic_hash};
@@ -45,6 +49,8 @@ pub enum TasksFileError {
     TooManyTasks(usize),
     #[error("two tasks have the name {0:?}: give each its own")]
     DuplicateName(String),
+    #[error("a [[question]] needs a contract: set `artifact` in contract.toml to the path of the compiler's JSON")]
+    QuestionWithoutContract,
     #[error("the secret `{name}`: {source}")]
     Secret { name: String, source: SecretError },
 }
@@ -179,7 +185,7 @@ impl TryFrom<String> for Request {
 }
 
 /// `[[task]]`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct TaskTable {
     name: String,
@@ -228,6 +234,8 @@ struct TasksFile {
     secrets: BTreeMap<String, String>,
     #[serde(default, rename = "task")]
     tasks: Vec<RecordedTask>,
+    #[serde(default, rename = "question")]
+    questions: Vec<RecordedQuestion>,
 }
 
 /// The result of a plugin's work on one task.
@@ -239,7 +247,7 @@ pub enum TaskResult {
     Refused(String),
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(try_from = "TaskTable")]
 pub struct RecordedTask {
     pub name: String,
@@ -249,6 +257,8 @@ pub struct RecordedTask {
     pub(super) is_typed: bool,
     /// If there is an event, the plugin derives the task's request and index from it.
     pub(super) event: Option<Event>,
+    /// For a `[[question]]`: the call that emits the event.
+    pub question: Option<QuestionCall>,
     /// The expected transaction, for a task with an event.
     pub(super) submission: Option<Submission>,
     /// The plugin's input.
@@ -279,6 +289,7 @@ impl RecordedTask {
             request_text: None,
             is_typed: false,
             event: None,
+            question: None,
             submission: None,
             task,
             observations: Vec::new(),
@@ -290,7 +301,7 @@ impl RecordedTask {
 
     /// Whether the plugin creates this task from an event.
     pub const fn has_event(&self) -> bool {
-        self.event.is_some()
+        self.event.is_some() || self.question.is_some()
     }
 
     /// Returns the task's event, and the id of its chain if that is a source chain.
@@ -333,7 +344,7 @@ impl RecordedTask {
 
     /// Sets the task's reference block to `newest`, unless the file names a block.
     pub fn set_default_block(&mut self, newest: Header) {
-        if self.task.reference_block.number == 0 {
+        if self.task.reference_block.number == 0 && self.question.is_none() {
             self.task.reference_block = newest.block;
             self.task.reference_time = newest.timestamp;
             self.newest = Some(newest);
@@ -441,6 +452,7 @@ impl TryFrom<TaskTable> for RecordedTask {
             request_text,
             is_typed: table.typed,
             event: table.event,
+            question: None,
             submission: table.submission,
             task,
             observations,
@@ -453,7 +465,8 @@ impl TryFrom<TaskTable> for RecordedTask {
 
 /// Parses the text of a `tasks.toml`. An error gives the line number and the expected format.
 pub fn parse(text: &str) -> Result<Tasks, TasksFileError> {
-    let file: TasksFile = eigenshift_config::toml::from_str(text)?;
+    let mut file: TasksFile = eigenshift_config::toml::from_str(text)?;
+    file.tasks.extend(file.questions.into_iter().map(|question| question.0));
     if file.tasks.len() > MAX_TASKS {
         return Err(TasksFileError::TooManyTasks(file.tasks.len()));
     }

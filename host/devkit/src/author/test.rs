@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
 use eigenshift_chain::RpcUrl;
@@ -11,14 +12,15 @@ use eigenshift_env::files::{FileError, file_error};
 use eigenshift_types::{Address, B256};
 
 use super::capture::{Live, capture};
+use super::contract::{Contract, replay};
 use super::error::AuthorError;
 use super::lines::log;
 use super::project::Project;
 use super::record::{TaskUpdate, record_results, record_test_secrets};
 use super::runner::{RunPair, TestedVersion, host, test_version};
 use super::secrets::{SecretArgs, SecretValues};
-use super::tasks::{self, MAX_FILE_BYTES, RecordedTask, Tasks};
-use super::verdict::{Failures, compare, print_version};
+use super::tasks::{self, MAX_FILE_BYTES, RecordedTask, Tasks, TasksFileError};
+use super::verdict::{Failures, compare, print_live_failures, print_version};
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("live").args(["record", "tx"]).multiple(true)))]
@@ -51,6 +53,10 @@ pub struct TestArgs {
     /// The AVS's service manager, for --tx. [default: the contract that emitted the event]
     #[arg(long, value_name = "ADDRESS", requires = "tx", value_parser = parse_address)]
     service_manager: Option<Address>,
+    /// With --tx, do not simulate the submission: for a contract that refuses answers from unknown accounts, or in
+    /// the question's own block.
+    #[arg(long, requires = "tx")]
+    no_simulation: bool,
     #[command(flatten)]
     secrets: SecretArgs,
 }
@@ -76,7 +82,8 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     if read.is_none() && args.tx.is_none() && (args.tasks.is_some() || args.record) {
         return Err(AuthorError::NoTasks(path));
     }
-    let (_, original) = read.unwrap_or_default();
+    let (recorded, original) = read.unwrap_or_default();
+    let contract = read_contract(&args, &projects, &path, &recorded)?.map(Arc::new);
     let bundles = projects.iter().map(Project::bundle).collect::<Result<Vec<_>, _>>()?;
     let secrets = args.secrets.read()?;
     bundles.iter().for_each(|bundle| secrets.warn_if_unlisted(&bundle.manifest));
@@ -93,6 +100,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
                 is_online,
                 tx: args.tx,
                 service_manager: args.service_manager,
+                contract: contract.clone(),
                 secrets: &secrets,
             };
             Some(capture(&env, &host, project, bundle, &path, original.clone(), &live).await?)
@@ -101,6 +109,11 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     };
     let no_runs = BTreeMap::new();
     let live_runs = captured.as_ref().map_or(&no_runs, |captured| &captured.runs);
+    let failed = print_live_failures(live_runs);
+    if failed > 0 {
+        return Err(AuthorError::TasksFailed(failed));
+    }
+    let endpoint = captured.as_ref().and_then(|captured| captured.endpoint.as_ref());
     let mut text = captured.as_ref().map_or(&original, |captured| &captured.text).clone();
     if args.record {
         text = record_test_secrets(&text, secrets.names()).map_err(|why| AuthorError::Tasks(file_error(&path, why)))?;
@@ -118,7 +131,12 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     for (project, bundle) in projects.iter().zip(bundles) {
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         eprintln!("loading {}", project.component.display());
-        let version = test_version(&env, &host, project, bundle, &mut tasks).await?;
+        let mut version = test_version(&env, &host, project, bundle, &mut tasks, contract.clone()).await?;
+        if let Some(endpoint) = endpoint.filter(|_| args.tx.is_some() && !args.no_simulation) {
+            for (recorded, runs) in tasks.tasks.iter().zip(&mut version.runs) {
+                replay::simulate(endpoint, contract.as_deref(), &recorded.task, &mut runs.first).await;
+            }
+        }
         print_version(&version, &tasks, live_runs, &mut failures);
         versions.push(version);
     }
@@ -135,6 +153,33 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
         _ if differing > 0 => Err(AuthorError::Versions(differing)),
         _ => Ok(()),
     }
+}
+
+/// Reads the contract, if questions or `--tx` use it. It is beside the tasks file `path`, or else beside the first
+/// plugin.
+fn read_contract(
+    args: &TestArgs,
+    projects: &[Project],
+    path: &Path,
+    tasks: &Tasks,
+) -> Result<Option<Contract>, AuthorError> {
+    let find = || match (Contract::of(&Project::at(path)), projects.first()) {
+        (Ok(None), Some(project)) => Contract::of(project),
+        (found, _) => found,
+    };
+    let contract = if args.tx.is_some() {
+        // The chain has the code. The artifact only improves the messages.
+        find().inspect_err(|error| eprintln!("warning: {error}")).unwrap_or_default()
+    } else if tasks.tasks.iter().any(|task| task.question.is_some()) {
+        let missing = || AuthorError::Tasks(file_error(path, TasksFileError::QuestionWithoutContract));
+        let contract = find()?.ok_or_else(missing)?;
+        // Report wrong constructor arguments once, and before the plugin is compiled.
+        contract.deployment()?;
+        Some(contract)
+    } else {
+        None
+    };
+    Ok(contract.inspect(Contract::explain_reverts))
 }
 
 /// Adds the results to `text`, and writes it to the tasks file atomically. `original` is the file's current content.

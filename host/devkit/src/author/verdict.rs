@@ -26,7 +26,9 @@ fn format_result(schema: &Schema, result: &TaskResult) -> String {
 
 fn format_run(schema: &Schema, run: &Run) -> String {
     let result = format_result(schema, &run.result);
-    if run.why.is_empty() { result } else { format!("{result}: {}", run.why) }
+    // The host has escaped the line breaks of a stack trace.
+    let why = run.why.replace("\\u{a}", "\n        ");
+    if why.is_empty() { result } else { format!("{result}: {why}") }
 }
 
 fn format_submission(submission: Option<&Submission>) -> String {
@@ -147,6 +149,25 @@ fn print_live_run(schema: &Schema, live: &Run, replay: &Run) {
     }
 }
 
+/// Prints the live runs that failed while a request had no reply, and returns their number. Replaying them would only
+/// report the missing recording, and hide the cause.
+pub fn print_live_failures(runs: &BTreeMap<String, Run>) -> usize {
+    let mut count = 0;
+    for (name, run) in runs {
+        if !run.lacks_reply || matches!(run.result, TaskResult::Responses(_)) {
+            continue;
+        }
+        count += 1;
+        println!("  {:<13} {name}", Verdict::Failed.label());
+        println!("      live run    {}", format_run(&Schema::default(), run));
+        for why in &run.denied {
+            println!("      a live request was refused: {why}");
+        }
+        println!("      an HTTP request got no complete reply: check the service, and [http] in avs.toml");
+    }
+    count
+}
+
 /// Number of tasks with each failing verdict.
 #[derive(Default)]
 pub struct Failures {
@@ -178,7 +199,7 @@ pub fn print_version(
         failures.unexpected += usize::from(verdict == Verdict::Unexpected);
         print_task(runs, verdict, limits);
         let live = live_runs.get(&runs.name);
-        if verdict != Verdict::AsRecorded || live.is_some() {
+        if verdict != Verdict::AsRecorded || live.is_some() || task.is_some_and(|task| task.question.is_some()) {
             runs.first.steps.iter().for_each(|Step { name, outcome }| println!("      {name:<11} {outcome}"));
         }
         print_details(&version.schema, runs, verdict, task);

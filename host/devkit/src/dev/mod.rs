@@ -1,12 +1,12 @@
 //! `eigenshift dev`: run a plugin with some operators in this process, and replace it after each build.
 //!
-//! - `stage` has the chain, the operators and the plugin. `contract` reads the author's own contract. `endpoint` lets
+//! - `stage` has the chain, the operators and the plugin. `ask` calls the author's own contract. `endpoint` lets
 //!   wallets and other tools use the chain. `source_chains` runs the chains that `avs.toml` lists.
 //! - `requests` gives the requests for tasks. `report` prints what happens in the cluster.
 //! - `questions` reports events and timers that get no task.
 //! - `watch` notices new builds.
 
-mod contract;
+mod ask;
 mod endpoint;
 mod questions;
 mod report;
@@ -17,6 +17,7 @@ mod watch;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -26,12 +27,12 @@ use eigenshift_ledger::{State, Task};
 use eigenshift_plugin::Manifest;
 use eigenshift_types::{Bytes, TaskIndex};
 
+use crate::author::contract::Contract;
 use crate::author::project::{Project, ProjectBundle};
 use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
 use crate::author::{AuthorError, SecretArgs, SourceLocator, log_with};
 use crate::demo::{self, prices::Prices};
 use crate::{Error, note, say};
-use contract::Contract;
 use questions::Reasons;
 use report::Report;
 use requests::Requests;
@@ -45,7 +46,9 @@ pub struct DevArgs {
     #[arg(hide_default_value = true, default_value = ".")]
     plugin: PathBuf,
     /// Request for a task, as the plugin describes it: 12 for a number, for example; or 0x-prefixed ABI-encoded hex. Repeat
-    /// the option for several requests, which are used in turn. [default: the requests in tasks.toml that the plugin does not refuse]
+    /// the option for several requests, which are used in turn. If tasks.toml has questions, give the
+    /// arguments of the first one's function.
+    /// [default: the questions or requests in tasks.toml that the plugin does not refuse]
     #[arg(long = "payload", value_name = "PAYLOAD")]
     payloads: Vec<String>,
     /// Read the requests from standard input, one on each line, and stop at its end.
@@ -59,11 +62,12 @@ pub struct DevArgs {
     #[arg(long, value_parser = number_parser::<u64>(1, None))]
     tasks: Option<u64>,
     /// The compiler's JSON of your contract. A plugin that sends its answers to a contract needs it. [default:
-    /// contract.json beside the plugin, if it exists]
+    /// the artifact of contract.toml, or else contract.json, beside the plugin]
     #[arg(long, value_name = "FILE")]
     contract: Option<PathBuf>,
     /// Argument for the contract's constructor. Repeat the option for each argument, in order. `registry` stands for
-    /// the address of the operator registry. [default: the registry, if the constructor takes one address]
+    /// the address of the operator registry. [default: `constructor` in contract.toml, or else the registry, if
+    /// the constructor takes one address]
     #[arg(long = "argument", value_name = "VALUE", allow_hyphen_values = true)]
     arguments: Vec<String>,
     /// The compiler's JSON of a contract for the source chain with the id CHAIN. It is deployed at ADDRESS. Repeat the
@@ -106,11 +110,16 @@ fn unrefused_tasks(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask>
 }
 
 /// Chooses where the requests come from.
-fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Target<'_>) -> Result<Requests, Error> {
+fn requests(
+    args: &DevArgs,
+    tasks: &mut Tasks,
+    plugin: &LoadedPlugin,
+    target: Target<'_>,
+) -> Result<Requests<Bytes>, Error> {
     let schema = plugin.schema.clone();
     let has_source = plugin.has_source;
     if args.stdin {
-        let requests = Requests::stdin(move |line| schema.encode_input(line, has_source));
+        let requests = Requests::stdin(move |line| schema.encode_input(line, has_source).map_err(Error::from));
         return requests.map_err(Error::Stdin);
     }
     let given = args.payloads.iter().map(|text| schema.encode_input(text, has_source));
@@ -144,13 +153,21 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let secrets = args.secrets.read()?;
     tasks.secrets.merge(&secrets);
     tasks.secrets.require(&plugin.manifest)?;
-    let beside = Some(&project.contract).filter(|path| path.is_file());
-    let contract = args.contract.as_ref().or(beside).map(|path| Contract::read(path, &args.arguments)).transpose()?;
+    let contract = match &args.contract {
+        Some(path) => Some(Contract::read(path)?),
+        None => Contract::of(&project)?,
+    };
+    let contract = contract.map(|contract| Arc::new(contract.with_arguments(&args.arguments)));
     match &contract {
-        Some(contract) => contract.explain_reverts(),
+        Some(contract) => {
+            // Report wrong constructor arguments before anything starts.
+            contract.deployment()?;
+            contract.explain_reverts();
+        }
         None if args.arguments.is_empty() => {}
         None => eprintln!("warning: --argument has no effect: name the contract with --contract"),
     }
+    let own_questions = ask::questions(&args, &project.tasks, &tasks, contract.as_ref())?;
     let source_chains = SourceChains::read(&plugin.manifest, &args.source_contracts)?;
     secrets.warn_if_unlisted(&plugin.manifest);
     let prices = Prices::read(None)?;
@@ -176,7 +193,9 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
         started = Stage::start(plugin, &tasks, target, source_chains, &args, SourceLocator::of(&project)) => started?,
         () = &mut stop => return Ok(()),
     };
-    let requests = match requests(&args, &mut tasks, &plugin, target) {
+    let requests =
+        if own_questions.is_some() { Ok(Requests::None) } else { requests(&args, &mut tasks, &plugin, target) };
+    let requests = match requests {
         Ok(requests) => requests,
         Err(error) => {
             // Stop the operators first, or they would report that their data folders have disappeared.
@@ -190,6 +209,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let ended = tokio::select! {
         ended = report.run(&stage, args.tasks) => Some(ended),
         ended = create_tasks(&stage, requests, must_create) => Some(ended),
+        ended = ask::ask_all(&stage, own_questions.unwrap_or(Requests::None), args.tasks.is_some()) => Some(ended),
         ended = questions::watch(&stage, &reasons, args.tasks.is_some()) => Some(ended),
         ended = questions::watch_timers(&reasons), if args.tasks.is_some() => Some(ended),
         never = replace_builds(&stage, &report, &project, Watch::from(stamp), plugin) => match never {},
@@ -215,7 +235,7 @@ fn live_task(state: &State, index: TaskIndex) -> Option<&Task> {
 }
 
 /// Creates a task for each request, sequentially. If `must_create` is true, a failed request is a fatal error.
-async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) -> Result<(), Error> {
+async fn create_tasks(stage: &Stage, mut requests: Requests<Bytes>, must_create: bool) -> Result<(), Error> {
     let mut number = 0;
     let mut open: Vec<TaskIndex> = Vec::new();
     while let Some(request) = requests.next(&stage.cluster.env).await {

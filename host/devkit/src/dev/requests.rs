@@ -4,11 +4,9 @@ use std::io::{BufRead, BufReader, Read, stdin};
 use std::time::Duration;
 
 use eigenshift_env::Env;
-use eigenshift_types::Bytes;
 use tokio::sync::mpsc;
 
 use crate::Error;
-use crate::author::InputError;
 
 /// Longest line of standard input, in bytes: `0x`, a request of 64 KiB in hexadecimal, and the line break.
 const MAX_LINE_BYTES: u64 = 2 * 64 * 1024 + 3;
@@ -17,20 +15,20 @@ const MAX_LINE_BYTES: u64 = 2 * 64 * 1024 + 3;
 const READ_AHEAD: usize = 16;
 
 /// The source of the requests.
-pub enum Requests {
+pub enum Requests<T> {
     /// Fixed requests, used in turn, with a delay between them. The list is not empty.
-    Timer { requests: Vec<Bytes>, next: usize, every: Duration },
+    Timer { requests: Vec<T>, next: usize, every: Duration },
     /// The lines of standard input. A line that is not a valid request yields an error.
-    Lines(mpsc::Receiver<Result<Bytes, Error>>),
+    Lines(mpsc::Receiver<Result<T, Error>>),
     /// No requests: the triggers of the plugin create the tasks.
     None,
 }
 
 /// Reads requests, one on each line, and gives them to `take` until that returns false.
-fn read(
+fn read<T>(
     input: impl Read,
-    encode: impl Fn(&str) -> Result<Bytes, InputError>,
-    mut take: impl FnMut(Result<Bytes, Error>) -> bool,
+    encode: impl Fn(&str) -> Result<T, Error>,
+    mut take: impl FnMut(Result<T, Error>) -> bool,
 ) {
     let mut input = BufReader::new(input);
     loop {
@@ -42,7 +40,7 @@ fn read(
                 take(Err(Error::LineTooLong { max_bytes: MAX_LINE_BYTES - 1 }));
                 return;
             }
-            Ok(_) => encode(line.trim_end_matches(['\r', '\n'])).map_err(Error::from),
+            Ok(_) => encode(line.trim_end_matches(['\r', '\n'])),
             Err(error) => {
                 take(Err(Error::Stdin(error)));
                 return;
@@ -54,9 +52,9 @@ fn read(
     }
 }
 
-impl Requests {
+impl<T: Clone + Send + 'static> Requests<T> {
     /// Reads standard input on a thread of its own, because the read blocks.
-    pub fn stdin(encode: impl Fn(&str) -> Result<Bytes, InputError> + Send + 'static) -> std::io::Result<Self> {
+    pub fn stdin(encode: impl Fn(&str) -> Result<T, Error> + Send + 'static) -> std::io::Result<Self> {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let reading = move || read(stdin(), encode, |request| sender.blocking_send(request).is_ok());
         std::thread::Builder::new().name("stdin".to_owned()).spawn(reading)?;
@@ -64,7 +62,7 @@ impl Requests {
     }
 
     /// Waits for the next request. Returns `None` after the last one.
-    pub async fn next(&mut self, env: &Env) -> Option<Result<Bytes, Error>> {
+    pub async fn next(&mut self, env: &Env) -> Option<Result<T, Error>> {
         match self {
             Self::Timer { requests, next, every } => {
                 if *next > 0 {
@@ -82,12 +80,14 @@ impl Requests {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_types::Bytes;
+
     use super::*;
     use crate::author::Schema;
 
     fn lines(input: &[u8]) -> Vec<Result<Bytes, Error>> {
         let mut found = Vec::new();
-        let encode = |line: &str| Schema::default().encode(line);
+        let encode = |line: &str| Schema::default().encode(line).map_err(Error::from);
         read(input, encode, |request| {
             found.push(request);
             true

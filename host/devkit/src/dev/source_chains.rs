@@ -16,8 +16,8 @@ use eigenshift_plugin::Manifest;
 use eigenshift_plugin::manifest::Trigger;
 use eigenshift_types::Address;
 
-use super::contract::Contract;
 use super::endpoint;
+use crate::author::contract::Contract;
 use crate::cluster::embedded_options;
 use crate::{Error, note};
 

@@ -17,12 +17,12 @@ use eigenshift_plugin::egress::Policy;
 use eigenshift_plugin::{
     Answers, Grants, Host, HttpPolicy, Import, LoadError, Manifest, Plugin, Roots, Sources, TenantOptions,
 };
-use eigenshift_types::{Address, B256, Bundle, Bytes, keccak256};
+use eigenshift_types::{Address, B256, Bundle, Bytes};
 
 use super::DevArgs;
-use super::contract::Contract;
 use super::endpoint;
 use super::source_chains::SourceChains;
+use crate::author::contract::{Contract, sender};
 use crate::author::project::ProjectBundle;
 use crate::author::tasks::Tasks;
 use crate::author::{self, AuthorError, RecordedHosts, Schema};
@@ -74,6 +74,8 @@ pub struct Stage {
     grants: Grants,
     provided: TenantOptions,
     has_contract: bool,
+    /// The fields of the contract's request, if it has the base.
+    request_names: Vec<String>,
     source_chains: SourceChains,
     /// Folder for the key-value stores of the builds that this command loads for validation.
     scratch: tempfile::TempDir,
@@ -91,7 +93,7 @@ impl Stage {
     ) -> Result<(Self, LoadedPlugin), Error> {
         let env = Env::real();
         // Always the same account, so that the contracts get the same addresses in each run.
-        let owner = Wallet::from_bytes(&keccak256(b"eigenshift dev"))?;
+        let owner = sender()?;
         let operators = random_operators(&env, args.operators.into())?;
         let mut accounts: Vec<Address> = operators.iter().map(|operator| operator.wallet.address()).collect();
         accounts.push(owner.address());
@@ -117,6 +119,7 @@ impl Stage {
             grants: Grants { config: tasks.config.clone(), ..Grants::for_author(&plugin.manifest) },
             provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.for_host(), http, sources },
             has_contract: !matches!(target, Target::Cluster),
+            request_names: if let Target::Own(contract) = target { contract.request_names() } else { Vec::new() },
             source_chains,
             scratch: tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?,
             cluster,
@@ -140,8 +143,8 @@ impl Stage {
         let registry = deploy_registry(&owner, Curve::Bn254).await?;
         let (service_manager, what) = match target {
             Target::Own(contract) => {
-                let (compiled, arguments) = contract.deployment(registry);
-                (owner.deploy(compiled, &arguments).await?, "your contract")
+                let own = contract.deployment()?;
+                (owner.deploy(&own.compiled, &own.arguments).await?, "your contract")
             }
             // The address only identifies the AVS: no transaction is sent to it.
             Target::Cluster => (registry, "you gave no contract"),
@@ -192,7 +195,7 @@ impl Stage {
         if plugin.has_task_submission() && !self.has_contract {
             return Err(AuthorError::NeedsContract);
         }
-        let schema = Schema::of(&plugin.descriptor().schema);
+        let schema = Schema::of(&plugin.descriptor().schema).with_request_names(self.request_names.clone());
         Ok(LoadedPlugin { bundle, manifest, schema, has_source: plugin.has_task_source(), _plugin: plugin })
     }
 

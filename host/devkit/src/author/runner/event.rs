@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use eigenshift_plugin::ChainReader;
 use eigenshift_types::logic::{
-    CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Trigger, TriggerPlan,
+    CallError, ProcessError, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
+    TriggerPlan,
 };
 use eigenshift_types::{B256, Bytes, EventLog};
 
-use super::{NO_TASK_CODE, Runner, TRANSACTION_REFUSED_CODE, is_guest_error};
+use super::{Answer, NO_TASK_CODE, Runner, TRANSACTION_REFUSED_CODE, is_guest_error};
 use crate::author::transaction::{event_filters, is_selected};
 
 /// Size of the head of `NonSignerStakesAndSignature`, in ABI words.
@@ -39,9 +40,7 @@ impl Runner<'_> {
         };
         let task = self.create_task(plan)?;
         let items = self.responses(&task, Arc::clone(&chain)).await?;
-        for Signable { payload, digest, .. } in &items {
-            self.step("response", format!("{}; digest {digest}", self.schema.format_response(payload)));
-        }
+        self.note_responses(&items);
         if self.plugin.has_task_submission() {
             let outcome = match self.submit(&task, &items, chain).await {
                 // The stand-in for the proof may be the cause, so this does not fail the task.
@@ -95,7 +94,21 @@ impl Runner<'_> {
         Ok(plan)
     }
 
-    fn create_task(&mut self, plan: TriggerPlan) -> Result<Task, ProcessError> {
+    pub(super) fn note_responses(&mut self, items: &[Signable]) {
+        for Signable { payload, digest, .. } in items {
+            self.step("response", format!("{}; digest {digest}", self.schema.format_response(payload)));
+        }
+    }
+
+    /// Checks that `avs.toml` allows the transaction.
+    pub(super) fn check_transaction(&self, task: &Task, transaction: &Transaction) -> Result<(), ProcessError> {
+        self.plugin.check_transaction(&task.service, transaction).map_err(|error| ProcessError::Rejected {
+            code: TRANSACTION_REFUSED_CODE.to_owned(),
+            message: error.to_string(),
+        })
+    }
+
+    pub(super) fn create_task(&mut self, plan: TriggerPlan) -> Result<Task, ProcessError> {
         let recorded = self.recorded;
         match plan {
             TriggerPlan::Create(new) => {
@@ -130,10 +143,8 @@ impl Runner<'_> {
         let certificates: Vec<SubmissionCertificate> = items.iter().map(certificate).collect();
         match self.call(plugin.submit(task, &certificates, false, block, chain)).await? {
             SubmissionDecision::Submit(transaction) => {
-                plugin.check_transaction(&task.service, &transaction).map_err(|error| ProcessError::Rejected {
-                    code: TRANSACTION_REFUSED_CODE.to_owned(),
-                    message: error.to_string(),
-                })?;
+                self.answer = Some(Answer::new(&transaction, items));
+                self.check_transaction(task, &transaction)?;
                 let outcome = format!(
                     "to {} with {} wei and a proof of zeros: {}",
                     transaction.to, transaction.value, transaction.data

@@ -117,7 +117,8 @@ fn the_tasks_template_documents_exactly_the_supported_keys() {
         keys::<Event>(),
         keys::<Submission>(),
     ];
-    for key in sections.into_iter().flatten() {
+    // This template has no contract to ask.
+    for key in sections.into_iter().flatten().filter(|key| **key != "question") {
         let is_explained = [format!("{key} = "), format!("{key}]")];
         assert!(is_explained.iter().any(|text| head.contains(text)), "{key}");
     }

@@ -1,0 +1,89 @@
+//! Encodes TOML values as the arguments of a function or a constructor.
+
+use alloy_dyn_abi::{DynSolType, DynSolValue, Specifier};
+use alloy_json_abi::Param;
+use eigenshift_config::{ValueError, verify_checksums};
+use toml::Value;
+
+use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, SENDER};
+use crate::author::bindings::CHECKER;
+
+/// Why values do not suit the parameters.
+#[derive(Debug, thiserror::Error)]
+pub enum ArgumentError {
+    #[error("give exactly these values: ({0})")]
+    Fields(String),
+    #[error("{value:.80} is not of type {expected}")]
+    Type { value: String, expected: String },
+    #[error("the ABI has the invalid type {0:?}: compile the contract again")]
+    Abi(String),
+    #[error(transparent)]
+    Checksum(#[from] ValueError),
+}
+
+/// Lists parameters as in Solidity.
+pub(super) fn declarations(params: &[Param]) -> String {
+    let declaration = |param: &Param| format!("{} {}", param.selector_type(), param.name).trim_end().to_owned();
+    params.iter().map(declaration).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn types(params: &[Param]) -> Result<Vec<DynSolType>, ArgumentError> {
+    params.iter().map(|param| param.resolve().map_err(|_| ArgumentError::Abi(param.ty.clone()))).collect()
+}
+
+pub(super) fn encode(params: &[Param], values: &[Value]) -> Result<Vec<u8>, ArgumentError> {
+    Ok(tuple(params, values)?.abi_encode_params())
+}
+
+/// Encodes values that are separated by commas.
+pub(super) fn encode_text(params: &[Param], text: &str) -> Result<Vec<u8>, ArgumentError> {
+    if params.len() == 1 {
+        return encode(params, &[Value::from(text)]);
+    }
+    let all = Value::String(format!("({text})"));
+    Ok(convert(&DynSolType::Tuple(types(params)?), params, &all)?.abi_encode_params())
+}
+
+fn tuple(fields: &[Param], values: &[Value]) -> Result<DynSolValue, ArgumentError> {
+    if fields.len() != values.len() {
+        return Err(ArgumentError::Fields(declarations(fields)));
+    }
+    let typed = types(fields)?.into_iter().zip(fields).zip(values);
+    let converted = typed.map(|((kind, field), value)| convert(&kind, &field.components, value));
+    converted.collect::<Result<Vec<_>, _>>().map(DynSolValue::Tuple)
+}
+
+/// `fields` are those of the struct that `kind` is, or is an array of.
+fn convert(kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolValue, ArgumentError> {
+    let mismatch = || ArgumentError::Type { value: value.to_string(), expected: kind.to_string() };
+    let list = |item: &DynSolType, values: &[Value]| {
+        values.iter().map(|value| convert(item, fields, value)).collect::<Result<Vec<_>, _>>()
+    };
+    match (kind, value) {
+        (DynSolType::Bool, Value::Boolean(flag)) => Ok(DynSolValue::Bool(*flag)),
+        (DynSolType::Int(_) | DynSolType::Uint(_), Value::Integer(number)) => {
+            kind.coerce_str(&number.to_string()).map_err(|_| mismatch())
+        }
+        (DynSolType::String, Value::String(text)) => Ok(DynSolValue::String(text.clone())),
+        (DynSolType::Address, Value::String(word)) if word == CHECKER => Ok(CHECKER_ADDRESS.into()),
+        (DynSolType::Address, Value::String(word)) if word == "$contract" => Ok(CONTRACT_ADDRESS.into()),
+        (DynSolType::Address, Value::String(word)) if word == "$sender" => Ok(SENDER.into()),
+        (_, Value::String(text)) => {
+            verify_checksums(&kind.to_string(), text)?;
+            kind.coerce_str(text).map_err(|_| mismatch())
+        }
+        (DynSolType::Array(item), Value::Array(values)) => list(item, values).map(DynSolValue::Array),
+        (DynSolType::FixedArray(item, length), Value::Array(values)) if values.len() == *length => {
+            list(item, values).map(DynSolValue::FixedArray)
+        }
+        (DynSolType::Tuple(_), Value::Array(values)) => tuple(fields, values),
+        (DynSolType::Tuple(_), Value::Table(table)) => {
+            let values: Vec<Value> = fields.iter().filter_map(|field| table.get(&field.name).cloned()).collect();
+            if values.len() != table.len() {
+                return Err(ArgumentError::Fields(declarations(fields)));
+            }
+            tuple(fields, &values)
+        }
+        _ => Err(mismatch()),
+    }
+}

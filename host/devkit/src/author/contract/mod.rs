@@ -1,0 +1,233 @@
+//! The project's own contract, which `plugin test` and `dev` deploy and ask.
+//!
+//! - `arguments` encodes TOML values for its constructor and its functions.
+//! - `test_chain` deploys it for one question.
+//! - `diagnosis` finds out why it refuses an answer. `replay` does that for a contract on a real chain.
+
+mod arguments;
+pub(super) mod diagnosis;
+pub(super) mod replay;
+pub(super) mod test_chain;
+
+use std::path::Path;
+
+use alloy_dyn_abi::{DynSolType, DynSolValue};
+use alloy_json_abi::{Function, JsonAbi, Param, StateMutability};
+use alloy_primitives::{Address, Bytes, address, keccak256};
+use eigenshift_chain::revert::{self, ContractErrors};
+use eigenshift_chain::{TransactionRequest, Wallet};
+use eigenshift_env::files::{file_error, read_text};
+use toml::Value;
+
+use super::bindings::{Artifact, BindingsError, CHECKER, ContractFile};
+use super::error::AuthorError;
+use super::project::Project;
+use super::tasks::QuestionCall;
+use arguments::ArgumentError;
+
+/// The account of [`sender`]. Its first two transactions create the checker and the contract, so that they have the
+/// same addresses in every run.
+const SENDER: Address = address!("0xDeb0f202Bc967885592a0F834B3b1a3eF205F79F");
+const CHECKER_ADDRESS: Address = address!("0x8E4fd72fc47459d74F1cF54E0716625df2b944c7");
+const CONTRACT_ADDRESS: Address = address!("0x9173DA25dbe41aB405b0bF54701CFfA8A2867Ad3");
+
+const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// In `--argument`, this word is a synonym of `$checker`.
+const REGISTRY: &str = "registry";
+
+/// The compiled operator registry, which is the checker.
+const REGISTRY_ARTIFACT: &str = include_str!("../../../../../contracts/out/OperatorRegistry.json");
+
+/// Returns the account that deploys the contracts and asks the questions.
+pub fn sender() -> Result<Wallet, eigenshift_chain::Error> {
+    Wallet::from_bytes(&keccak256(b"eigenshift dev"))
+}
+
+/// Why a call of the contract cannot be encoded.
+#[derive(Debug, thiserror::Error)]
+pub enum CallDataError {
+    #[error("the contract has no function {call:?}: set `call` to one of {known}")]
+    UnknownFunction { call: String, known: String },
+    #[error("the function is overloaded: set `call` to one of {0}")]
+    Overloaded(String),
+    #[error("the arguments of `{function}`: {why}")]
+    Arguments { function: String, why: ArgumentError },
+    #[error("`{0}` is not payable: remove `value`")]
+    NotPayable(String),
+    #[error(
+        "its constructor takes ({types}): list the arguments under `constructor` in contract.toml, or give `dev` an \
+         --argument for each; {CHECKER:?} stands for the address of the operator registry"
+    )]
+    ConstructorCount { types: String },
+    #[error("its constructor: {0}")]
+    Constructor(ArgumentError),
+    #[error(
+        "its constructor takes arguments: start without --source-contract, deploy it to the source chain's endpoint, \
+         and write its address into avs.toml"
+    )]
+    SourceConstructor,
+}
+
+/// A compiled contract, with the arguments for its constructor.
+#[derive(Debug)]
+pub struct Contract {
+    artifact: Artifact,
+    constructor: Vec<Value>,
+}
+
+/// What `Setup::deploy` needs.
+#[derive(Debug)]
+pub struct Deployment {
+    pub compiled: String,
+    pub arguments: Vec<u8>,
+}
+
+/// Returns the functions that need a transaction.
+fn writing_functions(abi: &JsonAbi) -> impl Iterator<Item = &Function> {
+    abi.functions()
+        .filter(|function| !matches!(function.state_mutability, StateMutability::View | StateMutability::Pure))
+}
+
+fn signatures<'a>(functions: impl Iterator<Item = &'a Function>) -> String {
+    functions.map(Function::signature).collect::<Vec<_>>().join(", ")
+}
+
+/// Gives an artifact's error the code that `dev --contract` has always had.
+fn invalid_artifact(path: &Path, error: &BindingsError) -> AuthorError {
+    let text = error.to_string();
+    let why = text.strip_prefix(path.display().to_string().as_str()).unwrap_or(&text);
+    AuthorError::Contract(file_error(path, why.trim_start_matches([':', ' '])))
+}
+
+impl Contract {
+    /// Reads the contract that a project's `contract.toml` names, or else its `contract.json`. Blocks the thread.
+    pub fn of(project: &Project) -> Result<Option<Self>, AuthorError> {
+        let Some(file) = ContractFile::read(project.contract.parent().unwrap_or(Path::new(".")))? else {
+            return project.contract.is_file().then(|| Self::read(&project.contract)).transpose();
+        };
+        let artifact = Artifact::read(&file.artifact)?;
+        artifact.check_fresh()?;
+        Ok(Some(Self { artifact, constructor: file.constructor.unwrap_or_default() }))
+    }
+
+    /// Reads a compiler's JSON. Blocks the thread.
+    pub fn read(path: &Path) -> Result<Self, AuthorError> {
+        let artifact = Artifact::parse(path, &read_text(path, MAX_ARTIFACT_BYTES)?);
+        Ok(Self { artifact: artifact.map_err(|error| invalid_artifact(path, &error))?, constructor: Vec::new() })
+    }
+
+    /// Reads the compiler's JSON of a contract for a source chain, which has no registry. Returns the compiled code.
+    /// Blocks the thread.
+    pub fn read_source(path: &Path) -> Result<String, AuthorError> {
+        let contract = Self::read(path)?;
+        if !contract.constructor_inputs().is_empty() {
+            return Err(AuthorError::Contract(file_error(path, CallDataError::SourceConstructor)));
+        }
+        Ok(contract.deployment()?.compiled)
+    }
+
+    pub const fn abi(&self) -> &JsonAbi {
+        &self.artifact.abi
+    }
+
+    fn constructor_inputs(&self) -> &[Param] {
+        self.abi().constructor.as_ref().map(|constructor| constructor.inputs.as_slice()).unwrap_or_default()
+    }
+
+    /// Replaces the constructor's arguments with those of the command line, if there are any.
+    pub fn with_arguments(mut self, given: &[String]) -> Self {
+        let inputs = self.constructor_inputs();
+        let value = |(position, text): (usize, &String)| {
+            let kind = inputs.get(position).map(|input| input.ty.as_str());
+            Value::String(match (kind, DynSolType::String.coerce_str(text)) {
+                (Some("address"), _) if text == REGISTRY => CHECKER.to_owned(),
+                (Some("string"), Ok(DynSolValue::String(unquoted))) => unquoted,
+                _ => text.clone(),
+            })
+        };
+        let values: Vec<Value> = given.iter().enumerate().map(value).collect();
+        if !values.is_empty() {
+            self.constructor = values;
+        }
+        self
+    }
+
+    /// Returns the code and the encoded arguments. A constructor's only address defaults to the checker.
+    pub fn deployment(&self) -> Result<Deployment, AuthorError> {
+        let path = &self.artifact.path;
+        let bytecode = self.artifact.bytecode().map_err(|error| invalid_artifact(path, &error))?;
+        let inputs = self.constructor_inputs();
+        let checker = [Value::from(CHECKER)];
+        let values = match inputs {
+            [only] if only.ty == "address" && self.constructor.is_empty() => checker.as_slice(),
+            _ => self.constructor.as_slice(),
+        };
+        let encoded = if values.len() == inputs.len() {
+            arguments::encode(inputs, values).map_err(CallDataError::Constructor)
+        } else {
+            Err(CallDataError::ConstructorCount { types: arguments::declarations(inputs) })
+        };
+        Ok(Deployment {
+            compiled: serde_json::json!({ "bytecode": bytecode }).to_string(),
+            arguments: encoded.map_err(|why| AuthorError::Contract(file_error(path, why)))?,
+        })
+    }
+
+    /// Finds a function by its name or its signature.
+    fn function(&self, call: &str) -> Result<&Function, CallDataError> {
+        let matches = |function: &&Function| function.name == call || function.signature() == call.replace(' ', "");
+        let found: Vec<&Function> = writing_functions(self.abi()).filter(matches).collect();
+        match found.as_slice() {
+            [only] => Ok(*only),
+            [] => Err(CallDataError::UnknownFunction {
+                call: call.to_owned(),
+                known: signatures(writing_functions(self.abi())),
+            }),
+            several => Err(CallDataError::Overloaded(signatures(several.iter().copied()))),
+        }
+    }
+
+    /// Returns the transaction that asks a question.
+    pub fn ask(&self, question: &QuestionCall) -> Result<TransactionRequest, CallDataError> {
+        self.transaction(question, |inputs| arguments::encode(inputs, &question.args))
+    }
+
+    /// Like [`Self::ask`], with other arguments, which are separated by commas.
+    pub fn ask_with(&self, question: &QuestionCall, text: &str) -> Result<TransactionRequest, CallDataError> {
+        self.transaction(question, |inputs| arguments::encode_text(inputs, text))
+    }
+
+    fn transaction(
+        &self,
+        question: &QuestionCall,
+        encode: impl FnOnce(&[Param]) -> Result<Vec<u8>, ArgumentError>,
+    ) -> Result<TransactionRequest, CallDataError> {
+        let function = self.function(&question.call)?;
+        if !question.value.is_zero() && function.state_mutability != StateMutability::Payable {
+            return Err(CallDataError::NotPayable(question.call.clone()));
+        }
+        let encoded = encode(&function.inputs);
+        let encoded = encoded.map_err(|why| CallDataError::Arguments { function: question.call.clone(), why })?;
+        let data = [function.selector().to_vec(), encoded].concat();
+        Ok(TransactionRequest { value: question.value, ..TransactionRequest::call(CONTRACT_ADDRESS, data) })
+    }
+
+    /// Returns the names of the request's fields. Empty for a contract without the base.
+    pub fn request_names(&self) -> Vec<String> {
+        let schema = self.abi().events().find(|event| event.name == "Schema" && self.artifact.has_base());
+        let fields = schema.and_then(|event| event.inputs.first()).into_iter().flat_map(|input| &input.components);
+        fields.map(|field| field.name.clone()).collect()
+    }
+
+    /// Registers the errors of the contract and the registry, so that this process decodes them in every message.
+    pub fn explain_reverts(&self) {
+        let registry = Artifact::parse(Path::new("OperatorRegistry.json"), REGISTRY_ARTIFACT);
+        let registry = registry.map(|registry| registry.errors()).unwrap_or_default();
+        let errors = ContractErrors::parse(&format!("{}{registry}", self.artifact.errors()));
+        revert::explain_more(Box::new(move |data: &Bytes| errors.describe(data)));
+    }
+}
+
+#[cfg(test)]
+mod tests;

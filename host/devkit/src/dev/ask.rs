@@ -1,0 +1,77 @@
+//! Asks the project's contract the questions of `tasks.toml`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_chain::TransactionRequest;
+use eigenshift_env::files::file_error;
+use eigenshift_ledger::State;
+use eigenshift_node::local::setup;
+use eigenshift_types::TaskIndex;
+
+use super::requests::Requests;
+use super::stage::Stage;
+use super::{DevArgs, awaits_batch, live_task};
+use crate::author::AuthorError;
+use crate::author::contract::{Contract, sender};
+use crate::author::tasks::{TaskResult, Tasks, TasksFileError};
+use crate::{Error, note};
+
+/// Returns the transactions that ask the questions in the file `path`, or `None` if it has none. `--payload` and
+/// `--stdin` give other arguments for the first question's function.
+pub fn questions(
+    args: &DevArgs,
+    path: &Path,
+    tasks: &Tasks,
+    contract: Option<&Arc<Contract>>,
+) -> Result<Option<Requests<TransactionRequest>>, Error> {
+    let Some(first) = tasks.tasks.iter().find_map(|task| task.question.clone()) else { return Ok(None) };
+    let invalid = |why: String| AuthorError::Tasks(file_error(path, why));
+    let contract = contract.ok_or_else(|| invalid(TasksFileError::QuestionWithoutContract.to_string()))?;
+    let shared = Arc::clone(contract);
+    let encode = move |text: &str| shared.ask_with(&first, text).map_err(Error::Question);
+    if args.stdin {
+        return Requests::stdin(encode).map(Some).map_err(Error::Stdin);
+    }
+    let mut requests = args.payloads.iter().map(String::as_str).map(encode).collect::<Result<Vec<_>, _>>()?;
+    if requests.is_empty() {
+        for task in tasks.tasks.iter().filter(|task| !matches!(task.expected, Some(TaskResult::Refused(_)))) {
+            let request = task.question.as_ref().map(|question| contract.ask(question)).transpose();
+            requests.extend(request.map_err(|why| invalid(format!("question {:?}: {why}", task.name)))?);
+        }
+    }
+    let every = args.every;
+    Ok(Some(if requests.is_empty() { Requests::None } else { Requests::Timer { requests, next: 0, every } }))
+}
+
+/// Asks sequentially. If `is_fatal`, fails at the first question that gets no task.
+pub async fn ask_all(stage: &Stage, mut questions: Requests<TransactionRequest>, is_fatal: bool) -> Result<(), Error> {
+    while let Some(question) = questions.next(&stage.cluster.env).await {
+        let asked = match question {
+            Ok(question) => ask(stage, &question).await,
+            Err(error) => Err(error),
+        };
+        match asked {
+            Ok(()) => {}
+            Err(why) if is_fatal => return Err(Error::TaskNotCreated(Box::new(why))),
+            Err(why) => note(&format!("no task was created: {why}")),
+        }
+    }
+    let have_ended = |state: &State| state.tasks.values().all(|task| !task.is_live()).then_some(());
+    stage.cluster.wait_at(stage.node()?, "the last tasks end", have_ended).await
+}
+
+/// Sends a question, and waits until its task has ended or awaits a batch.
+async fn ask(stage: &Stage, question: &TransactionRequest) -> Result<(), Error> {
+    let cluster = &stage.cluster;
+    let node = stage.node()?;
+    let known: Vec<TaskIndex> = node.read(|state| state.tasks.keys().copied().collect());
+    let wallet = sender()?;
+    let tx = setup(cluster.chain.as_ref(), &cluster.env, &wallet).run(question).await?.tx;
+    let may_continue = |state: &State| {
+        let mut new = state.tasks.keys().copied().filter(|index| !known.contains(index));
+        let has_ended = new.any(|index| live_task(state, index).is_none_or(awaits_batch));
+        (has_ended || state.queue.closed.iter().any(|closed| closed.id.tx == tx)).then_some(())
+    };
+    cluster.wait_at(node, &format!("the event of transaction {tx} is answered"), may_continue).await
+}
