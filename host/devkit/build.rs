@@ -4,42 +4,41 @@ use std::error::Error;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// The folders in `plugins/templates`. Each has a subfolder for every language.
-const TEMPLATES: [&str; 4] = ["incredible-squaring", "median-weather", "onchain-squares", "onchain-weather"];
+/// Has a folder for each template, with a subfolder for each language.
+const TEMPLATES: &str = "plugins/templates";
+
+/// Folders that projects vendor, without their tests.
+const VENDORED: [&str; 11] = [
+    "contracts/avs",
+    "contracts/interfaces",
+    "contracts/testing",
+    "sdk-guest/go",
+    "sdk-guest/python",
+    "sdk-guest/rust/src",
+    "sdk-guest/typescript",
+    "wit/chains-v0.1",
+    "wit/deps",
+    "wit/observation-v0.1",
+    "wit/v0.1",
+];
+const TESTS: [&str; 4] = ["/test/", "/testdata/", "/tests/", "_test.go"];
+
+/// Folders that tools create in the root of a plugin or an SDK.
+const OUTPUT: [&str; 7] = ["build", "cache", "node_modules", "out", "target", "types", "wit"];
 const LANGUAGES: [&str; 4] = ["go", "python", "rust", "typescript"];
 
-/// The subfolders of a plugin that hold sources. Tools write their output to others, such as `node_modules`.
-const PLUGIN_SUBFOLDERS: [&str; 5] = ["contracts", "logic", "src", "test", "tests"];
-
-/// Folders that projects vendor, with all their subfolders.
-const VENDORED: [&str; 6] =
-    ["sdk-guest/go", "sdk-guest/rust/src", "wit/chains-v0.1", "wit/deps", "wit/observation-v0.1", "wit/v0.1"];
-
-const EXTENSIONS: [&str; 14] =
-    ["go", "js", "json", "md", "mod", "py", "rs", "s", "sol", "sum", "toml", "ts", "txt", "wit"];
+const EXTENSIONS: [&str; 16] =
+    ["go", "js", "json", "md", "mod", "py", "pyi", "rs", "s", "sol", "sum", "toml", "ts", "txt", "typed", "wit"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let package = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);
     let root = package.ancestors().nth(2).ok_or("the package is not in the repository")?;
     let mut paths = Vec::new();
     for folder in VENDORED {
-        println!("cargo::rerun-if-changed=../../{folder}");
-        list(root, folder, &|_| true, &mut paths)?;
+        list(root, folder, &mut paths)?;
     }
-    paths.retain(|path| !path.ends_with("_test.go") && !path.contains("/testdata/"));
-    for template in TEMPLATES {
-        let template = format!("plugins/templates/{template}");
-        list(root, &template, &|_| false, &mut paths)?;
-        for language in LANGUAGES {
-            let folder = format!("{template}/{language}");
-            // Watching the folders in which npm and Python write would rebuild this crate after each of their runs. A
-            // new file there is noticed when another file imports it.
-            if !["python", "typescript"].contains(&language) {
-                println!("cargo::rerun-if-changed=../../{folder}");
-            }
-            list(root, &folder, &|name| PLUGIN_SUBFOLDERS.contains(&name), &mut paths)?;
-        }
-    }
+    paths.retain(|path| !TESTS.iter().any(|part| path.contains(part)));
+    list(root, TEMPLATES, &mut paths)?;
     paths.sort();
     let mut table = String::new();
     for path in paths {
@@ -50,21 +49,22 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Adds the source files in `folder`, and below those of its subfolders that `enter` accepts.
-fn list(
-    root: &Path,
-    folder: &str,
-    enter: &dyn Fn(&str) -> bool,
-    paths: &mut Vec<String>,
-) -> Result<(), Box<dyn Error>> {
+/// Adds the source files below `folder`.
+fn list(root: &Path, folder: &str, paths: &mut Vec<String>) -> Result<(), Box<dyn Error>> {
+    // Watching the folders in which npm and Python write would rebuild this crate after each of their runs. A new file
+    // there is noticed when another file imports it.
+    if folder.split('/').any(|part| ["contracts", "go", "rust", "wit"].contains(&part)) {
+        println!("cargo::rerun-if-changed=../../{folder}");
+    }
+    let has_output = folder.rsplit_once('/').is_some_and(|(_, name)| LANGUAGES.contains(&name));
     for entry in std::fs::read_dir(root.join(folder)).map_err(|error| format!("cannot list {folder}: {error}"))? {
         let entry = entry?;
         let name = entry.file_name();
         let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) else { continue };
         let path = format!("{folder}/{name}");
         if entry.file_type()?.is_dir() {
-            if enter(name) {
-                list(root, &path, &|_| true, paths)?;
+            if !(has_output && OUTPUT.contains(&name)) {
+                list(root, &path, paths)?;
             }
         } else if name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension)) {
             paths.push(path);

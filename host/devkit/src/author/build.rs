@@ -1,5 +1,6 @@
 //! `eigenshift plugin build`: build a project into `plugin.wasm`, and check the component against `avs.toml`.
 
+mod errors;
 mod go;
 mod npm;
 mod rust;
@@ -14,8 +15,9 @@ use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
 
+use super::bindings::{self, Artifact};
 use super::error::AuthorError;
-use super::inspect::print_permissions;
+use super::inspect::print_effects;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
 use super::python;
 use super::template::Language;
@@ -25,7 +27,7 @@ pub struct BuildArgs {
     /// The project's folder.
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// The WIT world that a plugin in Python implements. Other languages do not need it.
+    /// The WIT world of a Python project without the SDK. Other projects do not need it.
     #[arg(long, value_name = "NAME", default_value = "avs-plugin")]
     world: String,
 }
@@ -46,13 +48,34 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
     // Report an invalid manifest now, not after a long build.
     Project::at(&folder).manifest()?;
     eprintln!("building {}", folder.display());
+    let artifact = sync_contract(&folder, language)?;
     match language {
         Language::Rust => rust::build(&folder)?,
         Language::Js => javascript(&folder)?,
         Language::Python => python::build(&folder, &args.world)?,
         Language::Go => go::build(&folder)?,
     }
+    if let Some(artifact) = artifact {
+        errors::embed(&folder, &artifact.errors())?;
+    }
     show(&folder, language)
+}
+
+/// Returns the project's compiled contract, if it has one, and brings the bindings up to date.
+fn sync_contract(folder: &Path, language: Language) -> Result<Option<Artifact>, AuthorError> {
+    if let Some(synced) = bindings::sync(folder, language)? {
+        if let Some(file) = synced.rewritten {
+            eprintln!("regenerated {file} from {}", synced.artifact.path.display());
+        }
+        return Ok(Some(synced.artifact));
+    }
+    let path = Project::at(folder).contract;
+    if !path.exists() {
+        return Ok(None);
+    }
+    // No code depends on `contract.json`, so an invalid one does not fail the build.
+    let artifact = Artifact::read(&path);
+    Ok(artifact.inspect_err(|error| eprintln!("warning: the contract's errors are not embedded: {error}")).ok())
 }
 
 /// Runs a program. Its output goes to standard error: standard output is for this command's result.
@@ -147,7 +170,20 @@ fn unlisted_imports(report: &Report, manifest: &Manifest) -> BTreeSet<Import> {
     verdicts.filter_map(|(_, verdict)| import(verdict)).collect()
 }
 
-/// Prints the component's size, digest and imports. For each import, prints whether a node with all grants provides it.
+/// Returns the message about imports that the manifest does not list, if there are any.
+fn unlisted_message(unlisted: &BTreeSet<Import>, language: Language) -> Option<String> {
+    let names = Vec::from_iter(unlisted.iter().map(|import| format!("`{import}`"))).join(", ");
+    let (level, condition) = match language {
+        Language::Rust | Language::Go => ("warning", ""),
+        // Their tools may also import interfaces that the code does not use.
+        Language::Js | Language::Python => ("note", " if your code makes such calls"),
+    };
+    (!unlisted.is_empty()).then(|| {
+        format!("{level}: avs.toml does not list {names}, so calls get access-denied: extend `imports`{condition}")
+    })
+}
+
+/// Prints the component's size, digest and permissions. Warnings come last, where the author sees them.
 fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     let project = Project::at(folder);
     let ProjectBundle { bundle, manifest } = project.bundle()?;
@@ -155,11 +191,12 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     let report = inspect(bundle.component()).map_err(refused)?;
     println!("{}  {} KB", project.component.display(), bundle.component().len().div_ceil(1024));
     println!("bundle {}: {} {}", bundle.digest(), manifest.name, manifest.version);
-    print_permissions(&report, &manifest, &Grants::all());
+    let imports = Vec::from_iter(manifest.imports.iter().map(|import| import.as_str())).join(", ");
+    println!("  imports: {}", if imports.is_empty() { "none" } else { &imports });
+    print_effects(&report, &manifest);
     check(&report, &manifest).map_err(refused)?;
-    // Warn only for Rust: the tools of the other languages also import interfaces that the code does not use.
-    for import in unlisted_imports(&report, &manifest).into_iter().filter(|_| language == Language::Rust) {
-        eprintln!("warning: the plugin uses `{import}`, and will get access-denied: add it to `imports` in avs.toml");
+    if let Some(message) = unlisted_message(&unlisted_imports(&report, &manifest), language) {
+        eprintln!("{message}");
     }
     Ok(())
 }
@@ -185,6 +222,14 @@ mod tests {
         assert_eq!(check(&report(""), &manifest("", "")), Ok(()));
         assert_eq!(unlisted_imports(&source, &timer), BTreeSet::new());
         assert_eq!(unlisted_imports(&source, &manifest("\"log\"", "")), BTreeSet::from([Import::Chain]));
+    }
+
+    #[test]
+    fn an_unlisted_import_is_a_warning_where_the_compiler_drops_unused_ones() {
+        let message = |language| unlisted_message(&BTreeSet::from([Import::Chain]), language).unwrap();
+        assert!(message(Language::Go).starts_with("warning: avs.toml does not list `chain`"));
+        assert!(message(Language::Python).starts_with("note: "));
+        assert_eq!(unlisted_message(&BTreeSet::new(), Language::Rust), None);
     }
 
     #[test]

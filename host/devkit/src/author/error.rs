@@ -11,6 +11,8 @@ use eigenshift_types::logic::CallError;
 
 use eigenshift_env::files::FileError;
 
+use super::bindings::BindingsError;
+
 /// Why a command for plugin authors failed. Printed as `eigenshift: CODE: MESSAGE`, with exit code 1.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorError {
@@ -20,6 +22,9 @@ pub enum AuthorError {
     /// `eigenshift plugin new` found files in the folder of the new project. It never overwrites files.
     #[error("{} exists and is not empty: choose another name, or another folder with --path", .0.display())]
     NotEmpty(PathBuf),
+    /// `eigenshift plugin library` found files in the library's folder. It never overwrites files.
+    #[error("{} exists and is not empty: remove an older copy of the library, or name another folder", .0.display())]
+    LibraryExists(PathBuf),
     /// A file or folder is missing, cannot be read or written, or is too long.
     #[error(transparent)]
     File(#[from] FileError),
@@ -41,6 +46,9 @@ pub enum AuthorError {
     /// The Go sources could not be built into a component. The code is that of the step that failed.
     #[error(transparent)]
     Go(#[from] GoError),
+    /// The project's compiled contract or its bindings cannot be used. The code is that of the underlying error.
+    #[error(transparent)]
+    Bindings(#[from] BindingsError),
     /// The plugin's `avs.toml` is not valid. The code is that of the underlying error.
     #[error("{path}: {why}", path = path.display(), why = error.without_file())]
     Manifest { path: PathBuf, error: ManifestError },
@@ -173,12 +181,13 @@ impl AuthorError {
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Name { .. } => "name-invalid",
-            Self::NotEmpty(_) => "folder-not-empty",
+            Self::NotEmpty(_) | Self::LibraryExists(_) => "folder-not-empty",
             Self::File(_) => "file",
             Self::NoProject(_) => "no-project",
             Self::Tool { .. } => "tool-missing",
             Self::Failed { .. } => "build-failed",
             Self::Build(error) => error.code(),
+            Self::Bindings(error) => error.code(),
             Self::Go(error) => error.code(),
             Self::Manifest { error, .. } => error.code(),
             Self::Refused { error, .. } => error.code(),

@@ -59,7 +59,10 @@ pub fn show_component(
     }
     println!("bundle {}: {} {}", Bundle::new(component, text).digest(), manifest.name, manifest.version);
     let grants = options.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());
-    print_permissions(&report, &manifest, &grants);
+    for (interface, verdict) in report.verdicts(&manifest, &grants) {
+        println!("  {}: {verdict}", interface.name);
+    }
+    print_effects(&report, &manifest);
     println!("  it asks for");
     for ask in manifest.uses() {
         println!("    {ask}");
@@ -72,11 +75,8 @@ const SUBMISSION_INTERFACE: &str = "eigenshift:avs/task-submission@";
 /// The interfaces whose functions return transactions.
 const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", SUBMISSION_INTERFACE];
 
-/// Prints what a host with these grants does with each import, and which transactions the plugin may send.
-pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) {
-    for (interface, verdict) in report.verdicts(manifest, grants) {
-        println!("  {}: {verdict}", interface.name);
-    }
+/// Prints whether the plugin observes, and which transactions it may send.
+pub fn print_effects(report: &Report, manifest: &Manifest) {
     match (report.check_observer(manifest), manifest.observe) {
         (Err(error), _) => println!("  observations: the bundle is refused: {error}"),
         (Ok(()), Some(observe)) => println!(

@@ -2,6 +2,8 @@
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
 //!   `ruint` chooses the version of that crate for a project in Rust.
+//! - `bindings` generates code from a compiled contract. `library` writes the Solidity library. `contract` deploys
+//!   the project's contract, and asks it the questions of `tasks.toml`.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks`, `anchor` and `exchange` read `tasks.toml`, and
 //!   `record` writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
 //!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
@@ -12,16 +14,19 @@
 //! - `inspect` shows what a component may do. `lines` sets up the log. `error` has the errors with their codes.
 
 mod anchor;
+pub mod bindings;
 mod build;
 mod bytes;
 mod capture;
 mod chain;
+pub(crate) mod contract;
 mod error;
 mod event;
 mod exchange;
 mod hosts;
 mod inspect;
 mod learned;
+mod library;
 mod lines;
 mod new;
 mod notes;
@@ -55,16 +60,19 @@ pub use sources::SourceLocator;
 pub enum AuthorCommand {
     /// Create a project for a new plugin. It builds as is, and squares numbers until you change it.
     New(new::NewArgs),
-    /// Build a project into plugin.wasm, and list the host interfaces that the plugin uses.
+    /// Build a project into plugin.wasm, and show its permissions. Regenerates the bindings from the contract.
     Build(build::BuildArgs),
     /// Run each recorded task twice, and compare the results with the recorded ones, or between several versions.
     Test(Box<test::TestArgs>),
+    /// Add the Solidity library to an existing Foundry project: the base contract AvsBase, and its test kit.
+    Library(library::LibraryArgs),
 }
 
 #[eigenshift_env::boxed]
 pub async fn run(command: AuthorCommand) -> Result<(), crate::Error> {
     match command {
-        AuthorCommand::New(args) => new::new(&args)?,
+        AuthorCommand::New(args) => tokio::task::block_in_place(|| new::new(&args))?,
+        AuthorCommand::Library(args) => tokio::task::block_in_place(|| library::install(&args))?,
         AuthorCommand::Build(args) => tokio::task::block_in_place(|| build::build(&args))?,
         AuthorCommand::Test(args) => test::test(*args).await?,
     }

@@ -2,13 +2,15 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use clap::Args;
 use eigenshift_env::files::file_error;
 
+use super::bindings::Artifact;
 use super::error::AuthorError;
 use super::ruint::{self, Ruint};
+use super::template::starter::Starter;
 use super::template::{self, Language, Recipe, Template};
 
 #[derive(Args, Debug)]
@@ -21,6 +23,10 @@ pub struct NewArgs {
     /// What the project has besides the logic. `onchain,observe` combines these two.
     #[arg(long, value_enum, value_name = "TEMPLATE", value_delimiter = ',', default_value = "plain")]
     template: Vec<Template>,
+    /// Generate the project for your own contract, from the JSON file that Foundry or Hardhat compiled. Add
+    /// `--template observe` if operators may see different values.
+    #[arg(long, value_name = "ARTIFACT")]
+    contract: Option<PathBuf>,
     /// Folder for the project. It must be empty or not exist. [default: NAME]
     #[arg(long, value_name = "DIR")]
     path: Option<PathBuf>,
@@ -61,7 +67,7 @@ fn check(name: &str, language: Language) -> Result<(), AuthorError> {
 }
 
 /// Writes the project into a temporary folder, then renames the folder. An error leaves no half-written project.
-fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
+pub(super) fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
     let parent = match folder.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -89,6 +95,48 @@ fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
     }
 }
 
+/// Resolves `..` and symbolic links in a path that need not exist.
+fn resolve(path: &Path) -> Result<PathBuf, AuthorError> {
+    let mut resolved = PathBuf::new();
+    for part in std::path::absolute(path).map_err(|error| file_error(path, error))?.components() {
+        if part == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(part);
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+    }
+    Ok(resolved)
+}
+
+/// Returns the path from `folder` to `file`. It stays valid in every clone of a repository that contains both.
+fn relative_path(folder: &Path, file: &Path) -> Result<String, AuthorError> {
+    let from = resolve(folder)?;
+    let to = resolve(file)?;
+    let common = from.components().zip(to.components()).take_while(|(left, right)| left == right).count();
+    let up = from.components().skip(common).map(|_| Component::ParentDir);
+    let path: PathBuf = up.chain(to.components().skip(common)).collect();
+    let text = path.to_str().ok_or_else(|| file_error(file, "the path is not valid UTF-8: rename or move the file"))?;
+    Ok(text.to_owned())
+}
+
+/// Creates the project for a team's own contract. Returns the end of the sentence "The project is …".
+fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) -> Result<&'static str, AuthorError> {
+    let artifact = Artifact::read(contract)?;
+    artifact.check_fresh()?;
+    let path = relative_path(folder, contract)?;
+    let starter = Starter { artifact: &artifact, path: &path, observes: args.template.contains(&Template::Observe) };
+    write(folder, &starter.project(args.lang, &args.name, ruint)?)?;
+    if let Err(error) = artifact.bytecode() {
+        eprintln!("warning: `eigenshift plugin test` and `eigenshift dev` cannot deploy the contract: {error}");
+    }
+    Ok(if artifact.has_base() {
+        "a plugin for your contract, with a TODO where your logic goes"
+    } else {
+        "a plugin for a contract that does not inherit AvsBase, so trigger, digest and submission are marked TODO"
+    })
+}
+
 /// Creates the project, and prints the next steps.
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
@@ -96,13 +144,27 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     let is_rust = args.lang == Language::Rust;
     let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
-    write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
-    println!("{} is {}; its README.md says how to change it", folder.display(), recipe.summary);
+    let summary = if let Some(contract) = &args.contract {
+        for_contract(args, contract, &folder, ruint)?
+    } else {
+        write(&folder, &template::project(args.lang, recipe, &args.name, ruint))?;
+        recipe.summary
+    };
+    println!("{} is {summary}; its README.md says how to change it", folder.display());
     if is_rust && ruint == Ruint::Compatible {
         crate::say(ruint::UNFIXED_NOTE);
     }
     crate::say("");
     println!("  cd {}", folder.display());
+    if args.contract.is_some() {
+        println!("  eigenshift plugin build           # build plugin.wasm, once the TODOs are done");
+        println!("  eigenshift plugin test --record   # ask the questions in tasks.toml, and record the responses");
+        println!("  eigenshift dev                    # run the plugin with three operators");
+        return Ok(());
+    }
+    if recipe.has(Template::Onchain) {
+        println!("  forge test                # optional: compile and test the contract");
+    }
     if let Some(command) = args.lang.test_command() {
         println!("  {command:<25} # run the unit tests");
     }
@@ -161,7 +223,7 @@ mod tests {
             let folder = temp.path().join("project");
             create(&folder, options).unwrap();
             let manifest = std::fs::read_to_string(folder.join("avs.toml")).unwrap();
-            assert_eq!(folder.join("contract.json").exists(), has_contract, "{options}");
+            assert_eq!(folder.join("contract.toml").exists(), has_contract, "{options}");
             assert_eq!(manifest.contains("[observe]"), observes, "{options}");
         }
     }
@@ -174,6 +236,22 @@ mod tests {
             assert!(matches!(error, AuthorError::PlainWithOthers), "{options}: {error}");
         }
         assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn the_path_to_the_artifact_is_relative_to_the_real_folder() {
+        let temp = tempfile::tempdir().unwrap();
+        let at = |path: &str| temp.path().join(path);
+        std::fs::create_dir_all(at("a/b")).unwrap();
+        std::os::unix::fs::symlink(at("a/b"), at("link")).unwrap();
+        for (folder, expected) in [
+            ("a/plugin", "../out/X.json"),
+            ("new/plugin/", "../../a/out/X.json"),
+            ("link/plugin", "../../out/X.json"),
+            ("link/../plugin", "../out/X.json"),
+        ] {
+            assert_eq!(relative_path(&at(folder), &at("a/out/X.json")).unwrap(), expected, "{folder}");
+        }
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! The files of a new project: a copy of one of this repository's plugins, with another name.
 //!
 //! A [`Recipe`] names the plugin, whose sources are in `plugins/templates/<name>/<language>`. The Rust folder also has
-//! the files that all languages share: `avs.toml`, `tasks.toml` and the contract.
+//! the files that all languages share: `avs.toml`, `tasks.toml` and the contract. Every source file is copied.
+//! `foundry` adds what the contract needs, and `starter` assembles a project for a team's own contract.
 
 mod cargo;
 mod embedded;
+pub mod foundry;
+mod question;
+pub mod starter;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +33,7 @@ pub enum Language {
 pub enum Template {
     /// Nothing: you send the requests.
     Plain,
-    /// A contract that asks and keeps the answers, with a timer.
+    /// A contract that asks and keeps the answers, as a Foundry project with tests.
     Onchain,
     /// Operators that see different values: each asks a service, and all sign the median.
     Observe,
@@ -40,6 +44,8 @@ pub enum Template {
 pub struct Recipe {
     templates: &'static [Template],
     /// The folder in `plugins/templates`.
+    folder: &'static str,
+    /// The plugin's name. It is replaced throughout the sources, so it must not be an ordinary word.
     plugin: &'static str,
     /// The name of the plugin's type in Rust. Projects call it `Plugin`, so that every project name works.
     rust_type: Option<&'static str>,
@@ -54,30 +60,33 @@ macro_rules! repository_file {
     };
 }
 
-/// Each recipe comes after those that it builds on.
 static RECIPES: [Recipe; 4] = [
     Recipe {
         templates: &[Template::Plain],
+        folder: "incredible-squaring",
         plugin: "incredible-squaring",
         rust_type: Some("IncredibleSquaring"),
         summary: "a plugin that squares numbers",
     },
     Recipe {
         templates: &[Template::Onchain],
-        plugin: "onchain-squares",
-        rust_type: Some("OnchainSquares"),
+        folder: "squares",
+        plugin: "squares-avs",
+        rust_type: None,
         summary: "a contract that asks for squares, and the plugin that answers",
     },
     Recipe {
         templates: &[Template::Observe],
+        folder: "median-weather",
         plugin: "median-weather",
         rust_type: None,
         summary: "a plugin whose operators agree on the median of their temperatures",
     },
     Recipe {
         templates: &[Template::Onchain, Template::Observe],
+        folder: "weather",
         plugin: "onchain-weather",
-        rust_type: Some("OnchainWeather"),
+        rust_type: None,
         summary: "a contract that asks for temperatures, and the plugin that answers with the operators' median",
     },
 ];
@@ -97,7 +106,14 @@ impl Recipe {
     }
 
     fn sources(&self, language: Language) -> Vec<(&'static str, &'static str)> {
-        embedded::folder(&format!("plugins/templates/{}/{}", self.plugin, language.folder()))
+        embedded::folder(&format!("plugins/templates/{}/{}", self.folder, language.folder()))
+    }
+
+    /// The files that configure the language's tools, such as `package.json`.
+    fn tool_files(&self, language: Language) -> Vec<(&'static str, &'static str)> {
+        let mut files = self.sources(language);
+        files.retain(|(path, _)| !(path.contains('/') || path.ends_with(".go") || is_shared(path)));
+        files
     }
 }
 
@@ -140,12 +156,14 @@ impl Language {
     }
 }
 
-/// The folder of a Rust or Go project that holds the vendored SDK. It must be inside the project: the path of an external crate becomes
-/// part of that crate's symbols, so the component would differ from machine to machine.
+/// The folder of a project that holds the vendored SDK. It must be inside the project: the path of an external crate
+/// becomes part of that crate's symbols, so the component would differ from machine to machine.
 pub(super) const SDK_FOLDER: &str = "eigenshift";
 
-/// The beginnings of the paths that belong to the plain plugin in TypeScript or Python. All templates share its other files.
-const PLAIN_ONLY: [&str; 4] = ["avs.toml", "src/plugin.", "src/squaring.", "test/"];
+/// Whether a file of a template's Rust folder belongs to all languages.
+fn is_shared(path: &str) -> bool {
+    ["avs.toml", "contract.toml", "tasks.toml"].contains(&path) || path.starts_with("contracts/")
+}
 
 /// The texts of a project's files, by path. A file replaces an earlier one with the same path.
 #[derive(Default)]
@@ -178,71 +196,47 @@ impl Files {
 
 /// Returns the files of a new project: pairs of path and text. `ruint` matters only in Rust.
 pub fn project(language: Language, recipe: &Recipe, name: &str, ruint: Ruint) -> Vec<(String, String)> {
-    let mut files = shared(recipe);
-    if matches!(language, Language::Js | Language::Python) {
-        add_helpers(&mut files, language, recipe);
-    }
-    files.add_all(recipe.sources(language).into_iter().filter(|(path, _)| !path.starts_with("contracts/")));
-    for text in files.0.values_mut() {
-        *text = rename_plugin(text, language, name);
-    }
-    match language {
-        Language::Rust => add_rust_sdk(&mut files, recipe, name, ruint),
-        Language::Go => add_go_sdk(&mut files),
-        Language::Js | Language::Python => add_wit(&mut files),
-    }
-    files.add(".gitignore", language.gitignore());
+    let mut sources = recipe.sources(Language::Rust);
+    sources.retain(|(path, _)| is_shared(path));
+    sources.extend(recipe.sources(language));
+    let mut files = assemble(language, recipe, sources, name, ruint);
+    foundry::complete(&mut files);
     files.add("README.md", &readme(language, recipe).replace("my-avs", name));
     files.0.into_iter().collect()
 }
 
-/// Returns the files that are the same in all languages.
-fn shared(recipe: &Recipe) -> Files {
+/// Gives `sources` the project's name, and adds the SDK. Tool files that they lack come from the plain template.
+fn assemble(
+    language: Language,
+    recipe: &Recipe,
+    sources: Vec<(&'static str, &'static str)>,
+    name: &str,
+    ruint: Ruint,
+) -> Files {
+    let [plain, ..] = &RECIPES;
     let mut files = Files::default();
-    for (path, text) in recipe.sources(Language::Rust) {
-        if path.starts_with("contracts/out/") {
-            files.add("contract.json", text);
-        } else if path.starts_with("contracts/") {
-            files.add(path, &text.replace("../../../../../contracts/", "./"));
-            files.add("contracts/Batches.sol", repository_file!("contracts/Batches.sol"));
-            files.add("contracts/ICertificateChecker.sol", repository_file!("contracts/ICertificateChecker.sol"));
-            files.add("contracts/NotesTables.sol", repository_file!("contracts/NotesTables.sol"));
-        } else if ["avs.toml", "tasks.toml"].contains(&path) {
-            files.add(path, text);
+    files.add_all(plain.tool_files(language));
+    files.add_all(sources);
+    let sdk = format!("sdk-guest/{}", language.folder());
+    // The artifact has a hash of the contract's source, which must therefore stay as it is.
+    for (_, text) in files.0.iter_mut().filter(|(path, _)| !path.starts_with("contracts/")) {
+        *text = rename_plugin(text, language, name).replace(&format!("../../../../{sdk}"), &format!("./{SDK_FOLDER}"));
+    }
+    match language {
+        Language::Rust => add_rust_sdk(&mut files, recipe, name, ruint),
+        Language::Go => files.vendor(&sdk, SDK_FOLDER),
+        Language::Js | Language::Python => {
+            files.vendor(&sdk, SDK_FOLDER);
+            add_wit(&mut files);
         }
     }
+    add_licences(&mut files, SDK_FOLDER);
+    files.add(".gitignore", language.gitignore());
     files
 }
 
-/// TypeScript and Python have no SDK. A project gets its build tools from the plain plugin, and its helper modules from the
-/// plugin of each of its templates.
-fn add_helpers(files: &mut Files, language: Language, recipe: &Recipe) {
-    for base in &RECIPES {
-        if base.has(Template::Plain) {
-            let is_shared = |path: &str| !PLAIN_ONLY.iter().any(|start| path.starts_with(start));
-            files.add_all(base.sources(language).into_iter().filter(|(path, _)| is_shared(path)));
-        } else if base.is_within(recipe.templates) {
-            files.add_all(base.sources(language));
-        }
-    }
-    if recipe.has(Template::Observe) {
-        // The build option `-d http` disables `fetch`, so remove it.
-        files.edit("package.json", |text| {
-            text.replace(" -d http", "").replace("Square a number", "Agree on a temperature")
-        });
-    }
-}
-
-/// The project's own world is the root package, and all of ours are its dependencies.
+/// The SDK derives the project's world from its code. These packages are that world's dependencies.
 fn add_wit(files: &mut Files) {
-    if let Some(world) = files.0.remove("world.wit") {
-        files.add("wit/world.wit", &world);
-    } else {
-        files.add("wit/world.wit", include_str!("plain.wit"));
-        // In the project's package, these worlds extend the project's own `avs-plugin`.
-        let services = repository_file!("wit/services.wit");
-        files.add("wit/services.wit", &services.replace("package eigenshift:avs@0.1.0;", "package local:plugin;"));
-    }
     files.vendor("wit/deps", "wit/deps");
     files.vendor("wit/v0.1", "wit/deps/avs");
     files.vendor("wit/chains-v0.1", "wit/deps/chains");
@@ -255,25 +249,18 @@ fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
         files.vendor(folder, &format!("{SDK_FOLDER}/{folder}"));
     }
     files.add(&format!("{SDK_FOLDER}/sdk-guest/rust/Cargo.toml"), repository_file!("sdk-guest/rust/Cargo.toml"));
-    add_licences(files);
     files.edit("Cargo.toml", |original| cargo::manifest(original, name, ruint));
     files.add("Cargo.lock", &ruint.lock(cargo::lock(recipe.plugin, name)));
 }
 
-fn add_go_sdk(files: &mut Files) {
-    files.vendor("sdk-guest/go", SDK_FOLDER);
-    add_licences(files);
-    files.edit("go.mod", |text| text.replace("../../../../sdk-guest/go", &format!("./{SDK_FOLDER}")));
-}
-
-fn add_licences(files: &mut Files) {
-    files.add(&format!("{SDK_FOLDER}/LICENSE-APACHE"), repository_file!("LICENSE-APACHE"));
-    files.add(&format!("{SDK_FOLDER}/LICENSE-MIT"), repository_file!("LICENSE-MIT"));
+fn add_licences(files: &mut Files, folder: &str) {
+    files.add(&format!("{folder}/LICENSE-APACHE"), repository_file!("LICENSE-APACHE"));
+    files.add(&format!("{folder}/LICENSE-MIT"), repository_file!("LICENSE-MIT"));
 }
 
 fn readme(language: Language, recipe: &Recipe) -> String {
     let mut files = recipe.sources(language);
-    files.extend(embedded::folder(&format!("plugins/templates/{}", recipe.plugin)));
+    files.extend(embedded::folder(&format!("plugins/templates/{}", recipe.folder)));
     let (_, text) = files.into_iter().find(|(path, _)| *path == "README.md").unwrap_or_default();
     // A README that all languages share shows its commands for Rust.
     let option = language.to_possible_value().map(|value| format!("--lang {}", value.get_name())).unwrap_or_default();

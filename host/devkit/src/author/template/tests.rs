@@ -45,8 +45,11 @@ fn a_project_has_the_files_of_its_language_and_no_build_output() {
         let case = format!("{language:?} {}", recipe.plugin);
         for (owner, paths) in [
             (Language::Rust, ["Cargo.toml", "Cargo.lock", "src/lib.rs", "eigenshift/wit/deps/cli/cli.wit"]),
-            (Language::Js, ["package.json", "package-lock.json", "src/plugin.ts", "src/keccak.ts"]),
-            (Language::Python, ["requirements.txt", "src/fetch.py", "src/plugin.py", "src/keccak.py"]),
+            (Language::Js, ["package.json", "package-lock.json", "src/plugin.ts", "eigenshift/tool.js"]),
+            (
+                Language::Python,
+                ["requirements.txt", "pyrightconfig.json", "src/plugin.py", "eigenshift/eigenshift/__init__.py"],
+            ),
             (Language::Go, ["go.mod", "main.go", "eigenshift/go.mod", "eigenshift/avs/avs.go"]),
         ] {
             for path in paths {
@@ -71,7 +74,7 @@ fn every_project_can_use_source_chains_without_further_files() {
     for (language, recipe, files) in all("a") {
         let paths = match language {
             Language::Rust => ["eigenshift/wit/chains-v0.1/chains.wit", "eigenshift/wit/v0.1/types.wit"],
-            Language::Js | Language::Python => ["wit/deps/chains/chains.wit", "wit/world.wit"],
+            Language::Js | Language::Python => ["wit/deps/chains/chains.wit", "wit/deps/avs/types.wit"],
             Language::Go => ["eigenshift/chains/chains.go", "eigenshift/chainevents/bindings_wasip1.go"],
         };
         for path in paths {
@@ -86,15 +89,22 @@ fn templates_decide_on_the_contract_and_on_observations() {
         let case = format!("{language:?} {}", recipe.plugin);
         let manifest = Manifest::parse(&files["avs.toml"]).unwrap();
         assert_eq!(manifest.observe.is_some(), recipe.has(Template::Observe), "{case}");
-        assert_eq!(manifest.triggers.is_empty(), !recipe.has(Template::Onchain), "{case}");
-        for path in
-            ["contract.json", "contracts/Batches.sol", "contracts/ICertificateChecker.sol", "contracts/NotesTables.sol"]
-        {
+        for path in ["contract.toml", "foundry.toml", "lib/eigenshift/avs/AvsBase.sol"] {
             assert_eq!(files.contains_key(path), recipe.has(Template::Onchain), "{case}: {path}");
         }
-        if let Some(package) = files.get("package.json") {
-            assert_eq!(package.contains(" -d http"), !recipe.has(Template::Observe), "{case}");
-        }
+    }
+}
+
+#[test]
+fn a_template_s_first_build_finds_a_fresh_artifact_and_current_bindings() {
+    for (language, recipe, files) in all("a").into_iter().filter(|(_, recipe, _)| recipe.has(Template::Onchain)) {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = temp.path().join("a");
+        let own = files.into_iter().filter(|(path, _)| !path.starts_with(SDK_FOLDER));
+        crate::author::new::write(&folder, &Vec::from_iter(own)).unwrap();
+        let synced = crate::author::bindings::sync(&folder, language).unwrap().unwrap();
+        assert_eq!(synced.rewritten, None, "{language:?} {}", recipe.plugin);
+        assert!(synced.artifact.has_base() && synced.artifact.path.starts_with(folder.join("out")));
     }
 }
 
@@ -106,7 +116,6 @@ fn a_project_with_a_contract_takes_batches_once_their_table_is_uncommented() {
         let (before, table) = files["avs.toml"].split_once("# [batch]").unwrap();
         let manifest = Manifest::parse(&format!("{before}[batch]{}", table.replace("\n# ", "\n"))).unwrap();
         assert_eq!(manifest.batch.map(|batch| batch.size), Some(16), "{case}");
-        assert!(files["contract.json"].contains("\"submitBatch\""), "{case}");
     }
 }
 
@@ -114,7 +123,7 @@ fn a_project_with_a_contract_takes_batches_once_their_table_is_uncommented() {
 fn all_languages_share_the_recorded_tasks_and_the_contract() {
     for (language, recipe, files) in all("a") {
         let rust: Project = project(Language::Rust, recipe, "a", Ruint::Fixed).into_iter().collect();
-        for path in ["tasks.toml", "contract.json"] {
+        for path in ["tasks.toml", "contract.toml"] {
             assert_eq!(files.get(path), rust.get(path), "{language:?} {}: {path}", recipe.plugin);
         }
     }
@@ -123,7 +132,7 @@ fn all_languages_share_the_recorded_tasks_and_the_contract() {
 #[test]
 fn a_project_refers_to_no_file_outside_its_folder() {
     for (language, recipe, files) in all("a") {
-        for (path, text) in files.iter().filter(|(path, _)| *path == "go.mod" || path.starts_with("contracts/")) {
+        for (path, text) in files.iter().filter(|(path, _)| !path.contains('/') && *path != "README.md") {
             assert!(!text.contains("../"), "{language:?} {}: {path}", recipe.plugin);
         }
     }
