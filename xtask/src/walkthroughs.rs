@@ -1,5 +1,6 @@
 //! Run the walkthroughs of the documentation as a reader does, in an empty folder.
 
+pub mod foundry;
 pub mod lints;
 pub mod projects;
 mod quickstarts;
@@ -17,12 +18,12 @@ use crate::suite::Suite;
 /// The pages whose commands are all run.
 const PAGES: [&str; 9] = [
     "plugins/templates/incredible-squaring/rust/README.md",
-    "plugins/templates/onchain-squares/README.md",
+    "plugins/templates/squares/README.md",
     "plugins/templates/incredible-squaring/typescript/README.md",
     "plugins/templates/incredible-squaring/python/README.md",
     "plugins/templates/incredible-squaring/go/README.md",
     "plugins/templates/median-weather/README.md",
-    "plugins/templates/onchain-weather/README.md",
+    "plugins/templates/weather/README.md",
     "docs/teams/write-a-plugin.md",
     "docs/teams/existing-code.md",
 ];
@@ -92,9 +93,10 @@ fn deep(number: eigenshift_guest::U256) -> eigenshift_guest::U256 {
 }
 END_OF_FILE
 eigenshift plugin build
-if eigenshift plugin test > output.log; then exit 1; fi
+if eigenshift plugin test > output.log 2>&1; then exit 1; fi
 cat output.log
 grep -q "plugin-trap.*, at src/lib.rs:[0-9]" output.log
+grep -q "^    at .*(src/lib.rs:[0-9]" output.log
 "#;
 
 /// Puts the secret for the plugin of the tutorial into a separate file.

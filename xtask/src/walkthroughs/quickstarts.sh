@@ -47,7 +47,7 @@ jq() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1][1:]]
 
 # Runs after both pages: the second version is active, and the contract gets the right answer to a new question.
 check_outcome() {
-    grep 'every = "10s"' avs.toml
+    grep 'version = "0.1.1"' avs.toml
     topic=$(cast send --private-key "$team_key" --gas-limit 500000 --json "$avs" 'ask(uint256)' 12 |
         python3 -c 'import json, sys; print(json.load(sys.stdin)["logs"][0]["topics"][1])')
     until [ "$(cast call "$avs" 'answers(uint32)(uint256)' $((topic)))" = 144 ]; do sleep 1; done

@@ -22,6 +22,16 @@ const FILTER: &str = "EIGENSHIFT_TEMPLATES";
 /// Starts the line on which a script reports its time.
 const MARK: &str = "seconds to the first answer: ";
 
+/// Builds what `plugin new --contract` generates, with and without the base. Starts in a template's project.
+const STARTERS: &str = r#"
+cd ..
+for artifact in my-*/out/*/*.json eigenshift/plugins/onchain-squares/contracts/out/Squares.json; do
+    eigenshift plugin new starter --lang "$language" --template "$template" --contract "$artifact"
+    eigenshift plugin build starter
+    rm -rf starter
+done
+"#;
+
 #[derive(Clone, Copy, Debug)]
 struct Combination {
     language: &'static str,
@@ -44,6 +54,7 @@ impl Combination {
         // The Rust projects share a target folder, so each needs its own package name.
         let name = format!("my-{}", template.replace(',', "-"));
         let recorded = if template.contains("observe") { " --recorded" } else { "" };
+        let starters = if template.contains("onchain") { STARTERS } else { "" };
         format!(
             "eigenshift plugin new {name} --lang {language} --template {template}\n\
              cd {name}\n\
@@ -51,7 +62,8 @@ impl Combination {
              timeout 600 eigenshift dev --tasks 1{recorded}\n\
              echo \"{MARK}$SECONDS\"\n\
              {unit_tests}\n\
-             eigenshift plugin test\n"
+             eigenshift plugin test\n\
+             language={language} template={template}{starters}"
         )
     }
 }

@@ -175,7 +175,7 @@ fn unusable_arguments_are_refused_before_anything_starts() {
 fn onchain(folder: &Path) {
     let mut command = eigenshift(folder, ["plugin", "new", "my-avs", "--lang", "rust", "--template", "onchain"]);
     finish(&mut command, TIMEOUT).success();
-    std::fs::copy(components().join("onchain-squares.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
+    std::fs::copy(components().join("squares-avs.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
 }
 
 /// The part of a line after `label`, up to the next space or comma.
@@ -195,7 +195,7 @@ async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
         // A second start would append to the log.
         drop(std::fs::remove_file(workspace.path().join("log")));
         let mut dev = Dev::start(workspace.path(), &[]);
-        // The first result is for the task of the plugin's own timer.
+        // The first result is for the question in tasks.toml.
         dev.wait(0, "on chain) in");
         let said = dev.said();
         let contract: Address = after(&said, "service manager ").parse().unwrap();
@@ -208,7 +208,7 @@ async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
         let request = TransactionRequest::call(contract, ask);
         let transaction = chain.prepare(&wallet, &request, 0, 0).await.unwrap();
         assert!(send_and_wait(&chain, &env, &transaction, TIMEOUT).await.unwrap().success);
-        dev.wait(0, "numberSquared 5929  by ");
+        dev.wait(0, "square 5929  by ");
         dev.process.terminate();
         assert_eq!(dev.process.wait(TIMEOUT).and_then(|status| status.code()), Some(0), "{}", dev.said());
     }
@@ -221,7 +221,7 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     let _alone = alone();
     let workspace = tempfile::tempdir().unwrap();
     onchain(workspace.path());
-    let contract = workspace.path().join("my-avs/contract.json");
+    let contract = workspace.path().join("my-avs/out/Squares.sol/Squares.json");
     let compiled = std::fs::read_to_string(&contract).unwrap();
     // The contract demands 255 % of the stake, not 66 %: PUSH1 0x42 becomes PUSH1 0xff.
     assert!(compiled.contains("6042"));

@@ -1,5 +1,5 @@
 //! Plugins in Go, TypeScript and Python read a source chain and handle its events. All three must give the results in
-//! `testing/source-chains/tasks.toml`.
+//! `testing/source-chains/tasks.toml`. Their flight-delay plugins must give the same digests as the one in Rust.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,14 +8,13 @@ use eigenshift_testing::process::{Finished, finish};
 use eigenshift_testing::root;
 
 use crate::program::eigenshift;
+use crate::projects::flights_has_the_recorded_digests;
 
 /// The first build installs the language's tools.
 const TIMEOUT: Duration = Duration::from_secs(2400);
 
 /// The number of tasks in `tasks.toml`.
 const TASKS: usize = 4;
-
-const WORLD: (&str, &str) = ("source-chains/wit/world.wit", "wit/world.wit");
 
 fn plugin(folder: &Path, words: &[&str]) -> Finished {
     finish(eigenshift(folder, ["plugin"]).args(words), TIMEOUT)
@@ -44,11 +43,30 @@ fn go_reads_a_source_chain_and_handles_its_events() {
 #[test]
 #[ignore = "needs packages from npm: run `cargo xtask test languages`"]
 fn typescript_reads_a_source_chain_and_handles_its_events() {
-    handles_source_chains("js", &[WORLD, ("source-chains/src/plugin.ts", "src/plugin.ts")], plugin);
+    let test = ("source-chains/test/plugin.test.ts", "test/plugin.test.ts");
+    handles_source_chains("js", &[("source-chains/src/plugin.ts", "src/plugin.ts"), test], plugin);
 }
 
 #[test]
 #[ignore = "needs packages from PyPI: run `cargo xtask test languages`"]
 fn python_reads_a_source_chain_and_handles_its_events() {
-    handles_source_chains("python", &[WORLD, ("source-chains/src/plugin.py", "src/plugin.py")], plugin);
+    handles_source_chains("python", &[("source-chains/src/plugin.py", "src/plugin.py")], plugin);
+}
+
+#[test]
+#[ignore = "needs Go: run `cargo xtask test go`"]
+fn go_answers_flight_claims_with_the_recorded_digests() {
+    flights_has_the_recorded_digests("go", "go", &["main.go", "logic"], crate::go::plugin);
+}
+
+#[test]
+#[ignore = "needs packages from npm: run `cargo xtask test languages`"]
+fn typescript_answers_flight_claims_with_the_recorded_digests() {
+    flights_has_the_recorded_digests("js", "typescript", &["src", "test"], plugin);
+}
+
+#[test]
+#[ignore = "needs packages from PyPI: run `cargo xtask test languages`"]
+fn python_answers_flight_claims_with_the_recorded_digests() {
+    flights_has_the_recorded_digests("python", "python", &["src", "test"], plugin);
 }

@@ -76,7 +76,7 @@ async fn ask(anvil: &AnvilNode, project: &Path) -> [String; 2] {
     let chain = anvil.connect(EthereumOptions::default(), &env).await.unwrap();
     let wallet = anvil::development_wallet().unwrap();
     let setup = Setup { chain: &chain, env: &env, wallet: &wallet, timeout: Duration::from_secs(180) };
-    let compiled = std::fs::read_to_string(project.join("contract.json")).unwrap();
+    let compiled = std::fs::read_to_string(project.join("out/Weather.sol/Weather.json")).unwrap();
     // No answer is sent, so the contract needs no registry.
     let contract = setup.deploy(&compiled, &[0; 32]).await.unwrap();
     let question = [&keccak256("ask(uint32)")[..4], &U256::from(42).to_be_bytes::<32>()].concat();
@@ -90,13 +90,15 @@ fn live_data_is_recorded_readably_and_replays_without_secret_or_endpoint() {
     let workspace = tempfile::tempdir().unwrap();
     let project = weather(workspace.path());
     use_local_service(&project);
-    let written = "# Mine.\n[[task]]\nname = \"typed\"\nrequest = \"0, 9, 42\" # index, block, station\n";
-    std::fs::write(project.join("tasks.toml"), written).unwrap();
+    // Service, index, block, deadline, consumer, callback gas, and the station.
+    let request = format!("0x{:040x}, 0, 9, 0, 0x{:040x}, 0, (42)", 7, 0);
+    let written = format!("# Mine.\n[[task]]\nname = \"typed\"\nrequest = \"{request}\" # mine too\n");
+    std::fs::write(project.join("tasks.toml"), &written).unwrap();
     let finished = plugin(&project, &["test", "--record", "--online", "--secret", "api-key=key"]);
     assert!(!format!("{finished:?}").contains("s3cret"), "{finished:#?}");
     assert!(finished.success().contains("tenths 215"));
     let recorded = read_tasks(&project);
-    assert!(recorded.starts_with(written) && !recorded.contains("private"));
+    assert!(recorded.starts_with(&written) && !recorded.contains("private"));
     for part in [r#"{"tenths":215,"key":"__secret_api-key__""#, "/moved?key=__secret_api-key__", "etag = \"v1\""] {
         assert!(recorded.contains(part), "{part}");
     }

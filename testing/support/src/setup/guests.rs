@@ -51,6 +51,13 @@ pub struct Guest {
 
 const GUESTS: &[Guest] = &[
     Guest {
+        name: "flights",
+        imports: &["chain", "config", "http", "log", "secrets"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission"],
+        leftover: None,
+    },
+    Guest {
         name: "hello-world",
         imports: &["chain", "log"],
         unused: &[],
@@ -112,6 +119,13 @@ const GUESTS: &[Guest] = &[
         imports: &["chain", "config", "http", "log"],
         unused: &[],
         exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        leftover: None,
+    },
+    Guest {
+        name: "squares-avs",
+        imports: &["chain", "log"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission"],
         leftover: None,
     },
     Guest {

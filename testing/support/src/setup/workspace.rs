@@ -35,8 +35,14 @@ impl Workspace {
             Some((name, "py")) => (name, "python"),
             _ => (component, "rust"),
         };
-        let template = self.plugins().join("templates").join(name).join(language);
-        if template.is_dir() { template } else { self.plugins().join(component) }
+        let folder = match name {
+            "flights" => "flights".to_owned(),
+            "onchain-weather" => "templates/weather".to_owned(),
+            "squares-avs" => "templates/squares".to_owned(),
+            _ => format!("templates/{name}"),
+        };
+        let in_language = self.plugins().join(folder).join(language);
+        if in_language.is_dir() { in_language } else { self.plugins().join(component) }
     }
 
     /// The folder of the finished components and their manifests.
