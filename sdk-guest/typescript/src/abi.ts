@@ -1,0 +1,150 @@
+// Solidity's types as codecs. viem encodes and decodes. This module adds the checks that it leaves out: viem neither
+// checks the range of a decoded integer, nor refuses a value of the wrong JavaScript type.
+
+import { decodeAbiParameters, encodeAbiParameters } from 'viem/utils';
+import { type Address, type Hex, keccak256, toBytes, utf8 } from './bytes.js';
+import type { Codec } from './codec.js';
+import { Malformed } from './errors.js';
+
+export type { Address, Hex };
+
+interface Parameter {
+  type: string;
+  components?: Parameter[];
+}
+
+/** How values cross to viem and back. `path` names the value in error messages. */
+interface Mapping<T> {
+  parameter: Parameter;
+  lower(value: unknown, path: string): unknown;
+  lift(value: unknown, path: string): T;
+}
+
+/** A Solidity type whose values are `T`. Its methods throw `Malformed`. */
+export class Type<T> implements Codec<T> {
+  constructor(
+    /** As in a function's signature: `(string,uint64)[]`. */
+    readonly canonical: string,
+    /** @internal */
+    readonly mapping: Mapping<T>,
+    readonly schema: string = canonical,
+  ) {}
+
+  /** Checks an untyped value, such as a field of a JSON reply. */
+  from(value: unknown): T {
+    return this.mapping.lift(this.mapping.lower(value, 'value'), 'value');
+  }
+
+  /** `abi.encode(value)`. */
+  encode(value: T): Uint8Array {
+    return toBytes(encodeAbiParameters([this.mapping.parameter], [this.mapping.lower(value, 'value')]));
+  }
+
+  /** `abi.decode(bytes, (T))`. It ignores trailing bytes and replaces invalid UTF-8; `decodeCanonical` refuses both. */
+  decode(bytes: Uint8Array): T {
+    let decoded: readonly unknown[];
+    try {
+      decoded = decodeAbiParameters([this.mapping.parameter], bytes);
+    } catch {
+      throw new Malformed(`expected abi.encode of ${this.canonical}`);
+    }
+    return this.mapping.lift(decoded[0], 'value');
+  }
+}
+
+/** The values of a type: `type Request = abi.Value<typeof Request>`. */
+export type Value<C> = C extends Codec<infer T> ? T : never;
+
+type Types<T> = { [K in keyof T]: Type<T[K]> };
+
+/** As in viem, integers of up to 48 bits are numbers. */
+type Integer<Bits> = Bits extends 8 | 16 | 24 | 32 | 40 | 48 ? number : bigint;
+
+function invalid(path: string, type: string): never {
+  throw new Malformed(`${path} is not a valid ${type}`);
+}
+
+/** `check` returns `undefined` for an invalid value. */
+function elementary<T>(type: string, check: (value: unknown) => T | undefined): Type<T> {
+  const convert = (value: unknown, path: string) => check(value) ?? invalid(path, type);
+  return new Type(type, { parameter: { type }, lower: convert, lift: convert });
+}
+
+function integer<Bits extends number>(kind: 'int' | 'uint', bits: Bits): Type<Integer<Bits>> {
+  if (bits < 8 || bits > 256 || bits % 8 !== 0) throw new RangeError(`Solidity has no type ${kind}${bits}`);
+  const wrap = kind === 'int' ? BigInt.asIntN : BigInt.asUintN;
+  return elementary(`${kind}${bits}`, (value) => {
+    const exact = typeof value === 'number' && Number.isSafeInteger(value) ? BigInt(value) : value;
+    if (typeof exact !== 'bigint' || wrap(bits, exact) !== exact) return undefined;
+    return (bits <= 48 ? Number(exact) : exact) as Integer<Bits>;
+  });
+}
+
+function hex(value: unknown, length?: number): Hex | undefined {
+  if (typeof value !== 'string' || !/^0x[\da-fA-F]*$/.test(value)) return undefined;
+  const fits = length === undefined ? value.length % 2 === 0 : value.length === 2 + 2 * length;
+  return fits ? (value.toLowerCase() as Hex) : undefined;
+}
+
+export const uint = <Bits extends number>(bits: Bits): Type<Integer<Bits>> => integer('uint', bits);
+export const int = <Bits extends number>(bits: Bits): Type<Integer<Bits>> => integer('int', bits);
+export const bool: Type<boolean> = elementary('bool', (value) => (typeof value === 'boolean' ? value : undefined));
+export const string: Type<string> = elementary('string', (value) => (typeof value === 'string' ? value : undefined));
+export const bytes: Type<Hex> = elementary('bytes', (value) => hex(value));
+
+export function fixedBytes(length: number): Type<Hex> {
+  if (length < 1 || length > 32 || length % 1 !== 0) throw new RangeError(`Solidity has no type bytes${length}`);
+  return elementary(`bytes${length}`, (value) => hex(value, length));
+}
+
+export const address: Type<Address> = new Type('address', {
+  // The encoding is the same. For an `address`, viem would spend a hash on each checksum.
+  parameter: { type: 'uint160' },
+  lower: (value, path) => BigInt(hex(value, 20) ?? invalid(path, 'address')),
+  lift: (value, path) => hex(`0x${(value as bigint).toString(16).padStart(40, '0')}`, 20) ?? invalid(path, 'address'),
+});
+
+/** `T[]`, or `T[length]`. */
+export function array<T>({ canonical, mapping }: Type<T>, length?: number): Type<T[]> {
+  const suffix = `[${length ?? ''}]`;
+  return new Type(canonical + suffix, {
+    parameter: { ...mapping.parameter, type: mapping.parameter.type + suffix },
+    lower(value, path) {
+      if (!Array.isArray(value) || value.length !== (length ?? value.length)) invalid(path, canonical + suffix);
+      return Array.from(value, (item, i) => mapping.lower(item, `${path}[${i}]`));
+    },
+    lift: (value, path) => (value as unknown[]).map((item, i) => mapping.lift(item, `${path}[${i}]`)),
+  });
+}
+
+/** A struct with the fields in this order: `abi.struct({ flight: abi.string, departure: abi.uint(64) })`. */
+export function struct<T extends object>(types: Types<T>): Type<T> {
+  const fields = Object.entries<Type<unknown>>(types);
+  const canonical = `(${fields.map(([, type]) => type.canonical).join()})`;
+  const mapping: Mapping<T> = {
+    parameter: { type: 'tuple', components: fields.map(([, type]) => type.mapping.parameter) },
+    lower(value, path) {
+      if (typeof value !== 'object' || value === null) invalid(path, canonical);
+      return fields.map(([name, type]) => type.mapping.lower(Reflect.get(value, name), `${path}.${name}`));
+    },
+    lift(value, path) {
+      const items = value as unknown[];
+      const entries = fields.map(([name, type], i) => [name, type.mapping.lift(items[i], `${path}.${name}`)]);
+      return Object.fromEntries(entries) as T;
+    },
+  };
+  return new Type(canonical, mapping, `(${fields.map(([name, type]) => `${type.canonical} ${name}`).join(', ')})`);
+}
+
+/** The first topic of an event: `abi.topic('Deposit(address,uint256)')`. */
+export const topic = (signature: string): Hex => keccak256(utf8(signature));
+
+/** Returns an encoder of a function's calldata: `abi.call('balanceOf', abi.address)(owner)`. */
+export function call<A extends unknown[]>(name: string, ...types: Types<A>): (...values: A) => Uint8Array {
+  const selector = topic(`${name}(${types.map((type) => type.canonical).join()})`).slice(2, 10);
+  const parameters = types.map((type) => type.mapping.parameter);
+  return (...values) => {
+    const lowered = types.map((type, i) => type.mapping.lower(values[i], `argument ${i + 1} of ${name}`));
+    return toBytes(`0x${selector}${encodeAbiParameters(parameters, lowered).slice(2)}`);
+  };
+}

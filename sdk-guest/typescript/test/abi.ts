@@ -1,0 +1,61 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Malformed, abi, decimal, decodeCanonical, text, toHex } from 'eigenshift';
+
+const words = (...values: bigint[]) => abi.array(abi.uint(256), values.length).encode(values);
+
+test('integers of every width keep their limits, and fail beyond them in both directions', () => {
+  for (let bits = 8; bits <= 256; bits += 8) {
+    const half = 1n << BigInt(bits - 1);
+    for (const [type, min, max] of [[abi.int(bits), -half, half - 1n], [abi.uint(bits), 0n, 2n * half - 1n]] as const) {
+      for (const value of [min, max]) assert.equal(type.decode(type.encode(value)), bits <= 48 ? Number(value) : value);
+      for (const value of [min - 1n, max + 1n]) {
+        assert.throws(() => type.encode(value), Malformed);
+        if (bits < 256) assert.throws(() => type.decode(words(BigInt.asUintN(256, value))), Malformed);
+      }
+    }
+  }
+});
+
+test('a value of the wrong type is not coerced, and the error names its field', () => {
+  const cases: [abi.Type<unknown>, unknown[]][] = [
+    [abi.uint(256), ['12', true, null, 1.5, NaN, 2 ** 53]],
+    [abi.bool, [1]],
+    [abi.string, [undefined, 1]],
+    [abi.bytes, ['0x1', '12', '0xzz']],
+    [abi.fixedBytes(2), ['0x12', '0x123456']],
+    [abi.address, ['0x12']],
+    [abi.array(abi.bool, 2), [[true], 'ab']],
+  ];
+  for (const [type, values] of cases) {
+    const message = `value.items[0] is not a valid ${type.canonical}`;
+    const outer = abi.struct({ items: abi.array(type) });
+    for (const value of values) assert.throws(() => outer.encode({ items: [value] }), { message });
+  }
+});
+
+test('nested and empty values, unusual strings and keywords as field names survive a round trip', () => {
+  const type = abi.struct({ class: abi.array(abi.array(abi.string), 2), new: abi.bool, constructor: abi.bytes });
+  const value = { class: [[], ['', '\0a\0', '\uFEFF✈', '0x12']], new: false, constructor: '0x' as const };
+  assert.deepEqual(decodeCanonical(type, type.encode(value)), value);
+});
+
+test('each value has one encoding', () => {
+  const cases: [abi.Type<unknown>, bigint[]][] = [
+    [abi.bool, [2n]],
+    [abi.bool, [1n, 0n]],
+    [abi.address, [1n << 160n]],
+    [abi.fixedBytes(1), [1n]],
+    [abi.string, [32n, 1n, 0xffn << 248n]],
+    [abi.bytes, [64n, 0n, 0n]],
+    [abi.array(abi.bool), [32n, 2n ** 40n]],
+  ];
+  for (const [type, data] of cases) assert.throws(() => decodeCanonical(type, words(...data)), Malformed);
+  for (const digits of ['', '007', '-0', '+1', ' 1', '0x1', '32768']) {
+    assert.throws(() => decodeCanonical(decimal(abi.int(16)), text.encode(digits)), Malformed);
+  }
+});
+
+test('a call without arguments is its selector', () => {
+  assert.equal(toHex(abi.call('totalSupply')()), '0x18160ddd');
+});

@@ -1,0 +1,7 @@
+// One bundle and one process for all of the SDK's tests.
+
+import './abi.js';
+import './combine.js';
+import './host.js';
+import './onchain.js';
+import './plugin.js';
