@@ -24,7 +24,7 @@ const PLUGINS: [Plugin; 2] = [
         guest: Guest {
             name: "incredible-squaring-js",
             imports: &["log"],
-            unused: &["chain"],
+            unused: &[],
             exports: &["task-lifecycle"],
             leftover: None,
         },
@@ -35,7 +35,7 @@ const PLUGINS: [Plugin; 2] = [
         guest: Guest {
             name: "incredible-squaring-py",
             imports: &["log"],
-            unused: &["chain"],
+            unused: &[],
             exports: &["task-lifecycle"],
             // The build tool adds this export to start the interpreter during the build.
             leftover: Some("exports"),
@@ -83,7 +83,16 @@ impl Plugin {
         for name in self.files {
             collect(&source.join(name), Path::new(name), &mut files)?;
         }
-        collect(&workspace.root.join("wit/v0.1"), Path::new("wit"), &mut files)?;
+        let sdk = Path::new("sdk-guest").join(source.file_name().unwrap_or_default());
+        collect(&workspace.root.join(sdk), Path::new("eigenshift"), &mut files)?;
+        for (from, to) in [
+            ("wit/deps", "wit/deps"),
+            ("wit/v0.1", "wit/deps/avs"),
+            ("wit/chains-v0.1", "wit/deps/chains"),
+            ("wit/observation-v0.1", "wit/deps/observation"),
+        ] {
+            collect(&workspace.root.join(from), Path::new(to), &mut files)?;
+        }
         let stamp = stamp(&files);
         let component = folder.join(COMPONENT);
         if std::fs::read_to_string(folder.join("stamp")).is_ok_and(|old| old == stamp) && component.is_file() {
@@ -141,13 +150,12 @@ fn python(workspace: &Workspace, source: &Path, folder: &Path) -> Result<()> {
     let venv = packages::python(workspace, source, "python", "componentize-py (Python to WebAssembly)")?;
     let python = || {
         let mut python = workspace.child(venv.join("bin/python3"), folder);
-        python.env("PYTHONDONTWRITEBYTECODE", "1");
+        python.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONPATH", "eigenshift:src");
         python
     };
     workspace::run_quietly(python().args(["-m", "unittest", "discover", "-s", "test"]), "the plugin's tests")?;
     let mut componentize = python();
-    componentize.arg(venv.join("bin/componentize-py")).args(["-d", "wit", "-w", "avs-plugin"]);
-    componentize.args(["componentize", "plugin", "-p", "src", "--stub-wasi", "-o", COMPONENT]);
+    componentize.args(["-m", "eigenshift.build", "component", COMPONENT]);
     workspace::run_quietly(&mut componentize, "componentize-py").map(drop)
 }
 

@@ -12,34 +12,10 @@ use crate::suite::Suite;
 
 /// Needs the variables `templates`, `settings`, `source_chains`, `build_js`, `build_python`, `lint_js` and `lint_python`.
 const SCRIPT: &str = r#"
-export PYTHONDONTWRITEBYTECODE=1
-for variant in $templates source-chains; do
-    name=${variant/,/-}
-    template=${variant/source-chains/plain}
-    eigenshift plugin new "js-$name" --lang js --template "$template"
-    cd "js-$name"
-    if [ "$variant" = source-chains ]; then cp "$source_chains/wit/world.wit" wit; cp "$source_chains/src/plugin.ts" src; fi
-    ln -s "$build_js/node_modules" .
-    npm run types
-    npm run compile
-    npm test
-    # The projects are in a folder that git ignores, and the linters would skip it.
-    git init --quiet
-    "$lint_js/node_modules/.bin/oxlint" --deny-warnings src test
-    cd ..
-
-    eigenshift plugin new "python-$name" --lang python --template "$template"
-    cd "python-$name"
-    if [ "$variant" = source-chains ]; then cp "$source_chains/wit/world.wit" wit; cp "$source_chains/src/plugin.py" src; fi
-    # `fetch.py` needs `wasi:http`, which the plain template's world lacks. The other templates check it.
-    if [ "$template" = plain ]; then rm src/fetch.py; fi
-    "$build_python/bin/python3" "$build_python/bin/componentize-py" -d wit -w avs-plugin bindings types
-    "$build_python/bin/python3" -m unittest discover -s test
-    "$lint_python/bin/ruff" check --no-cache --no-respect-gitignore --config "$settings/ruff.toml" src test
-    cp "$settings/pyrightconfig.json" .
-    "$lint_js/node_modules/.bin/pyright" --warnings
-    cd ..
-done
+mkdir python
+(cd python; source "$settings/python.sh")
+mkdir typescript
+(cd typescript; source "$settings/typescript.sh")
 "#;
 
 /// Uses no port, so it may run beside other walkthroughs.

@@ -28,36 +28,27 @@ expect_failure() {
 const NPM: &str = r#"
 eigenshift plugin new with-npm --lang js
 cd with-npm
-npm install --ignore-scripts --no-audit --no-fund @noble/hashes@2.5.1 viem@2.58.13
-cat > src/keccak.ts <<'END_OF_FILE'
-import { keccak_256 } from '@noble/hashes/sha3.js';
-import { hexToBytes, keccak256 as hash } from 'viem';
-
-export function keccak256(bytes: Uint8Array): Uint8Array {
-  const found = keccak_256(bytes);
-  if (found.join() !== hexToBytes(hash(bytes)).join()) throw new Error('two libraries differ');
-  return found;
-}
-END_OF_FILE
+npm install --ignore-scripts --no-audit --no-fund @noble/hashes@2.5.1
 # Timers, state, configuration and HTTP work, too.
 enable_services
-sed -i 's/-n avs-plugin /-n avs-plugin-with-state /; s/ -d http//' package.json
-sed -i 's/reported(squaring.onTaskRequest)/reported(later)/' src/plugin.ts
+rm -r test
+sed -i 's/^  respond(task) {/  async respond(task) { await useEverything();/' src/plugin.ts
 cat >> src/plugin.ts <<'END_OF_FILE'
-import { get } from 'wasi:config/store@0.2.0-rc.1';
-import { open } from 'wasi:keyvalue/store@0.2.0-draft2';
-declare function setTimeout(then: () => void, ms: number): void;
-async function later(task: Parameters<typeof squaring.onTaskRequest>[0]) {
-  await new Promise<void>((done) => setTimeout(done, 5));
-  const bucket = open('default');
-  bucket.set('kept', task.request);
-  if (bucket.get('kept')?.join() !== task.request.join() || get('region') !== 'north') throw new Error('wrong state');
+import { keccak_256 } from '@noble/hashes/sha3.js';
+import { config, keccak256, keyvalue, toHex } from 'eigenshift';
+async function useEverything() {
+  const bytes = Uint8Array.of(1, 2);
+  if (toHex(keccak_256(bytes)) !== keccak256(bytes)) throw new Error('two libraries differ');
+  await new Promise((done) => setTimeout(done, 5));
+  if (keyvalue.increment('count', 2n) !== 2n) throw new Error('wrong counter');
+  keyvalue.remove('count');
+  keyvalue.set('kept', bytes);
+  if (keyvalue.get('kept')?.join() !== '1,2' || config.get('region') !== 'north') throw new Error('wrong state');
   const rate = await fetch('https://api.example.org/rate?of=EUR');
   if ((await rate.text()) !== '7') throw new Error('wrong rate');
-  return squaring.onTaskRequest(task);
 }
 END_OF_FILE
-grep -q "reported(later)" src/plugin.ts
+grep -q "await useEverything" src/plugin.ts
 eigenshift plugin build
 eigenshift plugin test
 # The build error reports a package that is not installed, one with native code, and one that needs sockets.
@@ -75,24 +66,28 @@ grep 'the package sockets .* needs Node.s own modules' output.log
 const PYPI: &str = r#"
 eigenshift plugin new with-pypi --lang python
 cd with-pypi
-printf '%s\n' toolz==1.0.0 eth-abi==5.2.0 eth-utils==4.1.1 >> requirements.txt
-sed -i 's/^from keccak import/import eth_abi\n&/; s/return encode(index, squared)/return eth_abi.encode(["uint32", "uint256"], [index, squared])/' src/squaring.py
-echo 'from re import *' > src/regex.py
-grep -q eth_abi.encode src/squaring.py
-sed -i 's/^from keccak import/from toolz import pipe\nfrom keccak import/; s/return keccak256(payload)/return pipe(payload, keccak256)/' src/squaring.py
+printf '%s\n' idna==3.10 regex==2024.11.6 >> requirements.txt
 # State, configuration and HTTP work.
 cp src/plugin.py plain.py
 enable_services
-sed -i 's/wit_world.imports.types/wit_world.imports.eigenshift_avs_types/
-s/^import squaring/from fetch import fetch\nfrom wit_world.imports import wasi_config_store as config, wasi_keyvalue_store as keyvalue\nimport squaring/
-s/^\( *\)return \[squaring.answer(task.index, task.request)\]/\1bucket = keyvalue.open("default")\n\1bucket.set("kept", task.request)\n\1assert bucket.get("kept") == task.request and config.get("region") == "north"\n\1assert fetch("https:\/\/api.example.org\/rate?of=EUR") == (200, b"7")\n&/' src/plugin.py
-grep -q 'bucket.get' src/plugin.py
-eigenshift plugin build --world avs-plugin-with-services
+rm -r test
+cat >> src/plugin.py <<'END_OF_FILE'
+import idna
+from eigenshift import config, http, keyvalue
+
+class Plugin(Plugin):
+    def on_task_request(self, task):
+        keyvalue.set("kept", b"%d" % idna.valid_label_length("example"))
+        assert keyvalue.get("kept") == b"1" and config.get("region") == "north"
+        assert http.get("https://api.example.org/rate", query={"of": "EUR"}).body == b"7"
+        return super().on_task_request(task)
+END_OF_FILE
+eigenshift plugin build
 eigenshift plugin test
 # An import that avs.toml does not list gives no access.
 sed -i 's/"keyvalue", //' avs.toml
 expect_failure test 'used `keyvalue`, which avs.toml does not list'
-write_plugin_importing() { sed "s/^import squaring/import $1\n&/" plain.py > src/plugin.py; }
+write_plugin_importing() { sed "s/^from eigenshift/import $1\n&/" plain.py > src/plugin.py; }
 write_plugin_importing not_installed
 expect_failure build "No module named 'not_installed'"
 # A package of 30 MB makes the component too large.
@@ -100,7 +95,6 @@ echo 'TABLE = bytes(range(1, 251)) * 120_000' > "$(echo .venv/lib/*/site-package
 write_plugin_importing large
 expect_failure build 'plugin.wasm.*at most'
 # The build error reports a package with native code.
-rm src/regex.py
 write_plugin_importing regex
 expect_failure build "native code, which cannot be part of a component: .*regex"
 "#;
