@@ -29,6 +29,10 @@ fn handles_source_chains(language: &str, sources: &[(&str, &str)], run: fn(&Path
     for (from, to) in shared.iter().chain(sources) {
         std::fs::copy(root().join("testing").join(from), project.join(to)).unwrap();
     }
+    if language == "python" {
+        // The build would run the template's tests against the replaced plugin.
+        std::fs::remove_dir_all(project.join("test")).unwrap();
+    }
     run(&project, &["build"]).success();
     let out = run(&project, &["test"]).success();
     assert_eq!(out.matches("as recorded").count(), TASKS, "{out}");
