@@ -91,7 +91,7 @@ fn live_data_is_recorded_readably_and_replays_without_secret_or_endpoint() {
     let project = weather(workspace.path());
     use_local_service(&project);
     // Service, index, block, deadline, consumer, callback gas, and the station.
-    let request = format!("0x{:040x}, 0, 9, 0, 0x{:040x}, 0, (42)", 7, 0);
+    let request = format!("(0x{:040x}, 0, 9, 0, 0x{:040x}, 0, (42))", 7, 0);
     let written = format!("# Mine.\n[[task]]\nname = \"typed\"\nrequest = \"{request}\" # mine too\n");
     std::fs::write(project.join("tasks.toml"), &written).unwrap();
     let finished = plugin(&project, &["test", "--record", "--online", "--secret", "api-key=key"]);
