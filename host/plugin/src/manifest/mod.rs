@@ -460,7 +460,7 @@ pub struct Manifest {
     pub subscriptions: Vec<Subscription>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
-    #[serde(default = "TransactionRule::default_rules", deserialize_with = "transactions::deserialize")]
+    #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]
     #[schemars(with = "Vec<TransactionTable>", length(max = 16), extend("default" = null))]
     pub transactions: Vec<TransactionRule>,
     #[serde(skip)]

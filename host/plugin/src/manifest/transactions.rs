@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
 use super::Manifest;
-use super::values::{InvalidValue, List, Number, One, entries};
+use super::values::{InvalidValue, List, Number, One};
 
 const SERVICE_MANAGER: &str = "service-manager";
 const ANY: &str = "any";
@@ -177,8 +177,10 @@ impl TransactionTable {
     }
 }
 
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TransactionRule>, D::Error> {
-    Ok(entries::<16, TransactionTable, D>(deserializer)?.into_iter().map(TransactionTable::rule).collect())
+impl<'de> Deserialize<'de> for TransactionRule {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        TransactionTable::deserialize(deserializer).map(TransactionTable::rule)
+    }
 }
 
 /// The `min-gas` of a rule. It is not a field of the rule, which also serves as an operator's grant.
