@@ -84,6 +84,16 @@ pub trait Callbacks: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The lowest gas limit of a transaction from the logic, and of its replacements. With 0, the estimate decides.
+    fn min_gas(&self, _: &Transaction) -> u64 {
+        0
+    }
+
+    /// Says why a transaction from the logic reverted with this data.
+    fn explain_revert(&self, data: &Bytes) -> String {
+        eigenshift_chain::revert::explain(data)
+    }
+
     /// The part that combines differing observations into one result, if the AVS has one. If it does, the engine never calls
     /// [`Callbacks::on_task_request`].
     fn observer(&self) -> Option<&dyn Observer> {
