@@ -64,6 +64,15 @@ async fn a_version_without_filters_signs_no_forged_request_for_its_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plugin_that_answers_events_on_chain_signs_no_request_that_it_refuses() {
+    let script = |trigger: &Trigger| command(trigger, Err(CallError::InvalidTrigger("unknown".to_owned())));
+    let cluster =
+        start_with(Plan { submits: true, ..Plan::of(3) }, Some(Address::repeat_byte(0x77)), script, false).await;
+    assert!(matches!(invented(&cluster).await, Outcome::Failed { .. }));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_request_cannot_take_a_contract_assigned_index() {
     let script = |trigger: &Trigger| match trigger {
         Trigger::Timer { .. } => {

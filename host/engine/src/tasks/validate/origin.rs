@@ -298,6 +298,12 @@ impl OriginChecker {
             || self.is_numbered_by_contract(logic, source, block).await?
         {
             "the task uses an index that only the contract may assign"
+        } else if !matches!(own, Ok(TriggerPlan::Create(_)))
+            && only_serves_contracts(self.ctx.rules(), logic)
+            && !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty()
+        {
+            // Otherwise a leader could have an event's question answered at a block of its choice.
+            "its plugin creates no task from this trigger"
         } else {
             return Ok(());
         };
@@ -515,6 +521,12 @@ fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
     events.take(EVENT_SAMPLES).map(|task| (task.trigger.clone(), task.spec.reference_block)).collect()
 }
 
+/// Whether the plugin submits on chain and takes no requests of applications, in a cluster whose leaders can prove
+/// where a task comes from.
+fn only_serves_contracts(rules: Rules, logic: &dyn Callbacks) -> bool {
+    rules.supplies_triggers() && logic.submission().is_some() && logic.applications().is_none()
+}
+
 /// Whether the plugin ignores this kind of trigger regardless of content, and gets its tasks from timers or events instead. `own` is what
 /// this node's plugin returned for `trigger`.
 async fn ignores_trigger_kind(
@@ -536,7 +548,7 @@ async fn ignores_trigger_kind(
         return Ok(false);
     }
     // A faulty version may have lost its filters, while its contract still has questions that a forged task could answer.
-    if rules.supplies_triggers() && logic.submission().is_some() && logic.applications().is_none() {
+    if only_serves_contracts(rules, logic) {
         return Ok(true);
     }
     let has_source_events =
