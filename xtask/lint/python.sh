@@ -19,7 +19,7 @@ new custom --contract "$without_base"
 new custom-observe --contract "$without_base" --template observe
 
 for project in projects/*; do
-    if [ -d "$project/test" ]; then
+    if compgen -G "$project/test/*.py" > /dev/null; then
         (cd "$project" && PYTHONPATH="eigenshift:$PYTHONPATH" "$python" -m unittest discover -s test)
         # One run of pyright checks all projects, and finds a module only beside its importer.
         mv "$project"/test/*.py "$project/src"

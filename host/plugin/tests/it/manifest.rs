@@ -109,6 +109,7 @@ contract = "service-manager"
 contract = "0x4444444444444444444444444444444444444444"
 functions = ["respond((uint32, bytes) answer, uint)"]
 max-value = "0.5 ether"
+min-gas = 900_000
 
 [runtime]
 reuse-calls = 1000
