@@ -11,8 +11,8 @@ use eigenshift_env::files::file_error;
 use super::names::{Naming, Scope};
 use super::{Artifact, BindingsError};
 
-/// The largest tuple that alloy encodes.
-const MAX_FIELDS: usize = 60;
+/// alloy encodes no longer tuples. All languages have this limit, so that a team can change its language.
+pub(super) const MAX_FIELDS: usize = 24;
 /// Nested structs and arrays. alloy follows 16 offsets: two for each array, and one each for the question, a struct
 /// and a string.
 const MAX_DEPTH: usize = 7;

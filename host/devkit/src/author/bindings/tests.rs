@@ -171,22 +171,22 @@ fn structs_of_one_name_stay_distinct_and_each_is_declared_once() {
 
 #[test]
 fn an_unsupported_type_is_refused_with_its_cause() {
-    let small = |number: u32| tuple(&format!("S{number}"), vec![tuple("Inner", vec![field("bool", "flag")]); 2]);
+    let small = |number: u32| tuple(&format!("S{number}"), vec![tuple("Inner", vec![field("bool", "flag")]); 5]);
     for (fields, cause) in [
         (vec![field("function", "hook")], "`hook` of `Request`"),
         (vec![field("fixed128x18", "rate")], "`fixed128x18`"),
         (vec![field("uint7", "odd")], "`uint7`"),
         (vec![tuple("Empty", vec![])], "`tuple`"),
-        (vec![field("bool", "flag"); 61], "60 fields"),
+        (vec![field("bool", "flag"); 25], "24 fields"),
         (vec![field("string[][][][][][][]", "deep")], "7 levels"),
         (vec![field("bool[4294967296][4294967296]", "huge")], "1024 values"),
-        ((0..50).map(small).collect(), "127 structs"),
+        ((0..24).map(small).collect(), "127 structs"),
     ] {
         let error = model(&abi_with(fields)).unwrap_err();
         assert_eq!(error.code(), "contract-type-unsupported", "{error}");
         assert!(error.to_string().contains(cause), "{error}");
     }
-    model(&abi_with(vec![field("string[][][][][][]", "deep"); 60])).unwrap();
+    model(&abi_with(vec![field("string[][][][][][]", "deep"); 24])).unwrap();
 }
 
 #[test]

@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use crate::author::bindings::model::Type;
+use crate::author::bindings::model::{MAX_FIELDS, Type};
 
 const RANDOM_TYPES: usize = 16;
 /// Allows three structs in each random type, which keeps all types together within the generator's limits.
@@ -82,7 +82,13 @@ impl Generator {
         Shape::Struct(format!("{library}.{name}"), fields)
     }
 
+    /// Shapes beyond the limit of fields go into a nested struct.
     fn group(&mut self, name: &str, shapes: impl IntoIterator<Item = Shape>) -> Shape {
+        let mut shapes: Vec<Shape> = shapes.into_iter().collect();
+        if shapes.len() > MAX_FIELDS {
+            let rest = shapes.split_off(MAX_FIELDS - 1);
+            shapes.push(self.group(name, rest));
+        }
         self.declare(name, shapes.into_iter().enumerate().map(|(at, shape)| (format!("f{at}"), shape)).collect())
     }
 
@@ -99,7 +105,7 @@ impl Generator {
             self.group("Named", named),
         ];
         let names: Vec<&str> = FIELD_NAMES.split(' ').collect();
-        for chunk in names.chunks(60) {
+        for chunk in names.chunks(MAX_FIELDS) {
             let fields = chunk.iter().map(|name| ((*name).to_owned(), self.random_shape(0))).collect();
             types.push(self.declare("Fields", fields));
         }
