@@ -136,7 +136,8 @@ impl FromText for Function {
 }
 
 /// Allows transactions to some contracts. By default: to every function of the service manager, without value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "TransactionTable", inline, description = "")]
 pub struct TransactionRule {
     pub receiver: Receiver,
     /// `None` allows all functions that delegate no privileges.
