@@ -60,7 +60,7 @@ eigenshift() {
     if [ "$1" != run ]; then command eigenshift "$@"; return; fi
     local config=$3 log="$logs/${3//\//-}.log"
     if [ -n "${nodes[$config]:-}" ]; then kill "${nodes[$config]}"; wait "${nodes[$config]}"; fi
-    command eigenshift "$@" > "$log" 2>&1 &
+    (exec eigenshift "$@" > "$log" 2>&1) &
     nodes[$config]=$!
     await "$(sed -n 's/^http = ".*:\([0-9]*\)".*/\1/p' "$config")" 'GET /readyz HTTP/1.0\r\n\r\n' ' 200 ' "$log"
 }
@@ -157,7 +157,9 @@ fn operate(workspace: &Workspace) -> Result<()> {
     let commands =
         script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
-    let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{clean}");
+    // A running node would create files while its folder is being deleted.
+    let stop = r#"kill "${nodes[@]}"; wait "${nodes[@]}""#;
+    let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{stop}\n{clean}");
     run_script(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
     let run = read(workspace, "docs/operators/operate.md")?;
