@@ -158,7 +158,8 @@ fn operate(workspace: &Workspace) -> Result<()> {
         script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     // A running node would create files while its folder is being deleted.
-    let stop = r#"kill "${nodes[@]}"; wait "${nodes[@]}""#;
+    // Exit codes are ignored: nodes that all stop at once may be unable to hand over their work.
+    let stop = r#"kill "${nodes[@]}"; wait "${nodes[@]}" || true"#;
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{stop}\n{clean}");
     run_script(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
