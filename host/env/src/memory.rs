@@ -2,7 +2,7 @@
 
 mod cgroup;
 
-pub use self::cgroup::cgroup_headroom;
+pub use self::cgroup::{cgroup_headroom, cgroup_limit};
 
 /// Allocations of at least this size use `mmap` instead of the heap. This is glibc's initial threshold.
 #[cfg(target_env = "gnu")]

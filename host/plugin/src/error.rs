@@ -91,9 +91,11 @@ pub enum LoadError {
     /// The component does not follow the WebAssembly specification, for example because the file is truncated.
     #[error("the component is malformed: {0}; build it again")]
     Malformed(String),
-    /// `avs.toml` requests more fuel or memory per call than the host allows (`HostOptions::max_fuel`, `max_memory_bytes`).
+    /// `avs.toml` requests more fuel, memory or time (in seconds) per call than the host allows. The operator sets
+    /// the limit on time with `max-time`. The other two are the same on all nodes.
     #[error(
-        "limits.{limit} is {wanted} in avs.toml, but this host gives at most {granted}: lower it; no setting of a node raises the limit"
+        "limits.{limit} is {wanted} in avs.toml, but this host gives at most {granted}{advice}",
+        advice = limit_advice(limit)
     )]
     LimitNotGranted {
         /// The key in `avs.toml`.
@@ -142,14 +144,19 @@ pub enum LoadError {
     /// disabled, or its initial memories and tables do not fit into a call slot.
     #[error("the component does not compile: {0}")]
     Compile(String),
-    /// Compiling the component took longer than the host allows (`CompileLimits`).
+    /// The compiler used up the processor time that the host allows for one component.
     #[error(
-        "compiling took longer than this host allows ({time:?}, or {cpu:?} of processor time): retry when the cores are less busy, or split the largest functions; no setting of a node raises the limits"
+        "compiling needs more than the {cpu:?} of processor time that this host allows: raise `compile-cpu-time` under [node], or split the largest functions"
     )]
     CompileTooSlow { time: Duration, cpu: Duration },
-    /// Compiling the component took more memory than the host allows (`CompileLimits`).
+    /// The compiler timed out before it had used its processor time. The bundle may be fine.
     #[error(
-        "compiling took more memory than the {max} bytes that this host allows: split the largest functions; no setting of a node raises the limit"
+        "the machine was short of processor time, so compiling did not finish within {time:?}: reduce the load, or raise the CPU quota of this container or service"
+    )]
+    CompilerLacksTime { time: Duration },
+    /// The compiler used up the memory that the host allows for one component.
+    #[error(
+        "compiling needs more than the {max} bytes of memory that this host allows: raise `compile-memory-bytes` under [node], or split the largest functions"
     )]
     CompileTooMuchMemory { max: u64 },
     /// The memory limit of the host's cgroup leaves too little for the compiler. The bundle may be fine.
@@ -157,6 +164,11 @@ pub enum LoadError {
         "compiling needs more memory than the {free_mib} MiB that this container or service has left: raise its memory limit"
     )]
     CompilerLacksMemory { free_mib: u64 },
+    /// The compiler received the signal that the kernel sends when memory runs out. The bundle may be fine.
+    #[error(
+        "the compiler was killed (signal 9), probably because the machine was short of memory: free some, or raise the memory limit of this container or service"
+    )]
+    CompilerKilled,
     /// The component compiles to more machine code than the host accepts. The limit is fixed.
     #[error("the component compiles to more than {max} bytes of machine code: make it smaller")]
     CodeTooLarge { max: usize },
@@ -181,6 +193,14 @@ pub enum LoadError {
     Internal(String),
 }
 
+fn limit_advice(limit: &str) -> &'static str {
+    if limit == "time" {
+        " seconds: raise `max-time` under [[avs]], or do not run this bundle"
+    } else {
+        ": lower it; no setting of a node raises the limit"
+    }
+}
+
 fn import_advice(name: &str) -> &'static str {
     if name.starts_with("wasi:sockets/") {
         "plugins have no sockets; replace the library that opens connections (such as `std::net`, tokio's `net` or `reqwest`) with the SDK's HTTP client, or another that uses wasi:http"
@@ -200,6 +220,19 @@ pub enum GoldenError {
 }
 
 impl LoadError {
+    /// Whether the machine was short of processor time or memory, so that the same bundle may load later.
+    #[must_use]
+    pub const fn is_shortage(&self) -> bool {
+        matches!(
+            self,
+            Self::CompilerLacksTime { .. }
+                | Self::CompilerLacksMemory { .. }
+                | Self::CompilerKilled
+                | Self::Describe(CallError::Busy | CallError::Deadline)
+                | Self::Golden { why: GoldenError::Call(CallError::Busy), .. }
+        )
+    }
+
     /// Returns the stable machine-readable name.
     #[must_use]
     pub const fn code(&self) -> &'static str {
@@ -227,10 +260,10 @@ impl LoadError {
             Self::NoStore => "keyvalue-no-store",
             Self::WrongTypes(_) => "types-differ",
             Self::Compile(_) => "compile-failed",
-            Self::CompileTooSlow { .. } => "compile-too-slow",
+            Self::CompileTooSlow { .. } | Self::CompilerLacksTime { .. } => "compile-too-slow",
             Self::CompileTooMuchMemory { .. } | Self::CompilerLacksMemory { .. } => "compile-too-much-memory",
             Self::CodeTooLarge { .. } => "compiled-too-large",
-            Self::CompilerCrashed(_) => "compiler-crashed",
+            Self::CompilerCrashed(_) | Self::CompilerKilled => "compiler-crashed",
             Self::CompilerUnusable(_) => "compiler-unusable",
             Self::Describe(_) => "describe-failed",
             Self::Golden { .. } => "golden-failed",

@@ -7,6 +7,7 @@
 //! # Layout
 //! From the top down: each module uses only modules below it.
 //!
+//! - [`conflicts`]: finds the limits of a manifest that cannot be reached.
 //! - `host`: [`Host`] checks, compiles and loads bundles.
 //! - `plugin`: [`Plugin`] is a loaded bundle, with one method for each callback.
 //! - `call`: runs one call. It takes a slot, sets fuel and deadline, and reports why a call failed.
@@ -49,6 +50,7 @@
 mod call;
 pub mod capability;
 pub mod compile;
+pub mod conflicts;
 pub mod egress;
 mod error;
 pub mod files;
@@ -62,6 +64,7 @@ mod sandbox;
 mod text;
 mod usage;
 
+pub use call::admission::TenantLimits;
 pub use capability::Grants;
 pub use capability::chain::{BlockHeader, ChainReadError, ChainReader};
 pub use capability::http::{Answers, HttpPolicy, Roots, RootsError};

@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::Disk;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
+const USAGE_FILE: &str = "memory.stat";
 
 struct Layout {
     /// As `/proc/self/cgroup` names it. Empty for version 2.
@@ -29,7 +30,17 @@ const LAYOUTS: [Layout; 2] = [
 /// no limit is found. Blocks.
 #[must_use]
 pub fn cgroup_headroom(disk: &dyn Disk) -> Option<u64> {
-    headroom(&|path: &Path| String::from_utf8(disk.read(path, MAX_FILE_BYTES).ok()??).ok())
+    headroom(&|path: &Path| read_text(disk, path))
+}
+
+/// Like [`cgroup_headroom`], but ignores the memory in use. Blocks.
+#[must_use]
+pub fn cgroup_limit(disk: &dyn Disk) -> Option<u64> {
+    headroom(&|path: &Path| if path.ends_with(USAGE_FILE) { None } else { read_text(disk, path) })
+}
+
+fn read_text(disk: &dyn Disk, path: &Path) -> Option<String> {
+    String::from_utf8(disk.read(path, MAX_FILE_BYTES).ok()??).ok()
 }
 
 fn headroom(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
@@ -48,7 +59,7 @@ impl Layout {
         let folder = Path::new(self.mount).join(group);
         // Without a limit, version 2 has `max` here, and version 1 a huge number.
         let limit: u64 = read(&folder.join(self.limit_file))?.trim().parse().ok()?;
-        let statistics = read(&folder.join("memory.stat")).unwrap_or_default();
+        let statistics = read(&folder.join(USAGE_FILE)).unwrap_or_default();
         let used =
             statistics.lines().filter_map(|line| line.split_once(' ')).filter(|(key, _)| self.used.contains(key));
         Some(used.filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).fold(limit, u64::saturating_sub))

@@ -1,14 +1,16 @@
 //! Run one call of a plugin: acquire a call slot, set the limits, call the guest (the running plugin), and report why a call failed.
 //!
+//! - `admission`: the operator's limits for one AVS.
 //! - `reuse`: instances that are kept for later calls.
 
+pub(crate) mod admission;
 pub(crate) mod reuse;
 
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -19,6 +21,7 @@ use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, BlockRef, TaskIndex};
 use futures::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tracing::Instrument;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{PoolConcurrencyLimitError, Store, Trap, UpdateDeadline};
@@ -35,23 +38,31 @@ use crate::capability::{
 use crate::limits::{MAX_HOST_CALL_BYTES, MAX_HOST_CALLS};
 use crate::locations::{Sources, offsets};
 use crate::manifest::{Import, Limits};
+use crate::sandbox::long::LongCalls;
 use crate::sandbox::memory::{MemoryLimiter, OutOfMemory};
 use crate::sandbox::slots::{CallSlot, CallSlots};
 use crate::sandbox::tenant::SandboxTenant;
 use crate::sandbox::threads::{GuestThreads, TICK_INTERVAL, Unfinished};
 use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 use crate::usage::PluginUsage;
+use admission::Admission;
 use reuse::{CallReuse, KeptInstance, Reuse};
 
 /// Resources shared by all calls on a host, across plugins.
 pub(crate) struct CallResources {
     pub env: Env,
     pub threads: GuestThreads,
+    /// Number of threads that long calls run on.
+    pub slow_threads: usize,
     pub slots: Arc<CallSlots>,
+    /// Long calls have slots and memory of their own, so that they never keep a short call waiting.
+    pub long_slots: Arc<CallSlots>,
     /// How long a call waits for a slot.
     pub slot_wait: Duration,
-    /// Wall-clock limit of a call, excluding the wait for a slot.
+    /// Wall-clock limit of a short call, excluding the wait for a slot.
     pub deadline: Duration,
+    /// The host's share of the extra slots of this process.
+    pub _address_space: Option<SemaphorePermit<'static>>,
 }
 
 /// A loaded plugin bundle (component and manifest), ready to be called: linked code, limits and capabilities.
@@ -77,6 +88,9 @@ pub(crate) struct Program {
     pub redactor: Arc<Redactor>,
     pub pre: InstancePre<CallState>,
     pub tenant: Arc<SandboxTenant>,
+    pub admission: Arc<Admission>,
+    /// `None` unless the bundle is slow.
+    pub long_calls: Option<Arc<LongCalls>>,
     /// `None` when each call gets a fresh instance.
     pub reuse: Option<Reuse>,
     pub usage: PluginUsage,
@@ -201,14 +215,40 @@ impl Program {
         }
     }
 
-    async fn take_slot(&self) -> Result<CallSlot, CallError> {
-        let CallResources { env, slots, slot_wait, .. } = &*self.resources;
-        let slot = match slots.enter(self.tenant.id, self.limits.memory_bytes) {
-            Ok(slot) => return Ok(slot),
-            Err(slot) => slot,
-        };
-        match select(slot, env.clock.sleep(*slot_wait)).await {
-            Either::Left((slot, _)) => slot.map_err(|_| CallError::Internal("the host is shutting down".to_owned())),
+    pub(crate) fn long_call_capacity(&self) -> usize {
+        let CallResources { long_slots, slow_threads, .. } = &*self.resources;
+        let bounds = [
+            self.admission.limits().max_concurrent_calls.map(|max| max as usize),
+            self.long_calls.as_ref().map(|long| long.cpu_capacity(*slow_threads)),
+            // Further calls would spend their time waiting for a connection.
+            self.http.as_ref().map(|http| http.client.concurrency as usize),
+        ];
+        let slots = long_slots.capacity(self.tenant.id, self.limits.memory_bytes);
+        bounds.into_iter().flatten().fold(slots, usize::min).max(1)
+    }
+
+    /// `is_work` is true for `on-task-request` and `observe`, except in golden tasks.
+    async fn take_slot(&self, is_work: bool) -> Result<(CallSlot, Option<OwnedSemaphorePermit>), CallError> {
+        let CallResources { env, slots, long_slots, slot_wait, .. } = &*self.resources;
+        let slots = if is_work && self.long_calls.is_some() { long_slots } else { slots };
+        let permits = if is_work { self.admission.permits() } else { None };
+        let taking = pin!(async {
+            let permit = match permits {
+                Some(permits) => Some(permits.acquire_owned().await.ok()?),
+                None => None,
+            };
+            let slot = match slots.enter(self.tenant.id, self.limits.memory_bytes) {
+                Ok(slot) => slot,
+                Err(waiting) => waiting.await.ok()?,
+            };
+            Some((slot, permit))
+        });
+        // The block creates the timer only if the call has to wait.
+        let timeout = pin!(async {
+            env.clock.sleep(*slot_wait).await;
+        });
+        match select(taking, timeout).await {
+            Either::Left((slot, _)) => slot.ok_or_else(|| CallError::Internal("the host is shutting down".to_owned())),
             Either::Right(_) => Err(CallError::Busy),
         }
     }
@@ -224,12 +264,18 @@ impl Program {
     }
 
     async fn call_erased(&self, callback: Callback, body: Box<dyn ErasedCall>) -> Result<Output, CallError> {
-        let slot = self.take_slot().await.inspect_err(|error| self.usage.count_failure(error.code()))?;
+        let is_work = matches!(callback.uses, AllowedImports::All(..));
+        let slot = self.take_slot(is_work).await.inspect_err(|error| self.usage.count_failure(error.code()))?;
         let resources = &self.resources;
         let export = callback.export;
         let task = callback.task;
         let hint = callback.hint.clone();
-        let budget = Budget { fuel: self.limits.fuel, deadline: resources.deadline };
+        // A golden task gets the bundle's time, but is scheduled as a short call: a new version must load while the
+        // active one has a backlog.
+        let long = self.long_calls.as_ref().filter(|_| is_work || export == "on-task-request");
+        let deadline = long.map_or(resources.deadline, |long| long.time);
+        let long = long.filter(|_| is_work);
+        let budget = Budget { fuel: self.limits.fuel, deadline };
         let reuse = self.reuse.as_ref().map(|reuse| reuse.for_call(export));
         let run = run(self.pre.clone(), self.setup(callback), budget, reuse, body);
         let run = if self.wasi {
@@ -246,11 +292,14 @@ impl Program {
         };
         // Log lines from the guest's thread carry the caller's span, which names the AVS.
         let work = work.in_current_span();
-        let end = resources.env.clock.monotonic().saturating_add(resources.deadline);
-        let result = match resources.threads.run(&self.tenant, end, &self.usage.totals, work).await {
-            Ok(result) => result.map_err(|error| hint.blame(error)),
-            Err(Unfinished::TimedOut) => Err(CallError::Deadline),
-            Err(lost) => Err(CallError::Internal(lost.to_string())),
+        let end = resources.env.clock.monotonic().saturating_add(deadline);
+        let running = pin!(resources.threads.run(&self.tenant, long, end, &self.usage.totals, work));
+        let result = match select(poll_fn(|context| hint.poll_abort(context)), running).await {
+            Either::Left((error, _)) => Err(error),
+            Either::Right((Ok(result), _)) => result.map_err(|error| hint.blame(error)),
+            Either::Right((Err(Unfinished::TimedOut), _)) => Err(CallError::Deadline),
+            Either::Right((Err(Unfinished::CrowdedOut), _)) => Err(CallError::Busy),
+            Either::Right((Err(lost), _)) => Err(CallError::Internal(lost.to_string())),
         };
         if let Err(error) = &result {
             self.usage.totals.failed.fetch_add(1, Ordering::Relaxed);

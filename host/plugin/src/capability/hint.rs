@@ -1,6 +1,7 @@
 //! Context that the host adds to the error of a failed call.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use eigenshift_types::logic::CallError;
 use parking_lot::Mutex;
@@ -21,6 +22,9 @@ struct Notes {
     text: String,
     /// Why a source chain could not be read in this call.
     unavailable_source: Option<String>,
+    /// Why the host ends the call.
+    abort: Option<CallError>,
+    caller: Option<Waker>,
 }
 
 impl ErrorHint {
@@ -42,6 +46,24 @@ impl ErrorHint {
             Some(why) if !error.is_transient() => CallError::Unavailable(why),
             _ => error,
         }
+    }
+
+    /// Ends the call with `error`, whatever the guest does.
+    pub(crate) fn abort(&self, error: CallError) {
+        let mut notes = self.0.lock();
+        notes.abort = Some(error);
+        let caller = notes.caller.take();
+        drop(notes);
+        if let Some(caller) = caller {
+            caller.wake();
+        }
+    }
+
+    /// Waits for [`ErrorHint::abort`].
+    pub(crate) fn poll_abort(&self, context: &Context<'_>) -> Poll<CallError> {
+        let mut notes = self.0.lock();
+        notes.caller = Some(context.waker().clone());
+        notes.abort.take().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Records that the plugin used an import that it may not use.

@@ -1,16 +1,21 @@
 //! Compile each component once, however many bundles contain it.
 
 use std::collections::{BTreeSet, HashMap};
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use eigenshift_env::Pool;
 use eigenshift_types::{B256, Bytes, sha256};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use wasmtime::component::Component;
 
-use super::{ComponentLoader, Origin};
+use super::{CompileLimits, ComponentLoader, Origin};
 use crate::error::LoadError;
+
+/// Maximum number of jobs queued for a compile thread.
+const MAX_QUEUED_JOBS: usize = 32;
 
 /// A component that is in use or being loaded. The first load holds the lock, so that a second load waits for it. The reference is `Weak`,
 /// so the component stays in memory only while a plugin uses it.
@@ -20,12 +25,21 @@ type SharedComponent = Arc<tokio::sync::Mutex<Weak<Component>>>;
 pub(crate) struct Components {
     loader: Arc<ComponentLoader>,
     pool: Pool,
+    /// Has one permit less than the pool has threads, so that a cached component never waits for a compilation.
+    compilers: Arc<Semaphore>,
     known: Mutex<HashMap<B256, SharedComponent>>,
 }
 
 impl Components {
-    pub(crate) fn new(loader: ComponentLoader, pool: Pool) -> Self {
-        Self { loader: Arc::new(loader), pool, known: Mutex::default() }
+    /// Starts the threads for this many concurrent compilations.
+    pub(crate) fn start(loader: ComponentLoader, compilers: usize) -> io::Result<Self> {
+        let pool = loader.env.threads.pool("compile", compilers.saturating_add(1), MAX_QUEUED_JOBS)?;
+        let compilers = Arc::new(Semaphore::new(compilers));
+        Ok(Self { loader: Arc::new(loader), pool, compilers, known: Mutex::default() })
+    }
+
+    pub(crate) fn set_limits(&self, limits: CompileLimits) {
+        *self.loader.limits.lock() = limits;
     }
 
     /// Runs work on a compile thread, because it would block an async thread for too long.
@@ -45,13 +59,7 @@ impl Components {
         if let Some(component) = known.upgrade() {
             return Ok((component, Origin::Memory));
         }
-        let loader = Arc::clone(&self.loader);
-        let in_use = self.in_use();
-        let cancel = CancelOnDrop::default();
-        let cancelled = Arc::clone(&cancel.0);
-        let loaded = self.run(move || loader.load(digest, &bytes, &in_use, &cancelled)).await;
-        drop(cancel);
-        let result = loaded.map(|(component, origin)| {
+        let result = self.read_or_compile(digest, bytes).await.map(|(component, origin)| {
             let component = Arc::new(component);
             *known = Arc::downgrade(&component);
             (component, origin)
@@ -61,6 +69,28 @@ impl Components {
         // Drop the entries that no plugin uses and no load waits for.
         self.known.lock().retain(|_, shared| Arc::strong_count(shared) > 1 || is_in_use(shared));
         result
+    }
+
+    async fn read_or_compile(&self, digest: B256, bytes: Bytes) -> Result<(Component, Origin), LoadError> {
+        let loader = Arc::clone(&self.loader);
+        if let Some(component) = self.run(move || Ok(loader.cached(digest))).await? {
+            return Ok((component, Origin::Disk));
+        }
+        if self.compilers.available_permits() == 0 {
+            tracing::info!(component = %digest, "waiting for the compiler, which is busy with another plugin");
+        }
+        let permit = Arc::clone(&self.compilers).acquire_owned().await;
+        let permit = permit.map_err(|closed| LoadError::Internal(closed.to_string()))?;
+        let loader = Arc::clone(&self.loader);
+        let in_use = self.in_use();
+        let cancel = CancelOnDrop::default();
+        let cancelled = Arc::clone(&cancel.0);
+        let compiling = self.run(move || {
+            // A cancelled compilation keeps its permit until it has ended.
+            let _permit = permit;
+            loader.compile(digest, &bytes, &in_use, &cancelled)
+        });
+        Ok((compiling.await?, Origin::Compiled))
     }
 
     /// Returns the components that a loaded plugin uses or that are being loaded.

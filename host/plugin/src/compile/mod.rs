@@ -33,6 +33,7 @@ use eigenshift_env::memory::cgroup_headroom;
 use eigenshift_env::processes::{Command, Ending, Finished};
 use eigenshift_env::threads::Cores;
 use eigenshift_types::B256;
+use parking_lot::Mutex;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
@@ -51,6 +52,10 @@ const MAX_STDERR_TAIL_BYTES: usize = 200;
 
 /// Maximum number of threads in a child. Each reserves address space for its stack, which counts against the memory limit.
 const MAX_THREADS: usize = 4;
+
+/// Wall-clock time that a child gets for each second of CPU time. A timeout discards all work, so only a child that
+/// gets less than a tenth of a core reaches it. The CPU limit is what stops a hostile component.
+const WALL_TIME_FACTOR: u32 = 10;
 
 /// Signal that the system sends when the CPU time is used up.
 const SIGXCPU: i32 = 24;
@@ -120,10 +125,18 @@ pub struct CompileLimits {
     pub memory_bytes: u64,
 }
 
+impl CompileLimits {
+    /// Derives the wall-clock limit from `cpu`, with a margin for a busy machine.
+    #[must_use]
+    pub const fn new(cpu: Duration, memory_bytes: u64) -> Self {
+        Self { time: cpu.saturating_mul(WALL_TIME_FACTOR), cpu, memory_bytes }
+    }
+}
+
 impl Default for CompileLimits {
     /// Measured: JavaScript (12 MB) and Python (18 MB) take 15 to 17 s on one core.
     fn default() -> Self {
-        Self { time: Duration::from_secs(180), cpu: Duration::from_secs(120), memory_bytes: 3 * 1024 * 1024 * 1024 }
+        Self::new(Duration::from_secs(120), 3 * 1024 * 1024 * 1024)
     }
 }
 
@@ -145,7 +158,7 @@ pub(crate) struct ComponentLoader {
     /// A hash that is equal for all engines that can run this engine's machine code.
     pub identity: B256,
     pub compiler: Compiler,
-    pub limits: CompileLimits,
+    pub limits: Mutex<CompileLimits>,
     /// Maximum size of a component, in bytes.
     pub max_component: usize,
     /// `None` when compiled code is not kept.
@@ -153,17 +166,20 @@ pub(crate) struct ComponentLoader {
 }
 
 impl ComponentLoader {
-    /// Returns the component with this SHA-256. Components that are `in_use` are not evicted from the cache.
-    fn load(
+    /// Returns the component with this SHA-256, if it is on disk.
+    fn cached(&self, digest: B256) -> Option<Component> {
+        self.cache.as_ref()?.load(&self.engine, digest)
+    }
+
+    /// Compiles a component, and caches it. Components that are `in_use` are not evicted.
+    fn compile(
         &self,
         digest: B256,
         bytes: &[u8],
         in_use: &BTreeSet<B256>,
         cancelled: &Arc<AtomicBool>,
-    ) -> Result<(Component, Origin), LoadError> {
-        if let Some(component) = self.cache.as_ref().and_then(|cache| cache.load(&self.engine, digest)) {
-            return Ok((component, Origin::Disk));
-        }
+    ) -> Result<Component, LoadError> {
+        tracing::info!(component = %digest, bytes = bytes.len(), "compiling the plugin; a large one can take minutes");
         let failed = |error: wasmtime::Error| LoadError::Compile(engine_error(&error));
         let code = match &self.compiler {
             Compiler::InThisProcess => self.engine.precompile_component(bytes).map_err(failed)?,
@@ -186,7 +202,7 @@ impl ComponentLoader {
         if let Some(cache) = &self.cache {
             cache.store(digest, &code, in_use);
         }
-        Ok((component, Origin::Compiled))
+        Ok(component)
     }
 
     /// Returns `None` if the child may run only on idle cores and found none.
@@ -200,10 +216,11 @@ impl ComponentLoader {
     ) -> Result<Option<Vec<u8>>, LoadError> {
         let key = frame::Key::new(self.env.random_32());
         let mut args = args.to_vec();
-        let cpu = self.limits.cpu.as_secs().max(1);
+        let limits = *self.limits.lock();
+        let cpu = limits.cpu.as_secs().max(1);
         let headroom = cgroup_headroom(self.env.disk.as_ref()).unwrap_or(u64::MAX);
         let program_bytes = program.metadata().map_or(0, |metadata| metadata.len());
-        let memory_bytes = memory_within(headroom, program_bytes, bytes.len() as u64)?.min(self.limits.memory_bytes);
+        let memory_bytes = memory_within(headroom, program_bytes, bytes.len() as u64)?.min(limits.memory_bytes);
         let numbers = [memory_bytes, cpu, self.max_component as u64, (cores == Cores::Idle).into()];
         args.extend(numbers.map(|number| number.to_string().into()));
         let threads = threads(self.env.threads.cores());
@@ -218,7 +235,7 @@ impl ComponentLoader {
             ],
             input: frame::request(&key, bytes),
             max_output: frame::reply_len(MAX_CODE_BYTES),
-            time: self.limits.time,
+            time: limits.time,
             cancelled: Arc::clone(cancelled),
         };
         let finished = self.env.processes.run(command);
@@ -227,7 +244,7 @@ impl ComponentLoader {
         if finished.ending == Ending::Code(child::NO_IDLE_CORE) {
             return Ok(None);
         }
-        self.check_exit_status(&finished).map_err(|error| match error {
+        Self::check_exit_status(&limits, &finished).map_err(|error| match error {
             LoadError::CompileTooMuchMemory { max } if memory_bytes < max => {
                 LoadError::CompilerLacksMemory { free_mib: headroom >> 20 }
             }
@@ -237,13 +254,11 @@ impl ComponentLoader {
     }
 
     /// Returns an error unless the child ended normally.
-    fn check_exit_status(&self, Finished { ending, errors, .. }: &Finished) -> Result<(), LoadError> {
-        let limits = &self.limits;
+    fn check_exit_status(limits: &CompileLimits, Finished { ending, errors, .. }: &Finished) -> Result<(), LoadError> {
         Err(match *ending {
             Ending::Code(child::DONE) => return Ok(()),
-            Ending::TimedOut | Ending::Signal(SIGXCPU) => {
-                LoadError::CompileTooSlow { time: limits.time, cpu: limits.cpu }
-            }
+            Ending::TimedOut => LoadError::CompilerLacksTime { time: limits.time },
+            Ending::Signal(SIGXCPU) => LoadError::CompileTooSlow { time: limits.time, cpu: limits.cpu },
             Ending::TooMuchOutput => LoadError::CodeTooLarge { max: MAX_CODE_BYTES },
             Ending::Cancelled => LoadError::Internal("the load was cancelled".to_owned()),
             Ending::Code(child::UNUSABLE) => LoadError::CompilerUnusable(stderr_tail(errors)),
@@ -252,9 +267,7 @@ impl ComponentLoader {
             Ending::Signal(_) | Ending::Code(_) if contains(errors, b"memory allocation of ") => {
                 LoadError::CompileTooMuchMemory { max: limits.memory_bytes }
             }
-            Ending::Signal(SIGKILL) => {
-                LoadError::CompilerCrashed("signal 9: the machine has probably run out of memory".to_owned())
-            }
+            Ending::Signal(SIGKILL) => LoadError::CompilerKilled,
             Ending::Signal(signal) => LoadError::CompilerCrashed(format!("signal {signal}: {}", stderr_tail(errors))),
             Ending::Code(code) => LoadError::CompilerCrashed(format!("exit code {code}: {}", stderr_tail(errors))),
         })
@@ -316,7 +329,7 @@ mod tests {
             identity: engine::identity(&engine),
             engine,
             compiler: Compiler::InThisProcess,
-            limits: CompileLimits::default(),
+            limits: Mutex::default(),
             max_component: 1,
             cache: None,
         };

@@ -1,8 +1,10 @@
 //! Check, compile and load bundles. A bundle is a plugin's component together with its manifest.
 //!
 //! - `options`: the operator's settings.
+//! - `capacity`: the slots and the memory for long calls.
 //! - `golden`: tasks with known results, which a plugin must pass when it is loaded.
 
+mod capacity;
 mod golden;
 mod options;
 
@@ -11,10 +13,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use eigenshift_env::Env;
+use eigenshift_env::memory::cgroup_limit;
+use eigenshift_env::{Env, Pool};
 use eigenshift_types::Bundle;
 use wasmtime::component::Linker;
 
+use crate::call::admission::{Admission, TenantLimits};
 use crate::call::reuse::{KeepLimits, KeptInstances, Reuse};
 use crate::call::{CallResources, Program};
 use crate::capability::config::Config;
@@ -22,22 +26,22 @@ use crate::capability::http::{self, Client, HttpPolicy};
 use crate::capability::keyvalue::{self, KeyValueStore};
 use crate::capability::secrets::{self, Secrets};
 use crate::capability::{self, CallState, ErrorHint, Grants, Transactions};
-use crate::compile::{Cache, CacheLimits, ComponentLoader, Components};
+use crate::compile::{Cache, CacheLimits, CompileLimits, ComponentLoader, Components};
 use crate::error::{HostError, LoadError};
 use crate::inspect::inspect;
 use crate::locations::Sources;
 use crate::manifest::{Import, Manifest};
 use crate::plugin::{Exports, Plugin};
 use crate::sandbox::engine;
+use crate::sandbox::long::LongCalls;
 use crate::sandbox::slots::{CallSlots, SlotLimits};
 use crate::sandbox::tenant::{SandboxTenant, TenantId};
 use crate::sandbox::threads::GuestThreads;
 use crate::text::engine_error;
 use crate::usage::{PluginUsage, TenantUsage};
+use capacity::{Capacity, EXTRA_SLOTS, long_memory, reserve};
 pub use options::HostOptions;
 
-/// Maximum number of loads queued for a compile thread.
-const MAX_QUEUED_COMPILES: usize = 32;
 /// Maximum number of instances kept between calls for one AVS.
 const MAX_KEPT_PER_TENANT: usize = 4;
 
@@ -61,6 +65,7 @@ pub struct Tenant {
     options: Arc<TenantOptions>,
     http: Arc<Client>,
     usage: Arc<TenantUsage>,
+    admission: Arc<Admission>,
 }
 
 impl Tenant {
@@ -68,6 +73,23 @@ impl Tenant {
     #[must_use]
     pub fn options(&self) -> &TenantOptions {
         &self.options
+    }
+
+    #[must_use]
+    pub fn limits(&self) -> TenantLimits {
+        self.admission.limits()
+    }
+
+    /// Sets the operator's limits. Those on concurrent calls and daily requests also apply to loaded plugins.
+    pub fn set_limits(&self, limits: TenantLimits) {
+        self.admission.set_limits(limits);
+        self.http.budget.set_max(limits.max_http_requests_per_day);
+    }
+
+    /// Keeps the daily count of HTTP requests in a file, which `pool` reads and writes. Call this once, before the
+    /// first request. Otherwise the count is only in memory.
+    pub fn persist_http_count(&self, path: PathBuf, pool: Pool) {
+        self.http.budget.persist(path, pool);
     }
 
     /// Returns the same AVS with other options, for the plugins that are loaded from now on. They share call slots, memory, CPU time and
@@ -116,9 +138,8 @@ impl Host {
         options.check()?;
         let failed = |error: wasmtime::Error| HostError::Engine(engine_error(&error));
         let max_memory = usize::try_from(options.max_memory_bytes).unwrap_or(usize::MAX);
-        // A kept instance holds its slot in the engine's pool between calls.
-        let slots = options.call_slots.saturating_add(options.kept_instances);
-        let engine = engine::for_running(slots, max_memory).map_err(failed)?;
+        let (engine, Capacity { long_slots, kept_instances, permit }) =
+            reserve(&options, &EXTRA_SLOTS, |slots| engine::for_running(slots, max_memory)).map_err(failed)?;
         let mut linker = Linker::new(&engine);
         capability::add_to_linker(&mut linker).map_err(failed)?;
         let mut wasi_linker = linker.clone();
@@ -130,13 +151,12 @@ impl Host {
         };
         let cache = options.cache_dir.as_ref().map(open_cache).transpose()?;
         let threads = GuestThreads::start(env, &engine, options.guest_threads).map_err(HostError::Threads)?;
-        let compile_threads = env.threads.pool("compile", options.compile_threads, MAX_QUEUED_COMPILES);
         let loader = ComponentLoader {
             env: env.clone(),
             engine,
             identity,
             compiler: options.compiler.clone(),
-            limits: options.compile_limits,
+            limits: options.compile_limits.into(),
             max_component: options.max_component_bytes,
             cache,
         };
@@ -150,20 +170,33 @@ impl Host {
                     memory: options.guest_memory_bytes,
                     memory_per_tenant: options.memory_bytes_per_tenant,
                 }),
+                long_slots: CallSlots::with_equal_shares(SlotLimits {
+                    slots: long_slots as usize,
+                    slots_per_tenant: options.slots_per_tenant.saturating_mul(2) as usize,
+                    memory: long_memory(&options, cgroup_limit(env.disk.as_ref())),
+                    memory_per_tenant: options.memory_bytes_per_tenant,
+                }),
+                slow_threads: options.guest_threads,
                 slot_wait: options.slot_wait,
                 deadline: options.call_deadline,
+                _address_space: permit,
             }),
             kept_instances: KeptInstances::new(KeepLimits {
-                instances: options.kept_instances as usize,
+                instances: kept_instances as usize,
                 instances_per_tenant: MAX_KEPT_PER_TENANT,
                 bytes: options.kept_memory_bytes,
             }),
-            components: Components::new(loader, compile_threads.map_err(HostError::Threads)?),
+            components: Components::start(loader, options.compile_threads).map_err(HostError::Threads)?,
             linker,
             wasi_linker,
             next_tenant: AtomicU64::new(0),
             options,
         })))
+    }
+
+    /// Replaces [`HostOptions::compile_limits`] for later compilations.
+    pub fn set_compile_limits(&self, limits: CompileLimits) {
+        self.0.components.set_limits(limits);
     }
 
     /// Creates a tenant for one AVS.
@@ -181,10 +214,25 @@ impl Host {
         self.add_tenant(SandboxTenant::always_slow, options)
     }
 
+    /// Like [`Host::shadow_tenant`], but its calls and HTTP requests count towards the [limits](Tenant::set_limits) of
+    /// `active`.
+    #[must_use]
+    pub fn shadow_of(&self, active: &Tenant, options: TenantOptions, reads_only: bool) -> Tenant {
+        let shadow = self.shadow_tenant(options, reads_only);
+        let http = Arc::new(shadow.http.with_budget_of(&active.http));
+        Tenant { http, admission: Arc::clone(&active.admission), ..shadow }
+    }
+
     fn add_tenant(&self, new: impl FnOnce(TenantId) -> SandboxTenant, options: TenantOptions) -> Tenant {
         let id = TenantId(self.0.next_tenant.fetch_add(1, Ordering::Relaxed));
         let http = Arc::new(Client::new(&self.0.resources.env, options.http.clone()));
-        Tenant { sandbox: Arc::new(new(id)), options: Arc::new(options), http, usage: Arc::default() }
+        Tenant {
+            sandbox: Arc::new(new(id)),
+            options: Arc::new(options),
+            http,
+            usage: Arc::default(),
+            admission: Arc::default(),
+        }
     }
 
     /// Loads a bundle for a tenant of its own, without a store, secrets or HTTP rules. See [`Host::load_for`].
@@ -228,8 +276,9 @@ impl Host {
 
         let name: Arc<str> = manifest.name.as_str().into();
         let usage = PluginUsage::new(&tenant.usage);
+        let has_own_slots = manifest.is_slow() && !tenant.limits().strict_http_concurrency;
         let http = is_listed(Import::Http).then(|| http::Access {
-            client: Arc::clone(&tenant.http),
+            client: if has_own_slots { Arc::new(tenant.http.for_long_calls()) } else { Arc::clone(&tenant.http) },
             limits: Arc::new(tenant.http.limits(&manifest.http)),
             plugin: Arc::clone(&name),
             redactor: Arc::clone(&redactor),
@@ -252,6 +301,8 @@ impl Host {
             redactor,
             pre,
             tenant: Arc::clone(&tenant.sandbox),
+            admission: Arc::clone(&tenant.admission),
+            long_calls: manifest.is_slow().then(|| LongCalls::new(manifest.call_time())),
             reuse: Reuse::new(&self.0.kept_instances, tenant.sandbox.id, manifest.reuse_calls),
             usage,
             transactions: Transactions::new(&manifest, grants, report.contract_errors),
@@ -276,7 +327,7 @@ impl Host {
     pub fn check_manifest(&self, tenant: &Tenant, manifest: &str, grants: &Grants) -> Result<Manifest, LoadError> {
         let manifest = Manifest::parse(manifest)?;
         capability::check_grants(&manifest, grants)?;
-        self.check_limits(&manifest)?;
+        self.check_limits(tenant, &manifest)?;
         Config::resolve(&manifest, &grants.config)?;
         tenant.options.secrets.listed(&manifest)?;
         Ok(manifest)
@@ -295,10 +346,17 @@ impl Host {
         Ok(CheckedManifest { manifest, config, keyvalue, secrets })
     }
 
-    fn check_limits(&self, manifest: &Manifest) -> Result<(), LoadError> {
+    fn check_limits(&self, tenant: &Tenant, manifest: &Manifest) -> Result<(), LoadError> {
         let options = &self.0.options;
+        let time = manifest.call_time();
+        let seconds = time.as_secs() + u64::from(time.subsec_nanos() > 0);
+        let max_time = tenant.limits().max_time;
+        if manifest.is_slow() && time > max_time {
+            return Err(LoadError::LimitNotGranted { limit: "time", wanted: seconds, granted: max_time.as_secs() });
+        }
+        let max_fuel = manifest.scale_fuel(options.max_fuel);
         for (limit, wanted, granted) in [
-            ("fuel", manifest.limits.fuel, options.max_fuel),
+            ("fuel", manifest.limits.fuel, max_fuel),
             ("memory-bytes", manifest.limits.memory_bytes, options.max_memory_bytes),
         ] {
             if wanted > granted {

@@ -3,10 +3,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eigenshift_types::logic::DEFAULT_CALL_TIME;
+
 use crate::compile::{CompileLimits, Compiler};
 use crate::error::HostError;
 
 /// The operator's limits for all plugins together. The defaults suit a small machine.
+///
+/// Long calls (`on-task-request` and `observe` of a bundle that raises `limits.time`) have their own slots and memory:
+/// four times `call_slots` up to 1,024, twice `slots_per_tenant`, and the same amounts of memory again. They get at most
+/// half of the cgroup's memory limit. If address space is short, their slots are half of `kept_instances`.
 #[derive(Clone, Debug)]
 pub struct HostOptions {
     /// Where the host keeps compiled code between starts. The host creates the directory if it is missing, and refuses a directory that
@@ -19,17 +25,17 @@ pub struct HostOptions {
     /// How long a call waits for a slot before it fails with
     /// [`CallError::Busy`](eigenshift_types::logic::CallError::Busy).
     pub slot_wait: Duration,
-    /// Wall-clock limit of a call, including chain reads: at least 1 ms.
+    /// Wall-clock limit of a call, including chain reads: at least 1 ms. A long call has `limits.time` instead.
     pub call_deadline: Duration,
     /// Largest component, in bytes.
     pub max_component_bytes: usize,
     /// Maximum memory that a manifest may request, in bytes.
     pub max_memory_bytes: u64,
-    /// Maximum fuel that a manifest may request.
+    /// Maximum fuel that a manifest may request for each 10 s of its `limits.time`.
     pub max_fuel: u64,
     /// Number of fast guest threads: at least 1. The host starts the same number of slow threads, for long-running calls.
     pub guest_threads: usize,
-    /// Memory for all running calls together, in bytes: at least `memory_bytes_per_tenant`. Each call reserves its
+    /// Memory for all short calls together, in bytes: at least `memory_bytes_per_tenant`. Each call reserves its
     /// manifest's limit up front. Otherwise growing within that limit could fail on one operator and succeed on
     /// another.
     pub guest_memory_bytes: u64,
@@ -53,7 +59,7 @@ impl Default for HostOptions {
             call_slots: 32,
             slots_per_tenant: 16,
             slot_wait: Duration::from_secs(5),
-            call_deadline: Duration::from_secs(10),
+            call_deadline: DEFAULT_CALL_TIME,
             max_component_bytes: 32 * 1024 * 1024,
             max_memory_bytes: 256 * 1024 * 1024,
             max_fuel: 100_000_000_000,

@@ -2,9 +2,12 @@
 
 use std::fmt;
 
-use eigenshift_types::{Address, B256};
+use eigenshift_types::{Address, B256, duration};
 
 use super::{Import, Manifest, SourceChain, TransactionRule, Trigger};
+
+/// The only limit that is a duration. Its value is in milliseconds.
+const TIME_KEY: &str = "limits.time";
 
 /// One permission or resource limit that a bundle requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +21,7 @@ pub struct Ask {
 impl fmt::Display for Ask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.max {
+            Some(ms) if self.what == TIME_KEY => write!(f, "{TIME_KEY} = {}", duration::text(ms)),
             Some(max) => write!(f, "{} = {max}", self.what),
             None => f.write_str(&self.what),
         }
@@ -113,6 +117,9 @@ impl Manifest {
         }
         if let Some(gas) = self.gas_floors.iter().map(|floor| floor.gas).max() {
             asks.push(limit("transactions.min-gas", gas));
+        }
+        if self.is_slow() {
+            asks.push(limit(TIME_KEY, u64::try_from(self.call_time().as_millis()).unwrap_or(u64::MAX)));
         }
         asks.push(limit("limits.fuel", self.limits.fuel));
         asks.push(limit("limits.memory-bytes", self.limits.memory_bytes));

@@ -14,6 +14,7 @@
 //! - `triggers`: the timers, schedules and events that create tasks.
 //! - `chains`: the source chains.
 //! - `subscriptions`: the blocks in which a contract's events count.
+//! - `time`: the time limit, and the defaults and ranges that follow it.
 //! - `values`: the kinds of values.
 //! - `read`: reads the file, checks the rules that concern more than one key, and generates the JSON schema for editors.
 //! - `transactions`: the rules for a plugin's transactions.
@@ -23,6 +24,7 @@ mod asks;
 mod chains;
 mod read;
 mod subscriptions;
+mod time;
 mod transactions;
 mod triggers;
 mod values;
@@ -31,7 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use eigenshift_types::logic::{ApplicationSettings, BatchSettings, Numbering, ObserveSettings, Subscription};
+use eigenshift_types::logic::{
+    ApplicationSettings, BatchSettings, DEFAULT_CALL_TIME, MAX_CALL_TIME, Numbering, ObserveSettings, Subscription,
+};
 use eigenshift_types::{B256, Bytes, TaskIndex};
 use schemars::JsonSchema;
 use serde::de::Error;
@@ -51,6 +55,11 @@ pub use values::{ConfigValue, InvalidValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
+/// Highest value of `[limits] fuel`. A node accepts less, depending on `time`.
+pub const MAX_FUEL: u64 = 10_000_000_000_000;
+
+const DEFAULT_CALL_MS: u64 = DEFAULT_CALL_TIME.as_secs() * 1000;
+const MAX_CALL_MS: u64 = MAX_CALL_TIME.as_secs() * 1000;
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * 1024;
@@ -97,8 +106,9 @@ impl fmt::Display for Import {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Limits {
-    /// How much one call may compute. A WebAssembly instruction costs about 1 unit of fuel. Nodes accept up to 100,000,000,000.
-    #[serde(with = "Number::<1_000, 1_000_000_000_000>")]
+    /// How much one call may compute. A WebAssembly instruction costs about 1 unit of fuel. For every 10 s of `time`,
+    /// the default is 1,000,000,000, and nodes accept up to 100,000,000,000.
+    #[serde(with = "Number::<1_000, MAX_FUEL>")]
     pub fuel: u64,
     /// Maximum memory of one call, in bytes: all WebAssembly memories and tables together. Nodes accept up to 268,435,456.
     #[serde(with = "Number::<{ 64 * KIB }, { 1024 * MIB }>")]
@@ -106,11 +116,16 @@ pub struct Limits {
     /// Maximum number of responses that an operator may sign for one task. Each has its own response key.
     #[serde(with = "Number::<1, 64>")]
     pub keys_per_task: u32,
+    /// How long `on-task-request` and `observe` may take, including their requests: 10 s to 15 minutes. All other
+    /// functions have 10 s. More than 10 s needs ledger version 5. Nodes of release 0.3 refuse this key.
+    #[serde(with = "Period::<DEFAULT_CALL_MS, MAX_CALL_MS>")]
+    #[schemars(extend("default" = "10s"))]
+    pub time: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { fuel: 1_000_000_000, memory_bytes: 64 * MIB, keys_per_task: 1 }
+        Self { fuel: 1_000_000_000, memory_bytes: 64 * MIB, keys_per_task: 1, time: DEFAULT_CALL_TIME }
     }
 }
 
@@ -128,8 +143,9 @@ pub struct Http {
     /// Maximum size of a response body, in bytes.
     #[serde(with = "Number::<1, { 16 * MIB }>")]
     pub response_bytes: u64,
-    /// Timeout of a request, from the DNS lookup to the last byte of the response.
-    #[serde(with = "Period::<100, 60_000>")]
+    /// Timeout of a request, from the DNS lookup to the last byte of the response. A request also ends with its call.
+    /// If `limits.time` exceeds 10 s, that is the default.
+    #[serde(with = "Period::<100, MAX_CALL_MS>")]
     #[schemars(extend("default" = "5s"))]
     pub timeout: Duration,
     /// Maximum number of concurrent requests in one call.
@@ -291,9 +307,9 @@ struct ObserveTable {
     /// Maximum size of a value that `observe` returns, in bytes. The values of all operators are logged with the task.
     #[serde(with = "Number::<1, 4096>")]
     max_bytes: u32,
-    /// How long the leader waits for more observations once enough stake has reported: 0 to 10 s. Without a wait, the
-    /// fastest operators alone determine the result.
-    #[serde(with = "Period::<0, 10_000>")]
+    /// How long the leader waits for more observations once enough stake has reported: 0 to `limits.time`. Without a
+    /// wait, the fastest operators alone determine the result.
+    #[serde(with = "Period::<0, MAX_CALL_MS>")]
     #[schemars(extend("default" = "300ms"))]
     wait: Duration,
 }

@@ -58,6 +58,7 @@ impl Manifest {
         }
         let mut manifest: Self = from_str_strict(text)?;
         manifest.gas_floors = gas_floors(text)?;
+        manifest.scale_defaults(text);
         let refuse = |key: &str, fix: String| {
             let line = line_of(text, key).unwrap_or(1);
             Err(ManifestError::Value { line, key: key.to_owned(), fix })
@@ -75,6 +76,9 @@ impl Manifest {
                     format!("it has no effect without \"{import}\" in `imports`: add it there, or remove {key}"),
                 );
             }
+        }
+        if let Some(key) = manifest.key_that_needs_time() {
+            return refuse(key, "a call ends after 10s: raise `time` under [limits], or lower this value".to_owned());
         }
         let is_unlisted = |id: &u64| manifest.source_chain(*id).is_none();
         if let Some(id) = manifest.triggers.iter().filter_map(Trigger::source_chain).find(is_unlisted) {

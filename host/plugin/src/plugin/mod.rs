@@ -191,7 +191,20 @@ impl Plugin {
         let program = &self.0.program;
         let (totals, failures) = program.usage.tenant_totals();
         let (calls_running, memory_reserved) = program.resources.slots.held(program.tenant.id);
-        Usage { totals, failures, calls_running, memory_reserved }
+        let (long_calls, long_memory) = program.resources.long_slots.held(program.tenant.id);
+        Usage {
+            totals,
+            failures,
+            calls_running: calls_running + long_calls,
+            memory_reserved: memory_reserved + long_memory,
+        }
+    }
+
+    /// Returns how many long calls this host runs at once for the plugin: at least 1. The number changes with the
+    /// operator's limits, the long calls of other AVSs, and how much the plugin's recent calls computed.
+    #[must_use]
+    pub fn long_call_capacity(&self) -> usize {
+        self.0.program.long_call_capacity()
     }
 
     /// Returns the peak memory of any single call since this method was last called, in bytes. Calls that timed out are not included.

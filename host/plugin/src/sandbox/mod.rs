@@ -5,11 +5,15 @@
 //! - `memory`: the memory limit of a call.
 //! - `slots`: call slots and the memory for calls.
 //! - `threads`: the threads that run guests, and timeouts.
+//! - `long`: how much long calls compute.
+//! - `queue`: which call gets the next turn on a thread.
 //! - `tenant`: which tenants have to use the slow threads.
 
 pub(crate) mod engine;
 mod fuel;
+pub(crate) mod long;
 pub(crate) mod memory;
+mod queue;
 pub(crate) mod slots;
 pub(crate) mod tenant;
 pub(crate) mod threads;

@@ -22,7 +22,7 @@ pub(crate) struct SlotLimits {
 /// growth within the manifest's limit never fails for lack of memory.
 ///
 /// Waiting tenants are served round-robin, and no tenant holds more than its share. The last free quarter of the slots and of the memory is
-/// reserved for tenants that have no running call, so that one tenant's long calls cannot starve the others. A call that needs a lot of
+/// reserved for tenants that have no running call, so that one tenant's calls cannot starve the others. A call that needs a lot of
 /// memory may be overtaken by smaller calls of other tenants.
 ///
 /// Invariants: `free` and the sum of `running` add up to the limits. The first call in a tenant's queue waits only
@@ -30,6 +30,9 @@ pub(crate) struct SlotLimits {
 pub(crate) struct CallSlots {
     state: Mutex<State>,
     limits: SlotLimits,
+    /// Whether the tenants with running calls get equal shares of what is not reserved. Round-robin alone would favour
+    /// the tenant whose calls take longest.
+    has_equal_shares: bool,
 }
 
 #[derive(Default)]
@@ -77,22 +80,51 @@ impl Drop for CallSlot {
 
 impl CallSlots {
     pub(crate) fn new(limits: SlotLimits) -> Arc<Self> {
+        Self::create(limits, false)
+    }
+
+    /// Creates slots for long calls. A tenant above its share keeps its running calls, but starts no more.
+    pub(crate) fn with_equal_shares(limits: SlotLimits) -> Arc<Self> {
+        Self::create(limits, true)
+    }
+
+    fn create(limits: SlotLimits, has_equal_shares: bool) -> Arc<Self> {
         let free = SlotUsage { slots: limits.slots, memory: limits.memory };
         let limits = SlotLimits { slots_per_tenant: limits.slots_per_tenant.max(1), ..limits };
-        Arc::new(Self { state: Mutex::new(State { free, ..State::default() }), limits })
+        Arc::new(Self { state: Mutex::new(State { free, ..State::default() }), limits, has_equal_shares })
+    }
+
+    fn reserve(&self) -> SlotUsage {
+        SlotUsage { slots: self.limits.slots / 4, memory: self.limits.memory / 4 }
+    }
+
+    /// Returns the most that a tenant may hold now, unless it has only one call.
+    fn allowance(&self, state: &State, tenant: TenantId) -> SlotUsage {
+        let own = state.running.get(&tenant).copied().unwrap_or_default();
+        let reserve = self.reserve();
+        let tenants = if self.has_equal_shares { state.running.len() + usize::from(own.slots == 0) } else { 1 };
+        let slots = self.limits.slots_per_tenant.min((self.limits.slots - reserve.slots) / tenants);
+        let memory = self.limits.memory_per_tenant.min((self.limits.memory - reserve.memory) / tenants as u64);
+        SlotUsage {
+            slots: slots.min((own.slots + state.free.slots).saturating_sub(reserve.slots)),
+            memory: memory.min((own.memory + state.free.memory).saturating_sub(reserve.memory)),
+        }
     }
 
     /// Whether the tenant may now take one more slot with `memory` bytes.
     fn may_take(&self, state: &State, tenant: TenantId, memory: u64) -> bool {
-        let own = state.running.get(&tenant).copied().unwrap_or_default();
-        let reserve = match own.slots {
-            0 => SlotUsage::default(),
-            _ => SlotUsage { slots: self.limits.slots / 4, memory: self.limits.memory / 4 },
+        let Some(own) = state.running.get(&tenant) else {
+            return state.free.slots > 0 && memory <= state.free.memory.min(self.limits.memory_per_tenant);
         };
-        own.slots < self.limits.slots_per_tenant
-            && state.free.slots > reserve.slots
-            && own.memory.saturating_add(memory) <= self.limits.memory_per_tenant
-            && state.free.memory >= reserve.memory.saturating_add(memory)
+        let allowance = self.allowance(state, tenant);
+        own.slots < allowance.slots && own.memory.saturating_add(memory) <= allowance.memory
+    }
+
+    /// Returns how many calls of `memory` bytes the tenant may run now, including those that it runs. At least 1.
+    pub(crate) fn capacity(&self, tenant: TenantId, memory: u64) -> usize {
+        let allowance = self.allowance(&self.state.lock(), tenant);
+        let fitting = usize::try_from(allowance.memory / memory.max(1)).unwrap_or(usize::MAX);
+        allowance.slots.min(fitting).max(1)
     }
 
     fn take(self: &Arc<Self>, state: &mut State, tenant: TenantId, memory: u64) -> CallSlot {
@@ -255,6 +287,22 @@ mod tests {
         drop(first);
         assert!(other.try_recv().is_ok());
         assert_eq!(all.counts().0, SlotUsage { slots: 1, memory: 1000 });
+    }
+
+    #[test]
+    fn a_tenant_that_came_first_falls_back_to_an_equal_share_as_its_calls_end() {
+        // Slots are scarce in the first case, and memory in the second.
+        for (slots, memory) in [(16, 1000), (1000, 16)] {
+            let limits = SlotLimits { slots, slots_per_tenant: slots, memory, memory_per_tenant: memory };
+            let all = CallSlots::with_equal_shares(limits);
+            assert_eq!(all.capacity(HOG, 1), 12);
+            let first: Vec<CallSlot> = std::iter::from_fn(|| all.enter(HOG, 1).ok()).collect();
+            let _backlog: Vec<_> = [HOG, OTHER].repeat(20).into_iter().map(|tenant| all.enter(tenant, 1)).collect();
+            assert_eq!((all.held(HOG).0, all.held(OTHER).0), (12, 1));
+            drop(first);
+            assert_eq!((all.held(HOG).0, all.held(OTHER).0), (6, 6));
+            assert_eq!(all.capacity(OTHER, 1), 6);
+        }
     }
 
     proptest! {

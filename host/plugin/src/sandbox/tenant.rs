@@ -1,13 +1,13 @@
-//! Decide for each tenant (AVS) whether its next calls begin on the fast or the slow (low-priority) guest threads. A call is *long* if it
+//! Decide for each tenant (AVS) whether its next calls begin on the fast or the slow (low-priority) guest threads. A call is *costly* if it
 //! uses up its CPU budget on the fast threads.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// After two long calls, this many of the tenant's next calls begin on the slow threads.
+/// After two costly calls, this many of the tenant's next calls begin on the slow threads.
 const PENALTY_CALLS: u32 = 64;
-/// A second long call counts only if it starts within this many calls of the first. A single call may have been slow
+/// A second costly call counts only if it starts within this many calls of the first. A single call may have been slow
 /// because of other programs on the machine.
-const LONG_CALL_WINDOW: u32 = 8;
+const COSTLY_CALL_WINDOW: u32 = 8;
 /// Value of [`SandboxTenant::slow_calls`] for a tenant whose calls all run on the slow threads.
 const ALWAYS_SLOW: u32 = u32::MAX;
 
@@ -30,13 +30,13 @@ pub(crate) struct SandboxTenant {
     pub id: TenantId,
     /// How many of the next calls begin on the slow threads.
     slow_calls: AtomicU32,
-    /// Number of calls that began since the last long call, saturating at [`LONG_CALL_WINDOW`].
-    since_long: AtomicU32,
+    /// Number of calls that began since the last costly call, saturating at [`COSTLY_CALL_WINDOW`].
+    since_costly: AtomicU32,
 }
 
 impl SandboxTenant {
     pub(crate) const fn new(id: TenantId) -> Self {
-        Self { id, slow_calls: AtomicU32::new(0), since_long: AtomicU32::new(LONG_CALL_WINDOW) }
+        Self { id, slow_calls: AtomicU32::new(0), since_costly: AtomicU32::new(COSTLY_CALL_WINDOW) }
     }
 
     /// Creates a tenant whose calls all run on the slow threads.
@@ -45,24 +45,24 @@ impl SandboxTenant {
     }
 
     /// Records that a call has used up its budget on the fast threads.
-    pub(crate) fn record_long_call(&self) {
-        if self.since_long.swap(0, Ordering::Relaxed) < LONG_CALL_WINDOW {
+    pub(crate) fn record_costly_call(&self) {
+        if self.since_costly.swap(0, Ordering::Relaxed) < COSTLY_CALL_WINDOW {
             self.slow_calls.fetch_max(PENALTY_CALLS, Ordering::Relaxed);
         }
     }
 
-    /// Returns whether a long call was recorded after the last call began, and how many of the next calls begin on the slow
+    /// Returns whether a costly call was recorded after the last call began, and how many of the next calls begin on the slow
     /// threads.
     #[cfg(test)]
-    pub(super) fn long_call_state(&self) -> (bool, u32) {
-        (self.since_long.load(Ordering::Relaxed) == 0, self.slow_calls.load(Ordering::Relaxed))
+    pub(super) fn costly_call_state(&self) -> (bool, u32) {
+        (self.since_costly.load(Ordering::Relaxed) == 0, self.slow_calls.load(Ordering::Relaxed))
     }
 
     /// Counts a call that begins now, and returns which threads it begins on.
     pub(crate) fn first_speed(&self) -> Speed {
-        let increment = |since: u32| (since < LONG_CALL_WINDOW).then_some(since + 1);
+        let increment = |since: u32| (since < COSTLY_CALL_WINDOW).then_some(since + 1);
         // Fails when the count has reached its maximum.
-        let _ = self.since_long.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
+        let _ = self.since_costly.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
         let decrement = |left| match left {
             0 | ALWAYS_SLOW => None,
             left => Some(left - 1),
@@ -86,8 +86,8 @@ mod tests {
             assert!(shadow.first_speed() == Speed::Slow);
             assert!(other.first_speed() == Speed::Fast);
         }
-        shadow.record_long_call();
-        shadow.record_long_call();
+        shadow.record_costly_call();
+        shadow.record_costly_call();
         for _ in 0..=2 * PENALTY_CALLS {
             assert!(shadow.first_speed() == Speed::Slow, "it stays slow");
         }
@@ -99,23 +99,27 @@ mod tests {
     }
 
     #[test]
-    fn two_long_calls_move_a_tenant_to_the_slow_threads_temporarily() {
+    fn two_costly_calls_move_a_tenant_to_the_slow_threads_temporarily() {
         let tenant = SandboxTenant::new(TenantId(1));
         for _ in 0..3 {
-            tenant.record_long_call();
-            assert_eq!(speeds(&tenant, LONG_CALL_WINDOW), [true; LONG_CALL_WINDOW as usize], "one long call alone");
+            tenant.record_costly_call();
+            assert_eq!(
+                speeds(&tenant, COSTLY_CALL_WINDOW),
+                [true; COSTLY_CALL_WINDOW as usize],
+                "one costly call alone"
+            );
         }
-        tenant.record_long_call();
-        assert_eq!(speeds(&tenant, LONG_CALL_WINDOW - 1), [true; LONG_CALL_WINDOW as usize - 1]);
-        tenant.record_long_call();
+        tenant.record_costly_call();
+        assert_eq!(speeds(&tenant, COSTLY_CALL_WINDOW - 1), [true; COSTLY_CALL_WINDOW as usize - 1]);
+        tenant.record_costly_call();
         assert_eq!(speeds(&tenant, PENALTY_CALLS), [false; PENALTY_CALLS as usize]);
         assert_eq!(speeds(&tenant, 1), [true]);
-        // A tenant whose calls are all long stays on the slow threads.
-        tenant.record_long_call();
-        tenant.record_long_call();
+        // A tenant whose calls are all costly stays on the slow threads.
+        tenant.record_costly_call();
+        tenant.record_costly_call();
         for _ in 0..3 * PENALTY_CALLS {
             assert_eq!(speeds(&tenant, 1), [false]);
-            tenant.record_long_call();
+            tenant.record_costly_call();
         }
     }
 }

@@ -6,9 +6,11 @@
 //! periodically all pause together so that other programs can run. If other programs starve a call there, the call moves to
 //! one extra thread that gets a share of the busy cores.
 //!
-//! After two long calls, the tenant's next calls start on the slow threads. Otherwise a tenant could send one long call
+//! After two costly calls, the tenant's next calls start on the slow threads. Otherwise a tenant could send one costly call
 //! after another, and each would spend its first millisecond at the expense of all others. Both kinds of threads serve
 //! tenants round-robin.
+//!
+//! Long calls (see `long`) never use the fast threads. Those that compute run oldest first.
 //!
 //! One more thread, the ticker, increments the engine's epoch. That preempts guests, so that several can share a thread.
 
@@ -16,6 +18,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
@@ -23,12 +26,14 @@ use std::time::Duration;
 
 use eigenshift_env::threads::Cores;
 use eigenshift_env::{self as env, Env};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 use wasmtime::Engine;
 
-use super::tenant::{SandboxTenant, Speed, TenantId};
+use super::long::{LongCall, LongCalls};
+use super::queue::{FairQueue, Lane};
+use super::tenant::{SandboxTenant, Speed};
 use crate::usage::Totals;
 
 /// Interval between epochs. A CPU-bound guest yields after one to two ticks.
@@ -48,11 +53,20 @@ const STARVATION_THRESHOLD: Duration = Duration::from_millis(100);
 /// costs a wake-up, so a longer time would cost more than it saves.
 const LINGER_TICKS: u32 = 2;
 
+/// How often the ticker looks for timeouts while the only calls are long calls that wait.
+const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A starved long call tries the slow threads again after this many seconds of CPU time. Otherwise a short burst of
+/// load would confine all long calls to one thread for minutes.
+const STARVED_CPU_SECONDS: u64 = 2;
+
 /// Why a call has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unfinished {
     #[error("the call timed out")]
     TimedOut,
+    #[error("the call timed out behind older calls")]
+    CrowdedOut,
     /// The threads are stopping, or the work panicked.
     #[error("a guest thread ended or panicked")]
     Lost,
@@ -63,40 +77,10 @@ thread_local! {
     static ATTRIBUTED_CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Jobs that are ready to run. Tenants are served round-robin.
-#[derive(Default)]
-struct FairQueue {
-    turns: VecDeque<TenantId>,
-    ready: BTreeMap<TenantId, VecDeque<Arc<Job>>>,
-}
-
-impl FairQueue {
-    fn push(&mut self, job: Arc<Job>) {
-        let tenant = job.tenant.id;
-        let own = self.ready.entry(tenant).or_default();
-        if own.is_empty() {
-            self.turns.push_back(tenant);
-        }
-        own.push_back(job);
-    }
-
-    fn pop(&mut self) -> Option<Arc<Job>> {
-        let tenant = self.turns.pop_front()?;
-        let own = self.ready.get_mut(&tenant)?;
-        let job = own.pop_front();
-        if own.is_empty() {
-            self.ready.remove(&tenant);
-        } else {
-            self.turns.push_back(tenant);
-        }
-        job
-    }
-}
-
 /// The threads of one speed, and the jobs that wait for one of them.
 #[derive(Default)]
 struct ThreadGroup {
-    queue: Mutex<FairQueue>,
+    queue: Mutex<FairQueue<Arc<Job>>>,
     work: Condvar,
 }
 
@@ -107,6 +91,8 @@ struct Scheduler {
     stopping: AtomicBool,
     /// Number of calls that have not ended.
     active: AtomicUsize,
+    /// Number of [`Ticking`] guards.
+    ticking: AtomicUsize,
     /// Whether the ticker is asleep, waiting for the next call.
     ticker_sleeps: AtomicBool,
     wake_ticker: Notify,
@@ -114,6 +100,25 @@ struct Scheduler {
     clock: Arc<dyn env::Clock>,
     /// Running calls, keyed by deadline. A call that ends in its first turn is never entered here.
     timeouts: Mutex<BTreeMap<Duration, Vec<Weak<Job>>>>,
+}
+
+/// Keeps the ticker running. A short call holds one until it ends, and a long call only during its turns.
+struct Ticking(Arc<Scheduler>);
+
+impl Ticking {
+    fn new(scheduler: &Arc<Scheduler>) -> Self {
+        scheduler.ticking.fetch_add(1, Ordering::SeqCst);
+        if scheduler.ticker_sleeps.swap(false, Ordering::SeqCst) {
+            scheduler.wake_ticker.notify_one();
+        }
+        Self(Arc::clone(scheduler))
+    }
+}
+
+impl Drop for Ticking {
+    fn drop(&mut self) {
+        self.0.ticking.fetch_sub(1, Ordering::SeqCst);
+    }
 }
 
 /// The scheduling state of one plugin call.
@@ -133,6 +138,7 @@ struct Job {
     /// Whether the caller has stopped waiting.
     is_abandoned: AtomicBool,
     progress: Mutex<Progress>,
+    long: Option<LongCall>,
 }
 
 /// The job waits for I/O.
@@ -168,6 +174,19 @@ impl Wake for Job {
 }
 
 impl Job {
+    fn must_end(&self) -> bool {
+        self.timed_out.load(Ordering::Acquire) || self.is_abandoned.load(Ordering::Acquire)
+    }
+
+    /// Takes the oldest job. Jobs that must end come first, so that they free their slots at once.
+    fn take_oldest(jobs: &mut VecDeque<Arc<Self>>) -> Option<Arc<Self>> {
+        let (position, _) = jobs.iter().enumerate().min_by_key(|(_, job)| (!job.must_end(), job.end))?;
+        let oldest = jobs.remove(position)?;
+        let now = oldest.scheduler.clock.monotonic();
+        jobs.iter().filter_map(|job| job.long.as_ref()).for_each(|long| long.defer(now));
+        Some(oldest)
+    }
+
     /// Drops a job that no thread will run any more. If a thread runs the job now, that thread drops it. This method does not wait for
     /// that thread: the caller may be the ticker, and the job yields only while the ticker runs.
     fn abandon(&self) {
@@ -200,7 +219,14 @@ impl Job {
     fn poll(self: &Arc<Self>) -> bool {
         let mut slot = self.future.lock();
         let Some(future) = slot.as_mut() else { return false };
-        if self.timed_out.load(Ordering::Acquire) || self.is_abandoned.load(Ordering::Acquire) {
+        let begun = self.scheduler.clock.monotonic();
+        let _ticking = self.long.is_some().then(|| Ticking::new(&self.scheduler));
+        if let Some(long) = &self.long {
+            long.begin_turn(begun);
+            // The ticker may be late, and the guest must not respond to an HTTP timeout that came after its deadline.
+            self.timed_out.fetch_or(begun >= self.end, Ordering::AcqRel);
+        }
+        if self.must_end() {
             *slot = None;
             self.scheduler.active.fetch_sub(1, Ordering::Relaxed);
             return false;
@@ -208,7 +234,6 @@ impl Job {
         self.scheduler.count_time(&self.totals.cpu_around);
         let waker = Waker::from(Arc::clone(self));
         let before = ATTRIBUTED_CPU_TIME.get();
-        let begun = self.scheduler.clock.monotonic();
         // A host function that panics ends its call, not the thread.
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker))));
         let is_pending = matches!(polled, Ok(Poll::Pending)) && !self.scheduler.stopping.load(Ordering::Acquire);
@@ -232,9 +257,16 @@ impl Job {
         }
         let before = progress.used;
         progress.used = before.saturating_add(used);
-        if before < FAST_CPU_BUDGET && progress.used >= FAST_CPU_BUDGET {
+        if let Some(long) = &self.long {
+            long.end_turn(progress.used, wall_time, !is_pending);
+            if wall_time >= STARVATION_THRESHOLD {
+                progress.speed = Speed::Starved;
+            } else if before.as_secs() / STARVED_CPU_SECONDS < progress.used.as_secs() / STARVED_CPU_SECONDS {
+                progress.speed = Speed::Slow;
+            }
+        } else if before < FAST_CPU_BUDGET && progress.used >= FAST_CPU_BUDGET {
             progress.speed = Speed::Slow;
-            self.tenant.record_long_call();
+            self.tenant.record_costly_call();
         } else if progress.speed == Speed::Slow && wall_time >= STARVATION_THRESHOLD {
             progress.speed = Speed::Starved;
         }
@@ -249,7 +281,8 @@ impl ThreadGroup {
         if stopping.load(Ordering::Acquire) {
             return Err(job);
         }
-        queue.push(job);
+        let lane = job.long.as_ref().map_or(Lane::Short, LongCall::lane);
+        queue.push(job.tenant.id, lane, job);
         drop(queue);
         self.work.notify_one();
         Ok(())
@@ -265,7 +298,7 @@ impl ThreadGroup {
                     if stopping.load(Ordering::Acquire) {
                         return;
                     }
-                    match queue.pop() {
+                    match queue.pop(Job::take_oldest) {
                         Some(job) => break job,
                         None => self.work.wait(&mut queue),
                     }
@@ -323,7 +356,7 @@ impl Drop for GuestThreads {
             // gets the notification.
             let left = std::mem::take(&mut *group.queue.lock());
             group.work.notify_all();
-            left.ready.into_values().flatten().for_each(|job| job.abandon());
+            left.into_jobs().for_each(|job| job.abandon());
         }
         self.0.wake_ticker.notify_one();
     }
@@ -338,6 +371,7 @@ impl GuestThreads {
             starved: ThreadGroup::default(),
             stopping: AtomicBool::new(false),
             active: AtomicUsize::new(0),
+            ticking: AtomicUsize::new(0),
             ticker_sleeps: AtomicBool::new(false),
             wake_ticker: Notify::new(),
             threads: Arc::clone(&env.threads),
@@ -361,19 +395,23 @@ impl GuestThreads {
     }
 
     /// Runs a tenant's work until it ends or the monotonic clock reaches `end`. The work is dropped when the caller
-    /// stops waiting. `totals` counts its CPU time.
+    /// stops waiting. `totals` counts its CPU time. `long` is set for a long call.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         tenant: &Arc<SandboxTenant>,
+        long: Option<&Arc<LongCalls>>,
         end: Duration,
         totals: &Arc<Totals>,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Unfinished> {
         let (sender, result) = oneshot::channel();
+        self.0.active.fetch_add(1, Ordering::SeqCst);
         let future = {
+            let ticking = long.is_none().then(|| Ticking::new(&self.0));
             let scheduler = Arc::clone(&self.0);
             let totals = Arc::clone(totals);
             Box::pin(async move {
+                let _ticking = ticking;
                 let done = work.await;
                 // Counted before the caller has the result, so that the caller can read what the call cost.
                 scheduler.count_time(&totals.cpu_calls);
@@ -381,11 +419,7 @@ impl GuestThreads {
                 let _ = sender.send(done);
             })
         };
-        self.0.active.fetch_add(1, Ordering::SeqCst);
-        if self.0.ticker_sleeps.swap(false, Ordering::SeqCst) {
-            self.0.wake_ticker.notify_one();
-        }
-        let speed = tenant.first_speed();
+        let speed = if long.is_some() { Speed::Slow } else { tenant.first_speed() };
         let job = Arc::new(Job {
             scheduler: Arc::clone(&self.0),
             tenant: Arc::clone(tenant),
@@ -396,6 +430,7 @@ impl GuestThreads {
             timed_out: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
             progress: Mutex::new(Progress { speed, begun: false, used: Duration::ZERO }),
+            long: long.map(LongCall::new),
         });
         Arc::clone(&job).queue();
         let abandon = AbandonOnDrop(&job);
@@ -403,6 +438,17 @@ impl GuestThreads {
         // The job has ended, so there is nothing to abandon.
         std::mem::forget(abandon);
         let timed_out = job.timed_out.load(Ordering::Acquire);
+        if let Some(long) = &job.long {
+            // The entry would otherwise stay for minutes.
+            let mut timeouts = self.0.timeouts.lock();
+            if matches!(timeouts.get(&end).map(Vec::as_slice), Some([only]) if only.ptr_eq(&Arc::downgrade(&job))) {
+                timeouts.remove(&end);
+            }
+            drop(timeouts);
+            if timed_out && long.was_crowded_out() {
+                return result.map_err(|_| Unfinished::CrowdedOut);
+            }
+        }
         result.map_err(|_| if timed_out { Unfinished::TimedOut } else { Unfinished::Lost })
     }
 }
@@ -434,8 +480,13 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
                 if idle >= LINGER_TICKS {
                     scheduler.ticker_sleeps.store(true, Ordering::SeqCst);
                     // A call that started before `ticker_sleeps` was set has not notified the ticker, so check again.
-                    if scheduler.active.load(Ordering::SeqCst) == 0 {
-                        scheduler.wake_ticker.notified().await;
+                    if scheduler.ticking.load(Ordering::SeqCst) == 0 {
+                        let woken = pin!(scheduler.wake_ticker.notified());
+                        if scheduler.active.load(Ordering::SeqCst) > 0 || scheduler.stopping.load(Ordering::Acquire) {
+                            select(woken, clock.sleep(IDLE_TICK_INTERVAL)).await;
+                        } else {
+                            woken.await;
+                        }
                     }
                     scheduler.ticker_sleeps.store(false, Ordering::Release);
                     idle = 0;
@@ -444,7 +495,7 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
                 let Some(engine) = engine.upgrade() else { return };
                 engine.increment_epoch();
                 scheduler.wake_timed_out_calls(clock.monotonic());
-                idle = if scheduler.active.load(Ordering::Acquire) == 0 { idle + 1 } else { 0 };
+                idle = if scheduler.ticking.load(Ordering::Acquire) == 0 { idle + 1 } else { 0 };
             }
         });
     };
@@ -452,115 +503,4 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
 }
 
 #[cfg(test)]
-mod tests {
-    use eigenshift_env::real::OsThreads;
-
-    use super::*;
-
-    /// Uses `time` of CPU time without waiting.
-    async fn compute(time: Duration) {
-        let begun = Env::real().threads.cpu_time();
-        while Env::real().threads.cpu_time().saturating_sub(begun) < time {}
-    }
-
-    #[tokio::test]
-    async fn a_call_that_computes_for_long_is_noted_and_a_short_one_is_not() {
-        let threads = GuestThreads::start(&Env::real(), &Engine::default(), 1).unwrap();
-        let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
-        let end = Env::real().clock.monotonic() + Duration::from_secs(300);
-        let run = async |time| threads.run(&tenant, end, &Arc::default(), compute(time)).await.is_ok();
-        assert!(run(Duration::ZERO).await);
-        assert!(run(FAST_CPU_BUDGET).await);
-        // The caller has the result a moment before the time is noted.
-        while !tenant.long_call_state().0 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(tenant.long_call_state(), (true, 0), "one long call alone");
-    }
-
-    /// The system's threads. They note the name of a thread that would pause, instead of pausing.
-    #[derive(Default)]
-    struct Noting(Mutex<Vec<Option<String>>>);
-
-    impl env::Threads for Noting {
-        fn spawn(&self, name: &str, body: env::threads::Job) -> io::Result<()> {
-            OsThreads.spawn(name, body)
-        }
-
-        fn rest(&self) {
-            self.0.lock().push(std::thread::current().name().map(str::to_owned));
-        }
-
-        fn cores(&self) -> usize {
-            OsThreads.cores()
-        }
-
-        fn pool(&self, name: &str, threads: usize, queue: usize) -> io::Result<env::Pool> {
-            OsThreads.pool(name, threads, queue)
-        }
-    }
-
-    #[tokio::test]
-    async fn slow_threads_pause_between_turns_and_fast_ones_never() {
-        let noting = Arc::new(Noting::default());
-        let env = Env { threads: Arc::clone(&noting) as Arc<dyn env::Threads>, ..Env::real() };
-        let threads = GuestThreads::start(&env, &Engine::default(), 1).unwrap();
-        let end = env.clock.monotonic() + Duration::from_secs(300);
-        const TURNS: usize = 5;
-        for tenant in [SandboxTenant::always_slow(TenantId(1)), SandboxTenant::new(TenantId(2))] {
-            let work = async {
-                for _ in 1..TURNS {
-                    tokio::task::yield_now().await;
-                }
-            };
-            assert!(threads.run(&Arc::new(tenant), end, &Arc::default(), work).await.is_ok());
-        }
-        let rested = noting.0.lock();
-        assert!(rested.len() >= TURNS, "{rested:?}");
-        assert!(rested.iter().all(|name| name.as_deref() != Some("guest-0")), "{rested:?}");
-    }
-
-    /// Advances by [`STARVATION_THRESHOLD`] whenever it is read, so each turn seems to take that long.
-    #[derive(Default)]
-    struct Starving(Mutex<Duration>);
-
-    impl env::Clock for Starving {
-        fn unix_ms(&self) -> u64 {
-            0
-        }
-
-        fn monotonic(&self) -> Duration {
-            let mut now = self.0.lock();
-            *now += STARVATION_THRESHOLD;
-            *now
-        }
-    }
-
-    #[tokio::test]
-    async fn a_slow_call_that_is_starved_continues_on_the_thread_that_shares_the_cores() {
-        let env = Env { clock: Arc::new(Starving::default()), ..Env::real() };
-        let threads = GuestThreads::start(&env, &Engine::default(), 1).unwrap();
-        let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
-        let work = async {
-            // The first turn makes it a long call, and the second one is starved.
-            compute(FAST_CPU_BUDGET).await;
-            tokio::task::yield_now().await;
-            tokio::task::yield_now().await;
-            std::thread::current().name().map(str::to_owned)
-        };
-        let totals = Arc::default();
-        let name = threads.run(&tenant, Duration::MAX, &totals, work).await.unwrap();
-        assert_eq!(name.as_deref(), Some("guest-starved"));
-    }
-
-    #[tokio::test]
-    async fn the_caller_of_a_call_that_panics_is_told() {
-        let threads = GuestThreads::start(&Env::real(), &Engine::default(), 1).unwrap();
-        let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
-        let end = Env::real().clock.monotonic() + Duration::from_secs(300);
-        let totals = Arc::default();
-        let panics = async { panic!("on purpose") };
-        assert!(threads.run(&tenant, end, &totals, panics).await.is_err());
-        assert_eq!(threads.run(&tenant, end, &totals, async { 7 }).await, Ok(7), "the thread still runs");
-    }
-}
+mod tests;

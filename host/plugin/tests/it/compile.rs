@@ -114,6 +114,7 @@ async fn a_component_that_takes_too_long_is_killed() {
     let start = Instant::now();
     let error = refusal(&host, large()).await;
     assert_eq!(error.code(), "compile-too-slow", "{error}");
+    assert!(error.to_string().contains("the machine was short of processor time"), "{error}");
     assert_eq!(*watched.endings.lock(), [Ending::TimedOut]);
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
@@ -147,12 +148,12 @@ async fn a_program_that_is_no_compiler_has_an_error_for_each_ending() {
         (shell("true"), "compiler-unusable", "not a compiler's reply"),
         (shell("echo oops >&2; exit 1"), "compiler-crashed", "exit code 1: oops"),
         (shell("echo oops >&2; exit 64"), "compiler-unusable", "oops"),
-        (shell("exit 65"), "compile-too-much-memory", ""),
+        (shell("exit 65"), "compile-too-much-memory", "memory"),
         (shell("echo overflowed its stack >&2; kill -ABRT $$"), "compiler-crashed", "signal 6: overflowed its stack"),
         (shell("echo memory allocation of 12 bytes failed >&2; kill -ABRT $$"), "compile-too-much-memory", ""),
-        (shell("kill -XCPU $$"), "compile-too-slow", ""),
+        (shell("kill -XCPU $$"), "compile-too-slow", "`compile-cpu-time`"),
         // The system kills a process in this way when it has no memory left.
-        (shell("kill -KILL $$"), "compiler-crashed", "signal 9"),
+        (shell("kill -KILL $$"), "compiler-crashed", "short of memory"),
     ] {
         let error = refusal(&with(compiler.clone(), ROOMY, &Env::real()), Guest::default().bundle()).await;
         assert_eq!(error.code(), code, "{compiler:?}: {error}");
@@ -236,6 +237,27 @@ async fn a_cancelled_load_stops_its_child() {
     until("the child has ended", || !watched.endings.lock().is_empty()).await;
     assert_eq!(*watched.endings.lock(), [Ending::Cancelled]);
     goes_on(&host).await;
+}
+
+#[tokio::test]
+async fn a_cached_component_loads_while_the_compiler_is_occupied() {
+    let directory = tempfile::tempdir().unwrap();
+    let (env, watched) = Watched::env();
+    let start = |compiler| {
+        let cache_dir = Some(directory.path().join("compiled"));
+        Host::new(HostOptions { cache_dir, compiler, compile_limits: ROOMY, ..options() }, &env).unwrap()
+    };
+    goes_on(&start(Compiler::InThisProcess)).await;
+    let host = start(program("/bin/sh", &["-c", "sleep 300"]));
+    let cached = async {
+        until("the child starts", || watched.started.load(Ordering::SeqCst)).await;
+        host.load(Guest::default().bundle(), &Grants::all()).await.unwrap().origin()
+    };
+    tokio::select! {
+        error = refusal(&host, Guest::with("on-task-request", "unreachable").bundle()) => panic!("{error}"),
+        origin = cached => assert_eq!(origin, Origin::Disk),
+    }
+    until("the child has ended", || !watched.endings.lock().is_empty()).await;
 }
 
 #[tokio::test]

@@ -23,6 +23,7 @@ mod languages;
 mod limits;
 mod lines;
 mod load;
+mod long_calls;
 mod manifest;
 mod manifest_triggers;
 mod observe;

@@ -25,6 +25,7 @@ secrets = ["api-key", "other"]
 fuel = 20_000
 memory-bytes = 1_048_576
 keys-per-task = 8
+time = "3m"
 
 [http]
 allow = ["https://api.example.org", "https://*.example.org:8443"]
@@ -130,7 +131,8 @@ const OBSERVE: &str = "max-bytes = 32\nwait = \"1s\"";
 #[test]
 fn defaults_are_finite() {
     let parsed = Manifest::parse("name = \"a\"\nversion = \"1\"\nworld = \"0.1\"").unwrap();
-    let limits = Limits { fuel: 1_000_000_000, memory_bytes: 64 * 1024 * 1024, keys_per_task: 1 };
+    let limits =
+        Limits { fuel: 1_000_000_000, memory_bytes: 64 * 1024 * 1024, keys_per_task: 1, time: Duration::from_secs(10) };
     assert_eq!(parsed.limits, limits);
     assert!(parsed.imports.is_empty() && parsed.secrets.is_empty() && parsed.config.is_empty());
     assert!(parsed.triggers.is_empty() && parsed.golden.is_empty());
@@ -185,7 +187,10 @@ fn every_key_is_read() {
     assert_eq!(parsed.name, "probe");
     assert_eq!(parsed.version, "1.0.0");
     assert_eq!(parsed.publisher.as_deref(), Some("Probe Labs"));
-    assert_eq!(parsed.limits, Limits { fuel: 20_000, memory_bytes: 1_048_576, keys_per_task: 8 });
+    assert_eq!(
+        parsed.limits,
+        Limits { fuel: 20_000, memory_bytes: 1_048_576, keys_per_task: 8, time: Duration::from_secs(180) }
+    );
     assert_eq!(parsed.imports, Import::ALL.into());
     assert_eq!(parsed.secrets, ["api-key".to_owned(), "other".to_owned()].into());
     let allow: Vec<_> = parsed.http.allow.iter().map(ToString::to_string).collect();
@@ -237,7 +242,7 @@ fn every_key_is_read() {
 #[test]
 fn errors_name_their_line_and_the_fix() {
     let cases = [
-        (manifest("", "fuel = 1"), 6, "(limits.fuel): write a whole number from 1000 to 1000000000000"),
+        (manifest("", "fuel = 1"), 6, "(limits.fuel): write a whole number from 1000 to 10000000000000"),
         (manifest("", "\nmemory-bytes = 10"), 7, "limits.memory-bytes"),
         (manifest("", "keys-per-task = 65"), 6, "1 to 64"),
         (manifest("", "keys-per-task = 0"), 6, "1 to 64"),
@@ -419,8 +424,10 @@ fn texts_and_lists_have_a_limit() {
         ("config.region.doc", "a".repeat(1024), "a".repeat(1025)),
         ("config.region.default", "a".repeat(4096), "a".repeat(4097)),
         ("http.timeout", "100ms".to_owned(), "99ms".to_owned()),
-        ("http.timeout", "60s".to_owned(), "60001ms".to_owned()),
-        ("observe.wait", "10s".to_owned(), "10001ms".to_owned()),
+        ("http.timeout", "15m".to_owned(), "900001ms".to_owned()),
+        ("observe.wait", "15m".to_owned(), "900001ms".to_owned()),
+        ("limits.time", "10s".to_owned(), "9999ms".to_owned()),
+        ("limits.time", "15m".to_owned(), "900001ms".to_owned()),
         ("trigger.0.every", "1s".to_owned(), "999ms".to_owned()),
         ("trigger.0.every", "366d".to_owned(), "8785h".to_owned()),
         ("trigger.0.every", "1d".to_owned(), "1 d".to_owned()),
@@ -594,4 +601,40 @@ fn delegating_privileges_counts_as_a_new_permission() {
         Manifest::parse(&manifest("", &rule)).unwrap().asks_beyond(&before).len()
     };
     assert_eq!((later("respond(uint32)"), later("nameSubmitter(address,bool)")), (0, 1));
+}
+
+#[test]
+fn defaults_follow_the_time_limit_and_written_values_do_not() {
+    for (keys, fuel, timeout) in [
+        ("time = \"10s\"", 1_000_000_000, 5),
+        ("time = \"3m\"", 18_000_000_000, 180),
+        ("time = \"3m\"\n[http]\ngzip = true", 18_000_000_000, 180),
+        ("time = \"3m\"\nfuel = 1_000_000_000\n[http]\ntimeout = \"5s\"", 1_000_000_000, 5),
+    ] {
+        let parsed = Manifest::parse(&manifest("imports = [\"http\"]", keys)).unwrap();
+        assert_eq!((parsed.limits.fuel, parsed.http.timeout), (fuel, Duration::from_secs(timeout)), "{keys}");
+    }
+}
+
+#[test]
+fn values_that_release_0_3_refuses_need_a_time_limit() {
+    for keys in ["[http]\ntimeout = \"61s\"", "[observe]\nwait = \"11s\""] {
+        let error = Manifest::parse(&manifest("imports = [\"http\"]", keys)).unwrap_err();
+        assert!(error.to_string().contains("raise `time` under [limits]"), "{error}");
+    }
+}
+
+#[test]
+fn only_a_longer_time_limit_needs_approval() {
+    let parse = |time: &str| Manifest::parse(&manifest("", &format!("fuel = 1000\ntime = \"{time}\""))).unwrap();
+    for (before, after, new) in [
+        ("10s", "3m", &["limits.time = 3m"] as &[&str]),
+        ("3m", "180001ms", &["limits.time = 180001ms"]),
+        ("3m", "180s", &[]),
+        ("3m", "90s", &[]),
+        ("3m", "10s", &[]),
+    ] {
+        let found: Vec<String> = parse(after).asks_beyond(&parse(before)).iter().map(ToString::to_string).collect();
+        assert_eq!(found, new, "{before} -> {after}");
+    }
 }

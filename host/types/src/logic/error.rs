@@ -28,8 +28,8 @@ pub enum CallError {
     /// The call ran out of fuel. This is deterministic: it happens on every operator.
     #[error("the call ran out of fuel; raise limits.fuel in avs.toml or do less work")]
     OutOfFuel,
-    /// The call exceeded this host's timeout. It may succeed on other operators.
-    #[error("the call took longer than this host allows")]
+    /// The call exceeded its time limit. It may succeed on other operators.
+    #[error("the call exceeded its time limit: 10s, or for on-task-request and observe, limits.time in avs.toml")]
     Deadline,
     /// The plugin exceeded its memory limit. This is deterministic: it happens on every operator.
     #[error("the call needed more memory than its limit; raise limits.memory-bytes in avs.toml or use less")]

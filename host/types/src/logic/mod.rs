@@ -17,6 +17,11 @@ pub use usage::{Usage, UsageTotals};
 
 use crate::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, ResponseKey, Service, TaskIndex, U256};
 
+/// Time limit of a plugin call. A bundle may raise it for `on-task-request` and `observe`, with `[limits] time`.
+pub const DEFAULT_CALL_TIME: Duration = Duration::from_secs(10);
+/// Highest value of `[limits] time`.
+pub const MAX_CALL_TIME: Duration = Duration::from_secs(15 * 60);
+
 /// One task, identical on every operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {

@@ -79,7 +79,7 @@ pub(crate) struct Hooks {
 impl Hooks {
     pub(crate) fn new(access: Option<Access>, hint: ErrorHint) -> Self {
         let access = access.map(|access| {
-            let call = CallRequests::new(&access.limits, access.sent, Arc::clone(&access.totals));
+            let call = CallRequests::new(&access.limits, access.sent, Arc::clone(&access.totals), hint.clone());
             (access, Arc::new(call))
         });
         Self { access, hint }

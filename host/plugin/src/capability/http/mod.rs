@@ -12,11 +12,13 @@
 //! - `redirect`: which request follows a redirect.
 //! - `request`: the default headers and the length of a request.
 //! - `send`: one request and its response.
+//! - `budget`: the operator's daily limit.
 //! - `gzip`: decompresses a response.
 //! - `wire`: counts and limits the bytes of a request and its response.
 //! - `tls`: the certificate authorities.
 //! - this module: the operator's policy, and the client that all requests of one AVS share.
 
+mod budget;
 mod gzip;
 mod hooks;
 mod redirect;
@@ -34,11 +36,13 @@ use std::time::Duration;
 use eigenshift_env::proxy::Proxies;
 use eigenshift_env::{Clock, Env, Net};
 use eigenshift_types::Bytes;
+use eigenshift_types::logic::MAX_CALL_TIME;
 use http::{Request, Response};
 use tokio::sync::Semaphore;
 
 use crate::egress::{Denied, Host, Policy, Rule, Target, decide};
 use crate::manifest::Http;
+use budget::DailyBudget;
 pub(crate) use hooks::{Access, Hooks};
 pub use tls::{Roots, RootsError};
 
@@ -72,7 +76,8 @@ pub struct HttpPolicy {
     pub addresses: Policy,
     /// Hosts of the node's own public URLs. Their addresses are blocked.
     pub own_hosts: Vec<Host>,
-    /// Maximum number of concurrent requests, across all calls of the AVS.
+    /// Maximum number of concurrent requests, across all calls of the AVS. With the default, long calls may have 64
+    /// of their own, unless [`strict_http_concurrency`](crate::TenantLimits::strict_http_concurrency) is set.
     pub concurrency: u32,
     /// Timeout of a request, from the wait for a free slot to the last byte of the response.
     pub timeout: Duration,
@@ -96,8 +101,8 @@ impl Default for HttpPolicy {
             allow: None,
             addresses: Policy::default(),
             own_hosts: Vec::new(),
-            concurrency: 16,
-            timeout: Duration::from_secs(60),
+            concurrency: DEFAULT_CONCURRENCY,
+            timeout: MAX_CALL_TIME,
             request_bytes: 16 * 1024 * 1024,
             response_bytes: 16 * 1024 * 1024,
             roots: None,
@@ -108,16 +113,26 @@ impl Default for HttpPolicy {
     }
 }
 
+const DEFAULT_CONCURRENCY: u32 = 16;
+/// Concurrent requests of an AVS's long calls, unless the operator sets a limit: two for each call.
+const LONG_CONCURRENCY: u32 = 64;
+
 /// Maximum number of concurrent DNS lookups per AVS.
 const MAX_LOOKUPS: usize = 4;
 
 /// Sends the requests of one AVS.
+#[derive(Clone)]
 pub(crate) struct Client {
     net: Arc<dyn Net>,
     clock: Arc<dyn Clock>,
     policy: HttpPolicy,
     /// Each open request of the AVS holds one permit.
     slots: Arc<Semaphore>,
+    /// Replaces `slots` for a slow bundle, whose requests hold their permits for minutes.
+    long_slots: Arc<Semaphore>,
+    /// Total number of permits of `slots`.
+    pub concurrency: u32,
+    pub budget: Arc<DailyBudget>,
     /// Each running DNS lookup holds one permit. The system resolver cannot be cancelled, so a lookup that hangs keeps
     /// its permit until it returns. Otherwise a plugin could block every resolver thread.
     lookups: Arc<Semaphore>,
@@ -134,18 +149,33 @@ impl Client {
         let net = Arc::clone(&env.net);
         let clock = Arc::clone(&env.clock);
         let slots = Arc::new(Semaphore::new(policy.concurrency as usize));
-        Self { net, clock, policy, slots, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) }
+        Self {
+            net,
+            clock,
+            concurrency: policy.concurrency,
+            policy,
+            slots,
+            long_slots: Arc::new(Semaphore::new(LONG_CONCURRENCY as usize)),
+            budget: Arc::new(DailyBudget::new(env)),
+            lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+        }
     }
 
-    /// Returns a client with another policy. Both share this client's limits on concurrent requests and lookups.
+    /// Returns a client with another policy. Both share this client's limits on requests and lookups.
     pub(crate) fn with_policy(&self, policy: HttpPolicy) -> Self {
-        Self {
-            net: Arc::clone(&self.net),
-            clock: Arc::clone(&self.clock),
-            policy,
-            slots: Arc::clone(&self.slots),
-            lookups: Arc::clone(&self.lookups),
+        Self { policy, ..self.clone() }
+    }
+
+    /// Returns a client whose requests count towards the daily limit of `other`.
+    pub(crate) fn with_budget_of(&self, other: &Self) -> Self {
+        Self { budget: Arc::clone(&other.budget), ..self.clone() }
+    }
+
+    pub(crate) fn for_long_calls(&self) -> Self {
+        if self.concurrency != DEFAULT_CONCURRENCY {
+            return self.clone();
         }
+        Self { slots: Arc::clone(&self.long_slots), concurrency: LONG_CONCURRENCY, ..self.clone() }
     }
 
     /// Returns the limits on one bundle's requests: the manifest's or the operator's value, whichever is stricter.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use eigenshift_env::Stream;
 use eigenshift_env::dial::race;
 use eigenshift_types::Bytes;
+use eigenshift_types::logic::CallError;
 use futures::future::{BoxFuture, Either, select, try_join};
 use futures::{FutureExt, TryFutureExt};
 use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
@@ -25,6 +26,7 @@ use super::request::complete;
 use super::tls::server_name;
 use super::wire::{AbortReason, AbortSignal, LimitedBody, MeteredStream, content_length, in_memory};
 use super::{Client, gzip};
+use crate::capability::ErrorHint;
 use crate::capability::secrets::Redactor;
 use crate::egress::{Denied, Host, Policy, Scheme, Target, filter};
 use crate::manifest::Http;
@@ -99,11 +101,12 @@ pub(super) struct CallRequests {
     /// Includes the redirects that were followed.
     sent: AtomicU32,
     totals: Arc<Totals>,
+    hint: ErrorHint,
 }
 
 impl CallRequests {
-    pub(super) fn new(limits: &Http, sent: u32, totals: Arc<Totals>) -> Self {
-        Self { slots: Arc::new(Semaphore::new(limits.concurrency as usize)), sent: AtomicU32::new(sent), totals }
+    pub(super) fn new(limits: &Http, sent: u32, totals: Arc<Totals>, hint: ErrorHint) -> Self {
+        Self { slots: Arc::new(Semaphore::new(limits.concurrency as usize)), sent: AtomicU32::new(sent), totals, hint }
     }
 
     pub(super) fn sent(&self) -> u32 {
@@ -180,6 +183,7 @@ impl Client {
         let permits = [acquire(&call.slots).await?, acquire(&self.slots).await?];
         let (request, body) = complete(request, &limits, &abort, &*self.clock).await?;
         let mut hop = Hop::first(target, &request, body);
+        self.charge(&call).await;
         let mut reply = self.exchange(&hop.target, request, &options, &limits, &abort).await?;
         let mut followed = 0;
         loop {
@@ -196,10 +200,21 @@ impl Client {
             call.count(&limits).map_err(SendError::Redirect)?;
             let target =
                 self.decide(&limits, hop.method.as_str(), &hop.uri.to_string()).map_err(SendError::Redirect)?;
+            self.charge(&call).await;
             reply = match self.exchange(&target, hop.request(), &options, &limits, &abort).await {
                 Err(SendError::Denied(denied)) => return Err(SendError::Redirect(denied)),
                 outcome => outcome?,
             };
+        }
+    }
+
+    /// Counts a request towards the daily limit. If that fails, aborts the call and never returns. A guest that saw an
+    /// error could respond with a fallback, store one for later, or reject the question.
+    async fn charge(&self, call: &CallRequests) {
+        if let Err(error) = self.budget.charge().await {
+            call.totals.http_refused.fetch_add(1, Ordering::Relaxed);
+            call.hint.abort(CallError::Internal(error.to_string()));
+            std::future::pending::<()>().await;
         }
     }
 

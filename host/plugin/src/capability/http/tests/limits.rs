@@ -5,7 +5,6 @@ use hyper::body::Frame;
 use wasmtime_wasi_http::WasiHttpHooks;
 
 use super::*;
-use crate::capability::ErrorHint;
 use crate::capability::http::{Access, Hooks};
 use crate::capability::secrets::Secrets;
 
@@ -213,6 +212,28 @@ async fn requests_wait_for_a_free_slot_until_they_time_out() {
     assert_eq!(first.unwrap().2, b"xxx");
     assert!(matches!(second, Err(Error::HttpResponseTimeout)), "{second:?}");
     assert_eq!(fetch(&one, limits(), plain()).await.unwrap().2, b"xxx", "slots are free again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_declared_timeout_ends_a_slow_response() {
+    let minute = Duration::from_secs(60);
+    for (serve, is_in_time) in [
+        (endless(b"", HELLO, 14 * minute), true),
+        (endless(b"", HELLO, 60 * minute), false),
+        (endless(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n", b"x", 14 * minute), true),
+        (endless(b"HTTP/1.1 200 OK\r\ncontent-length: 14\r\n\r\n", b"x", minute), true),
+        (endless(b"HTTP/1.1 200 OK\r\ncontent-length: 900\r\n\r\n", b"x", minute), false),
+    ] {
+        let client = Arc::new(client(&Recorder::new(serve), HttpPolicy::default()).for_long_calls());
+        let limits = client.limits(&Http { timeout: 15 * minute, ..limits() });
+        let start = tokio::time::Instant::now();
+        let outcome = fetch(&client, limits, plain()).await;
+        assert!(
+            matches!((&outcome, is_in_time), (Ok(_), true) | (Err(Error::HttpResponseTimeout), false)),
+            "{outcome:?}"
+        );
+        assert!(start.elapsed() < 16 * minute);
+    }
 }
 
 #[test]

@@ -26,6 +26,7 @@ use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 
 use super::send::{CallRequests, Exchange, SendError, to_wasi_error};
 use super::{Client, HttpPolicy};
+use crate::capability::ErrorHint;
 use crate::egress::{Pattern, Policy, Rule, Target};
 use crate::manifest::Http;
 
@@ -177,7 +178,7 @@ type Fetched = (StatusCode, HeaderMap, Vec<u8>);
 async fn fetch(client: &Arc<Client>, limits: Http, request: Request<WasiBody>) -> Result<Fetched, Error> {
     let url = request.uri().to_string();
     let target = client.decide(&limits, request.method().as_str(), &url).map_err(|denied| to_wasi_error(&denied))?;
-    let call = Arc::new(CallRequests::new(&limits, 1, Arc::default()));
+    let call = Arc::new(CallRequests::new(&limits, 1, Arc::default(), ErrorHint::default()));
     let options = RequestOptions::default();
     let exchange = Exchange { target, request, options, limits: Arc::new(limits), call, redactor: Arc::default() };
     let answered = client.send(exchange).await.map_err(|failed| match failed {
