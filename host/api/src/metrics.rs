@@ -37,7 +37,7 @@ pub(crate) fn text(avss: &Avss, report: &HealthReport, now: Duration) -> String 
 /// A per-AVS metric: name, help text and accessor.
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
-const GAUGES: [Metric<AvsStatus, u64>; 16] = [
+const GAUGES: [Metric<AvsStatus, u64>; 19] = [
     ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| {
         avs.proposed_settings.len() as u64
     }),
@@ -46,6 +46,15 @@ const GAUGES: [Metric<AvsStatus, u64>; 16] = [
     ("ledger_applied_index", "Last log entry that this node has applied", |avs| avs.applied),
     ("ledger_members", "Members of the cluster", |avs| avs.members.len() as u64),
     ("tasks_live", "Tasks that have not ended", |avs| avs.live_tasks as u64),
+    ("long_calls_running", "Long plugin calls that run on this node", |avs| {
+        avs.questions.long_calls.map_or(0, |calls| calls.running as u64)
+    }),
+    ("long_calls_queued", "Long plugin calls that wait for a slot on this node", |avs| {
+        avs.questions.long_calls.map_or(0, |calls| calls.queued as u64)
+    }),
+    ("long_calls_limit_seconds", "Time limit of a long call of the active plugin version, or 0", |avs| {
+        avs.questions.long_calls.map_or(0, |calls| calls.limit_seconds)
+    }),
     ("questions_open", "Contract events that need a task and have no result yet", |avs| avs.questions.open as u64),
     ("questions_waiting", "Open questions with a failed attempt", |avs| avs.questions.waiting as u64),
     ("questions_oldest_age_seconds", "Time since the block of the oldest open question, or 0", |avs| {

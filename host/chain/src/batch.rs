@@ -8,6 +8,7 @@ use crate::{Chain, Error, SignedTransaction};
 
 sol! {
     error AllCallsFailed();
+    error BatchOutOfGas(uint256 position);
 
     function maxSpan() returns (uint32);
     function submitBatch(uint32 referenceBlock, bytes quorumNumbers, bytes32[] digests, bytes proof, bytes[] calls);
@@ -62,6 +63,12 @@ pub async fn max_span(chain: &dyn Chain, service_manager: Address, at: B256) -> 
 #[must_use]
 pub fn have_all_calls_failed(revert: &[u8]) -> bool {
     revert == AllCallsFailed::SELECTOR
+}
+
+/// Returns whether `submitBatch` reverted with this data because a call had too little gas.
+#[must_use]
+pub fn is_out_of_gas(revert: &[u8]) -> bool {
+    revert.starts_with(&BatchOutOfGas::SELECTOR)
 }
 
 /// Returns a transaction's gas limit if it is above the cap of EIP-7825. Endpoints estimate such transactions, but chains refuse them.

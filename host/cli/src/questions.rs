@@ -169,6 +169,9 @@ fn print_notes(status: &QuestionsStatus) {
         let next = if status.sweep.is_some() { "; the next activation reopens them" } else { "" };
         println!("questions that the plugin has declined: {}{next}", status.declined);
     }
+    if let Some(calls) = status.long_calls {
+        println!("long calls on this node: {} running, {} queued", calls.running, calls.queued);
+    }
     if status.ignored_events > 0 {
         println!("events that the plugin has ignored on this node: {}", status.ignored_events);
     }

@@ -20,9 +20,9 @@ use eigenshift_chain::registry::{self, table};
 use eigenshift_config::{FromText, verify_checksums};
 use eigenshift_devkit::author::tasks::TextOrHex;
 use eigenshift_devkit::author::{InputError, Schema};
-use eigenshift_engine::Triggered;
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
+use eigenshift_engine::{TriggerError, Triggered};
 use eigenshift_env::Env;
 use eigenshift_service::config::AvsConfig;
 use eigenshift_types::logic::CallError;
@@ -30,7 +30,7 @@ use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Ta
 
 use self::error::ResultFileError;
 use self::file::FileArgs;
-use crate::client::{AdminClient, AvsArgs, NodeClient};
+use crate::client::{AdminClient, AvsArgs, ClientError, NodeClient};
 use crate::questions::{self, QuestionCommand};
 use crate::{CliError, say};
 
@@ -157,7 +157,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     let schema = Schema::of(bundles.schema.as_deref().unwrap_or_default());
     let payloads = args.payloads(&schema, bundles.reads_input).map_err(TaskError::from)?;
     let key = args.key.unwrap_or_else(|| hex::encode(Env::real().random_32()));
-    let task = match request(&admin, &avs, &key, payloads).await? {
+    let task = match request_until_observed(&admin, &avs, &key, payloads, args.timeout).await? {
         Triggered::Task { index } => index,
         Triggered::Planned { tx } => {
             say(&format!("planned: transaction {tx}, or one that replaces it, starts the task when it is confirmed"));
@@ -217,6 +217,30 @@ pub(crate) async fn request(
             post(raw).await
         }
         (result, _) => result,
+    }
+}
+
+/// Repeats the request while the operators run a slow `observe`. The node holds each request for some seconds.
+async fn request_until_observed(
+    admin: &AdminClient,
+    avs: &AvsId,
+    key: &str,
+    payloads: (Bytes, Option<Bytes>),
+    limit: Duration,
+) -> Result<Triggered, CliError> {
+    let env = Env::real();
+    let deadline = env.clock.monotonic().saturating_add(limit);
+    loop {
+        match request(admin, avs, key, payloads.clone()).await {
+            Err(CliError::Client(ClientError::OutcomeUnknown { error: PostError::Refused { code, .. }, .. }))
+                if code == TriggerError::Observing.code() => {}
+            reply => return reply,
+        }
+        eprintln!("the operators are still observing; if this command ends, continue with --key {key}");
+        if env.clock.monotonic() >= deadline {
+            return Err(TaskError::Timeout { limit, late: "no task has started" }.into());
+        }
+        env.clock.sleep(Duration::from_secs(1)).await;
     }
 }
 

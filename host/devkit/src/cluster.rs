@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Error as ChainError};
@@ -83,6 +84,8 @@ pub struct LocalCluster {
     pub(crate) chain: Arc<dyn Chain>,
     source_chains: Vec<Arc<dyn Chain>>,
     operators: Vec<Operator>,
+    /// Added to [`STEP_TIMEOUT`].
+    extra_seconds: AtomicU64,
     directory: TempDir,
 }
 
@@ -98,7 +101,14 @@ impl LocalCluster {
     pub fn new(env: Env, chain: Arc<dyn Chain>) -> Result<Self, Error> {
         let directory = tempfile::Builder::new().prefix("eigenshift-").tempdir();
         let directory = directory.map_err(|error| file_error(&std::env::temp_dir(), error))?;
-        Ok(Self { env, chain, source_chains: Vec::new(), operators: Vec::new(), directory })
+        Ok(Self {
+            env,
+            chain,
+            source_chains: Vec::new(),
+            operators: Vec::new(),
+            extra_seconds: AtomicU64::new(0),
+            directory,
+        })
     }
 
     /// Gives the operators that start from now on a source chain.
@@ -170,6 +180,12 @@ impl LocalCluster {
         observer.map(|(_, handle)| handle).ok_or(Error::NoOperator)
     }
 
+    /// Extends all later waits for a slow plugin. Observing, waiting for late observations and the attempt may each
+    /// take `call_time`.
+    pub(crate) fn allow_long_calls(&self, call_time: Duration) {
+        self.extra_seconds.fetch_max(3 * call_time.as_secs(), Ordering::Relaxed);
+    }
+
     /// Waits until `check` returns a value for the state of the ledger (the Raft state machine).
     pub async fn wait<T>(&self, what: &str, check: impl Fn(&State) -> Option<T>) -> Result<T, Error> {
         self.wait_at(self.observer()?, what, check).await
@@ -183,7 +199,8 @@ impl LocalCluster {
         check: impl Fn(&State) -> Option<T>,
     ) -> Result<T, Error> {
         let mut changes = handle.changes();
-        let deadline = self.env.clock.sleep(STEP_TIMEOUT);
+        let timeout = STEP_TIMEOUT + Duration::from_secs(self.extra_seconds.load(Ordering::Relaxed));
+        let deadline = self.env.clock.sleep(timeout);
         tokio::pin!(deadline);
         loop {
             changes.borrow_and_update();
@@ -194,7 +211,7 @@ impl LocalCluster {
                 changed = changes.changed() => if changed.is_err() {
                     return Err(Error::WaitInterrupted { condition: what.to_owned() });
                 },
-                () = &mut deadline => return Err(Error::WaitTimedOut { condition: what.to_owned() }),
+                () = &mut deadline => return Err(Error::WaitTimedOut { condition: what.to_owned(), timeout }),
             }
         }
     }

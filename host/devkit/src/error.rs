@@ -1,6 +1,7 @@
 //! The error of this crate's commands.
 
 use std::io;
+use std::time::Duration;
 
 use eigenshift_engine::RequestError;
 use eigenshift_env::files::FileError;
@@ -39,8 +40,8 @@ pub enum Error {
     NoLeader,
     #[error("waiting until {condition}: the node stopped")]
     WaitInterrupted { condition: String },
-    #[error("waiting until {condition}: not done after {STEP_TIMEOUT:?}")]
-    WaitTimedOut { condition: String },
+    #[error("waiting until {condition}: not done after {timeout:?}")]
+    WaitTimedOut { condition: String, timeout: Duration },
 
     // `eigenshift demo`.
     #[error(

@@ -29,8 +29,8 @@ use crate::telemetry::times::{TaskTimes, millis};
 pub use blockers::{BlockedStatus, Cause, NeededOperator};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use questions::{
-    ClosedQuestion, ClosedTrigger, DeclinedQuestion, QuestionStatus, Questions, QuestionsStatus, SweepStatus,
-    WaitingTrigger, archive_advice,
+    ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions, QuestionsStatus,
+    SweepStatus, WaitingTrigger, archive_advice,
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
 

@@ -89,6 +89,8 @@ rules! {
         retains_unverified_tasks,
         /// Failures of every callback count toward a rollback, but only during the trial, and they expire.
         bounds_automatic_rollback,
+        /// A bundle may declare that its calls take minutes, and every member extends its timeouts accordingly.
+        allows_long_calls,
     }
 }
 

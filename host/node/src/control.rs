@@ -33,6 +33,13 @@ pub trait Source: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the replacement for [`AvsSetup::plugin_limits`]. The node calls this method after [`Source::provided`]
+    /// has returned a value. With `None`, the AVS keeps its limits.
+    #[cfg(feature = "wasm")]
+    async fn plugin_limits(&self, _avs: &AvsId) -> Result<Option<eigenshift_plugin::TenantLimits>, NodeError> {
+        Ok(None)
+    }
+
     /// Makes this node the bootstrap node of the AVS: the options returned from now on must use
     /// [`Entrance::bootstrap`](crate::Entrance::bootstrap).
     fn found(&self, avs: &AvsId);

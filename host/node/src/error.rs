@@ -71,7 +71,7 @@ pub enum NodeError {
     PluginHost(#[from] eigenshift_plugin::HostError),
     /// The configured plugin fails validation or exceeds a limit. The message begins with the reason.
     #[cfg(feature = "wasm")]
-    #[error("the plugin is refused: {0}")]
+    #[error("the plugin does not load: {0}")]
     Plugin(#[from] eigenshift_plugin::LoadError),
     /// The plugin's key-value store cannot be opened.
     #[cfg(feature = "wasm")]
@@ -316,7 +316,9 @@ impl NodeError {
             #[cfg(feature = "wasm")]
             Self::Keyvalue { .. } => true,
             #[cfg(feature = "wasm")]
-            Self::PluginHost(_) | Self::Plugin(_) => false,
+            Self::Plugin(error) => error.is_shortage(),
+            #[cfg(feature = "wasm")]
+            Self::PluginHost(_) => false,
             Self::InUse(_)
             | Self::Removed { .. }
             | Self::LogLost { .. }

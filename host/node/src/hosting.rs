@@ -419,6 +419,9 @@ impl Inner {
             });
             let Some((bundles, handle, ended)) = plugin else { return Ok(()) };
             let Some(mut provided) = source.provided(&slot.avs).await? else { return Ok(()) };
+            if let Some(limits) = source.plugin_limits(&slot.avs).await? {
+                bundles.set_limits(limits);
+            }
             // All versions share one store. The first one that uses it may arrive after the AVS has started.
             provided.options.keyvalue = bundles.keyvalue().or(provided.options.keyvalue);
             node.open_granted_keyvalue(&slot.avs, &provided.grants, &mut provided.options).await?;

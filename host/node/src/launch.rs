@@ -14,6 +14,7 @@ use eigenshift_engine::settings::deadline_problem;
 use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, LedgerClient, Replica};
 use eigenshift_env::Env;
 use eigenshift_ledger::queue::Queue;
+use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use eigenshift_types::{AvsId, NodeId};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -141,6 +142,8 @@ impl Start {
             first_bundle,
             source_chains,
             retired_keys,
+            #[cfg(feature = "wasm")]
+            plugin_limits,
         } = setup;
         #[cfg(not(feature = "wasm"))]
         drop(source_chains);
@@ -182,7 +185,15 @@ impl Start {
             Logic::Plugin(plugin) => {
                 let is_member = pending.is_some() || known.as_ref().is_some_and(|record| !record.removed);
                 let chain = Arc::clone(&options.chain);
-                self.load_plugin(&options.service, chain, source_chains, *plugin, is_member, resources).await?
+                self.load_plugin(
+                    &options.service,
+                    chain,
+                    source_chains,
+                    (*plugin, plugin_limits.unwrap_or_default()),
+                    is_member,
+                    resources,
+                )
+                .await?
             }
         };
         // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its previous
@@ -203,6 +214,10 @@ impl Start {
                 return Err(NodeError::FoundedBefore);
             }
             (_, None, Entrance::Found { settings, start_block }) => {
+                if callbacks.call_time() > DEFAULT_CALL_TIME && !settings.rules().allows_long_calls() {
+                    let why = "limits.time above 10s needs ledger version 5: remove ledger-version from [avs.cluster]";
+                    return Err(NodeError::Settings(why));
+                }
                 if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
                     return Err(NodeError::Settings(why));
                 }
@@ -334,17 +349,28 @@ impl Start {
         service: &eigenshift_types::Service,
         chain: Arc<dyn eigenshift_chain::Chain>,
         source_chains: crate::plugins::SourceChains,
-        mut options: crate::plugins::PluginOptions,
+        (mut options, limits): (crate::plugins::PluginOptions, eigenshift_plugin::TenantLimits),
         is_member: bool,
         resources: &mut AvsResources,
     ) -> Result<LoadedLogic, NodeError> {
         let node = &*self.node;
-        // Keep the permit until the plugin is loaded.
-        let _loading = self.unless_cancelled(node.plugins.permit_to_load()).await?;
         node.open_granted_keyvalue(&service.avs, &options.grants, &mut options.provided).await?;
         let files = Arc::new(crate::plugins::BundleFiles::new(node, service.clone(), chain, source_chains, &options));
+        files.set_limits(limits);
         resources.bundles = Some(Arc::clone(&files));
-        let callbacks = self.unless_cancelled(files.start(options.bundle, is_member)).await?;
+        let loading = async {
+            let mut retries = crate::load_failure::Retries::default();
+            loop {
+                let permit = node.plugins.permit_to_load().await?;
+                let started = files.start(options.bundle.clone(), is_member).await;
+                drop(permit);
+                let Err(NodeError::Plugin(error)) = started else { return started };
+                if !retries.back_off(node.env.clock.as_ref(), &error).await {
+                    return Err(NodeError::Plugin(error));
+                }
+            }
+        };
+        let callbacks = self.unless_cancelled(Box::pin(loading)).await?;
         Ok(LoadedLogic { callbacks, bundles: Some(files) })
     }
 }

@@ -1,10 +1,17 @@
 //! Decides what a failure to load a bundle means: retry, wait for the operator, or refuse the bundle for good.
 
+use std::time::Duration;
+
 use eigenshift_engine::logic::versions::LoadFailure;
+use eigenshift_env::Clock;
 use eigenshift_plugin::{GoldenError, LoadError};
 use eigenshift_types::logic::CallError;
 
 use crate::NodeError;
+
+/// The backoff before each retry of a load. A hostile bundle can cause a shortage each time, so the retries must end.
+const RETRY_DELAYS: [Duration; 4] =
+    [Duration::from_secs(2), Duration::from_secs(15), Duration::from_secs(60), Duration::from_secs(240)];
 
 /// Why a bundle does not load on this node.
 #[derive(Debug, thiserror::Error)]
@@ -41,10 +48,35 @@ impl From<BundleError> for NodeError {
     }
 }
 
+/// Retries one load while the machine is short of processor time or memory.
+#[derive(Default)]
+pub(crate) struct Retries {
+    used: usize,
+}
+
+impl Retries {
+    /// Waits for the next attempt. Returns false at once if `error` is no shortage, or if no retry is left.
+    pub async fn back_off(&mut self, clock: &dyn Clock, error: &LoadError) -> bool {
+        let Some(delay) = self.next_delay(error) else { return false };
+        tracing::warn!(code = error.code(), "plugin not loaded yet, retrying in {} s: {error}", delay.as_secs());
+        clock.sleep(delay).await;
+        true
+    }
+
+    fn next_delay(&mut self, error: &LoadError) -> Option<Duration> {
+        let delay = *RETRY_DELAYS.get(self.used).filter(|_| error.is_shortage())?;
+        self.used += 1;
+        Some(delay)
+    }
+}
+
 /// Classifies an error. The cluster publishes the reason for a wait, so it holds only names from the bundle's manifest: no value and no
 /// path of this node.
 pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
     let wait = |what: &str| LoadFailure::Waiting(format!("{what}, then run `eigenshift plugin approve`"));
+    let raise = |key: &str| {
+        LoadFailure::Waiting(format!("compiling exceeds `{key}`: raise it under `[node]`, then restart the node"))
+    };
     match error {
         LoadError::SecretMissing { name } => wait(&format!("the secret `{name}` is not set: add it to `secrets`")),
         LoadError::Config { key, fix } => wait(&format!("the configuration value `{key}` {fix}")),
@@ -56,22 +88,32 @@ pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
         LoadError::TransactionsNotGranted { rule } => LoadFailure::Waiting(format!(
             "its transactions are not allowed: add them to `[[avs.transactions]]`, then run `eigenshift plugin approve` ({rule})"
         )),
-        LoadError::CompileTooSlow { .. } => wait("compiling took too long: give the node more processor time"),
+        LoadError::LimitNotGranted { limit: "time", wanted, .. } => {
+            wait(&format!("its calls may take {wanted} s: raise `max-time`"))
+        }
+        LoadError::CompileTooSlow { .. } => raise("compile-cpu-time"),
+        LoadError::CompileTooMuchMemory { .. } => raise("compile-memory-bytes"),
+        LoadError::CompilerLacksTime { .. } => {
+            wait("the machine was too busy to compile: give the node more processor time")
+        }
+        LoadError::Describe(CallError::Deadline) => wait("`describe` took too long: give the node more processor time"),
         LoadError::Golden { why: GoldenError::Call(CallError::Deadline), .. } => {
             wait("a golden task took too long: give the node more processor time")
         }
-        LoadError::CompilerLacksMemory { .. } => wait("compiling needs more memory: raise the node's memory limit"),
+        LoadError::CompilerLacksMemory { .. } | LoadError::CompilerKilled => {
+            wait("the machine had too little memory to compile: raise the node's memory limit")
+        }
         LoadError::CompilerCrashed(_) => wait("the compiler crashed: check the node's log and free memory"),
         LoadError::CompilerUnusable(_) => {
             LoadFailure::Waiting("the compiler cannot be used: check the node's log, and restart the node".to_owned())
         }
         LoadError::Internal(_) => LoadFailure::NotNow(error.to_string()),
         LoadError::Describe(call) | LoadError::Golden { why: GoldenError::Call(call), .. }
-            if matches!(call, CallError::Busy | CallError::Deadline | CallError::Internal(_)) =>
+            if matches!(call, CallError::Busy | CallError::Internal(_)) =>
         {
             LoadFailure::NotNow(error.to_string())
         }
-        // Only the publisher can fix these. No setting of a node raises the limits among them.
+        // Only the publisher can fix these. The limits among them are the same on all nodes.
         LoadError::Manifest(_)
         | LoadError::TriggerWithoutSource
         | LoadError::ChainTriggerWithoutEvents
@@ -90,7 +132,6 @@ pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
         | LoadError::UnknownImport { .. }
         | LoadError::WrongTypes(_)
         | LoadError::Compile(_)
-        | LoadError::CompileTooMuchMemory { .. }
         | LoadError::CodeTooLarge { .. }
         | LoadError::Describe(_)
         | LoadError::Golden { .. } => LoadFailure::Refused(error.to_string()),
@@ -112,12 +153,35 @@ mod tests {
             (LoadError::TransactionsNotGranted { rule: "x".repeat(300) }, "[[avs.transactions]]"),
             (LoadError::NoStore, "`keyvalue`"),
             (LoadError::CompilerLacksMemory { free_mib: 44 }, "memory limit"),
+            (LoadError::CompilerKilled, "memory limit"),
+            (LoadError::CompilerLacksTime { time: Duration::ZERO }, "too busy"),
+            (LoadError::CompileTooSlow { time: Duration::ZERO, cpu: Duration::ZERO }, "`compile-cpu-time`"),
+            (LoadError::CompileTooMuchMemory { max: 1 }, "`compile-memory-bytes`"),
+            (LoadError::LimitNotGranted { limit: "time", wanted: 90, granted: 60 }, "90 s: raise `max-time`"),
             (LoadError::CompilerCrashed("/home/operator".to_owned()), "memory"),
             (LoadError::CompilerUnusable("/home/operator".to_owned()), "restart"),
         ] {
             let LoadFailure::Waiting(why) = load_failure(&error) else { panic!("{error}") };
             let published: String = why.chars().take(256).collect();
             assert!(published.contains(fix) && !why.contains("/home"), "{why}");
+        }
+    }
+
+    #[test]
+    fn only_shortages_are_retried_and_a_hostile_bundle_ends_up_waiting() {
+        for (error, expected) in [
+            (LoadError::CompilerLacksTime { time: Duration::ZERO }, 4),
+            (LoadError::CompilerLacksMemory { free_mib: 44 }, 4),
+            (LoadError::CompilerKilled, 4),
+            (LoadError::Describe(CallError::Deadline), 4),
+            (LoadError::CompileTooSlow { time: Duration::ZERO, cpu: Duration::ZERO }, 0),
+            (LoadError::CompileTooMuchMemory { max: 1 }, 0),
+            (LoadError::CompilerCrashed(String::new()), 0),
+        ] {
+            let mut retries = Retries::default();
+            assert_eq!((0..100).filter_map(|_| retries.next_delay(&error)).count(), expected, "{error}");
+            assert_eq!(NodeError::Plugin(error.clone()).is_transient(), expected > 0, "{error}");
+            assert!(matches!(load_failure(&error), LoadFailure::Waiting(_)), "{error}");
         }
     }
 

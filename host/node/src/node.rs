@@ -342,6 +342,13 @@ impl Node {
         let _ = self.0.source.set(source);
     }
 
+    /// Replaces the limits of later compilations. A [shared](crate::PluginHost::Shared) host applies them to all its
+    /// nodes.
+    #[cfg(feature = "wasm")]
+    pub fn set_compile_limits(&self, limits: eigenshift_plugin::CompileLimits) {
+        self.0.plugins.host.set_compile_limits(limits);
+    }
+
     /// Returns the handle of a running AVS. The handle changes when the node restarts the AVS after a transient failure.
     #[must_use]
     pub fn running(&self, avs: &AvsId) -> Option<AvsHandle> {

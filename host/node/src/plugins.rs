@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_chain::Chain;
@@ -12,9 +13,10 @@ use eigenshift_engine::logic::versions::{Asks, BundleStore, LoadFailure, PART_BY
 use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
+use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::manifest::Ask;
 use eigenshift_plugin::{
-    Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Tenant, TenantOptions,
+    Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Tenant, TenantLimits, TenantOptions,
 };
 use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
 use parking_lot::RwLock;
@@ -24,7 +26,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::NodeError;
 use crate::error::{directory_error, transient_disk_error};
 use crate::launch::{BUNDLES, KEYVALUE};
-use crate::load_failure::{BundleError, load_failure};
+use crate::load_failure::{BundleError, Retries, load_failure};
 use crate::node::Inner;
 use crate::requests::LoadedPlugins;
 
@@ -40,6 +42,8 @@ const APPROVED_SUFFIX: &str = ".approved";
 const APPROVALS_RECORDED_FILE: &str = "approvals-recorded";
 /// Holds the digest of the last configured bundle that loaded.
 const CONFIGURED_FILE: &str = "configured";
+/// Holds the count for the daily limit on HTTP requests, in the AVS's directory.
+const HTTP_COUNT_FILE: &str = "http-requests";
 
 /// Cache size of one plugin's key-value store.
 const KEYVALUE_CACHE_BYTES: usize = 1024 * 1024;
@@ -131,7 +135,7 @@ pub enum PluginHost {
 
 /// What a node needs to run plugins.
 pub(crate) struct Plugins {
-    host: Host,
+    pub host: Host,
     keyvalue_pool: Pool,
     loads: Semaphore,
     pub loaded: Arc<LoadedPlugins>,
@@ -202,6 +206,14 @@ struct Provision {
 }
 
 impl Provision {
+    fn warn_of_conflicts(&self, manifest: &Manifest) {
+        let http = self.tenant.options().http.clone();
+        let deployment = Deployment { http, limits: self.tenant.limits(), ..Deployment::default() };
+        for conflict in conflicts(manifest, &deployment) {
+            tracing::warn!(version = %manifest.version, "{conflict}");
+        }
+    }
+
     /// Fails if the manifest declares a source chain that has no endpoint.
     fn check_source_chains(&self, manifest: &Manifest) -> Result<(), BundleError> {
         let missing = manifest.chains.iter().find(|chain| !self.source_chains.contains_key(&chain.id));
@@ -250,6 +262,8 @@ impl BundleFiles {
     ) -> Self {
         let host = &node.plugins.host;
         let tenant = host.tenant_with(options.provided.clone());
+        let http_count = node.directory(&service.avs).join(HTTP_COUNT_FILE);
+        tenant.persist_http_count(http_count, node.plugins.keyvalue_pool.clone());
         let source_chains = for_plugin(source_chains);
         Self {
             env: node.env.clone(),
@@ -370,6 +384,11 @@ impl BundleFiles {
         *provision = Provision { tenant: provision.tenant.with_options(options), grants, source_chains };
     }
 
+    /// Replaces the operator's caps, which all versions share.
+    pub fn set_limits(&self, limits: TenantLimits) {
+        self.provision.read().tenant.set_limits(limits);
+    }
+
     /// Checks a manifest against the configuration, without running any code.
     fn check(&self, bundle: &Bundle, manifest: &Manifest) -> Result<(), LoadFailure> {
         manifest.check_own_chain(self.service.chain_id).map_err(|error| load_failure(&error))?;
@@ -450,6 +469,7 @@ impl BundleFiles {
         provision.check_source_chains(&manifest)?;
         let grants = provision.grants.declared_by(&manifest);
         let plugin = self.host.load_for(&provision.tenant, bundle, &grants).await?;
+        provision.warn_of_conflicts(&manifest);
         let logic = WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain));
         Ok(Arc::new(logic.with_source_chains(&provision.source_chains, &self.env.clock)))
     }
@@ -534,6 +554,10 @@ impl BundleStore for BundleFiles {
         }
     }
 
+    async fn call_time(&self, digest: B256) -> Option<Duration> {
+        Some(parse_manifest(&self.read(digest).await.ok()?).ok()?.call_time())
+    }
+
     async fn source_events(&self, digest: B256, chain_id: u64) -> Option<SourceEvents> {
         let manifest = parse_manifest(&self.read(digest).await.ok()?).ok()?;
         let lag = manifest.source_chain(chain_id)?.lag;
@@ -548,7 +572,19 @@ impl BundleStore for BundleFiles {
     }
 
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
-        Ok(self.callbacks(self.read(digest).await?).await.map_err(|error| self.failure(digest, &error))?)
+        let mut retries = Retries::default();
+        loop {
+            let error = match self.callbacks(self.read(digest).await?).await {
+                Ok(logic) => return Ok(logic as Arc<dyn Callbacks>),
+                Err(error) => error,
+            };
+            if let BundleError::Plugin(cause) = &error
+                && retries.back_off(self.env.clock.as_ref(), cause).await
+            {
+                continue;
+            }
+            return Err(self.failure(digest, &error));
+        }
     }
 
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
@@ -559,7 +595,7 @@ impl BundleStore for BundleFiles {
             provided.keyvalue = Some(copy.map_err(disk_error)?);
         }
         // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
-        let shadow = Provision { tenant: self.host.shadow_tenant(provided, is_new), grants, source_chains };
+        let shadow = Provision { tenant: self.host.shadow_of(&tenant, provided, is_new), grants, source_chains };
         let loaded = self.callbacks_for(&shadow, self.read(digest).await?).await;
         Ok(loaded.map_err(|error| self.failure(digest, &error))?)
     }

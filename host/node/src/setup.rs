@@ -57,6 +57,9 @@ pub struct AvsSetup {
     /// The operator's former signing keys. Each signs the tasks whose operator set still lists it. Keep a replaced key
     /// here until the questions from its time have ended.
     pub retired_keys: Vec<BlsKey>,
+    /// Caps on the plugin's time limit, concurrent calls and HTTP requests per day. `None` selects the defaults.
+    #[cfg(feature = "wasm")]
+    pub plugin_limits: Option<eigenshift_plugin::TenantLimits>,
 }
 
 /// How long a question is retried, measured from the block that contains its event. Ledger versions before 4 give each question one
@@ -102,6 +105,8 @@ impl AvsSetup {
             first_bundle: None,
             source_chains: BTreeMap::new(),
             retired_keys: Vec::new(),
+            #[cfg(feature = "wasm")]
+            plugin_limits: None,
         }
     }
 

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::Path;
+use std::time::Duration;
 
 use eigenshift_chain::development::{Key, KnownKey};
+use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, world_readable_warning};
+use eigenshift_ledger::settings::Mode;
+use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::inspect::{Interface, inspect};
 use eigenshift_plugin::{Host, Import, LoadError, Manifest, files};
-use eigenshift_types::{Address, AvsId, B256, OperatorId};
+use eigenshift_types::{Address, AvsId, B256, Bundle, OperatorId};
 
 use crate::config::{self, AvsConfig, Config, NodeConfig, provided, validate};
 use crate::operator::Operator;
@@ -168,6 +172,33 @@ pub(crate) fn undeclared_warnings(avs: &AvsConfig, files: &AvsFiles) -> Vec<Stri
     values.chain(secrets).map(warning).collect()
 }
 
+/// Returns a warning for each limit of the bundle that another limit defeats. The cluster's settings come from a
+/// member's `status`, or else from `[avs.cluster]`.
+#[must_use]
+pub fn limit_warnings(bundle: &Bundle, avs: Option<&AvsConfig>, status: Option<&AvsStatus>) -> Vec<String> {
+    let Ok(manifest) = Manifest::parse(bundle.manifest()) else { return Vec::new() };
+    let reported =
+        status.and_then(|status| Some((status.settings.clone()?, status.questions.deadline_ms.unwrap_or(0))));
+    let cluster = reported.or_else(|| {
+        let avs = avs?;
+        let cluster = avs.cluster.as_ref()?;
+        let settings = cluster.clone().settings(avs.registry(), avs.curve).ok()?;
+        let deadline_ms = cluster.deadline().millis(&settings);
+        Some((settings, deadline_ms))
+    });
+    let mut deployment = Deployment {
+        http: avs.map(provided::http_limits).unwrap_or_default(),
+        limits: avs.map(provided::limits).unwrap_or_default(),
+        ..Deployment::default()
+    };
+    if let Some((settings, deadline_ms)) = cluster {
+        deployment.refuses_long_calls = !settings.rules().allows_long_calls();
+        deployment.deadline = (deadline_ms > 0).then_some(Duration::from_millis(deadline_ms));
+        deployment.rotates_leadership = settings.rotation.mode == Mode::Leadership;
+    }
+    conflicts(&manifest, &deployment)
+}
+
 /// Whether the node is a member that has stored another version than the configured one. It starts with that version if the configured one
 /// does not load. Blocks.
 pub(crate) fn can_fall_back(avs: &AvsConfig, node: &NodeConfig) -> bool {
@@ -247,6 +278,7 @@ fn load_error(avs: &AvsConfig, files: &AvsFiles, new_host: NewHost) -> Option<Fi
         Err(error) => return Some(FilesError::NoHost(error)),
     };
     let tenant = host.tenant_with(files.provided());
+    tenant.set_limits(provided::limits(avs));
     let grants = provided::grants(avs).declared_by(&Manifest::parse(files.bundle.manifest()).ok()?);
     host.check_manifest(&tenant, files.bundle.manifest(), &grants)
         .err()
@@ -325,6 +357,7 @@ pub fn configuration(path: &Path, new_host: NewHost) -> Result<Problems, FileErr
             let unused = [idle_timers_warning(avs, files), events_only_warning(avs, files)];
             avs_warnings.extend(unused.into_iter().flatten().map(str::to_owned));
             avs_warnings.extend(undeclared_warnings(avs, files));
+            avs_warnings.extend(limit_warnings(&files.bundle, Some(avs), None));
             senders.push(Sender {
                 avs: avs.id.clone(),
                 chain_id: avs.chain_id,

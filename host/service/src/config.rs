@@ -34,7 +34,7 @@ use eigenshift_env::files::FileError;
 use eigenshift_node::Approval;
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
-use eigenshift_plugin::{Import, Manifest, files};
+use eigenshift_plugin::{CompileLimits, Import, Manifest, files};
 use eigenshift_release::Source;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{
@@ -161,6 +161,16 @@ pub struct NodeConfig {
     /// Default: `10m`.
     /// Example: `replace-after = "1h"`
     pub replace_after: Option<Span>,
+    /// Processor time for compiling one plugin, from `1s` to `1h`. On a busy machine, the compiler may take ten times
+    /// as long in wall-clock time. A version that needs more waits until you raise this and restart the node.
+    /// Default: `2m`.
+    /// Example: `compile-cpu-time = "10m"`
+    pub compile_cpu_time: Option<Span>,
+    /// Memory (address space) for compiling one plugin. The compiler gets less if the node's cgroup has less left. A
+    /// version that needs more waits until you raise this and restart the node.
+    /// Default: `3221225472`.
+    /// Example: `compile-memory-bytes = 6442450944`
+    pub compile_memory_bytes: Option<u64>,
     /// Log level: `error`, `warn`, `info`, `debug`, or a filter of the Rust library `tracing`. The Raft library `openraft` is
     /// silent unless the filter names it. The environment variable `RUST_LOG` overrides this key.
     /// Default: `info`.
@@ -343,11 +353,12 @@ pub struct AvsConfig {
     /// Example: `http-proxy = "environment"`
     pub http_proxy: Option<ProxySetting>,
     /// Maximum number of concurrent HTTP requests by the plugin, 1 to 16. A lower value in the manifest takes precedence.
+    /// Without this key, a plugin whose `[limits] time` exceeds 10 s may have 64.
     /// Default: `16`.
     /// Example: `http-concurrency = 4`
     pub http_concurrency: Option<u32>,
-    /// Timeout for one HTTP request by the plugin, `100ms` to `60s`. A lower value in the manifest takes precedence.
-    /// Default: `60s`.
+    /// Timeout for one HTTP request by the plugin, `100ms` to `15m`. A lower value in the manifest takes precedence.
+    /// Default: `15m`.
     /// Example: `http-timeout = "5s"`
     pub http_timeout: Option<Span>,
     /// Largest request body that the plugin may send, in bytes, at most 16777216. A lower value in the manifest takes precedence.
@@ -358,6 +369,20 @@ pub struct AvsConfig {
     /// Default: `16777216`.
     /// Example: `http-response-bytes = 1048576`
     pub http_response_bytes: Option<u64>,
+    /// Highest `[limits] time` that a version of the plugin may have, `10s` to `15m`. A version that asks for more
+    /// waits until you raise this key and approve it.
+    /// Default: `15m`.
+    /// Example: `max-time = "3m"`
+    pub max_time: Option<Span>,
+    /// Maximum number of concurrent calls of `on-task-request` and `observe`, at least 1. Further tasks wait.
+    /// Default: none; the AVS gets its share of the node.
+    /// Example: `max-concurrent-calls = 8`
+    pub max_concurrent_calls: Option<u32>,
+    /// Maximum number of HTTP requests by the plugin per UTC day, at least 1. At the limit, the node answers no task
+    /// that needs a request. The count survives restarts.
+    /// Default: none.
+    /// Example: `max-http-requests-per-day = 10000`
+    pub max_http_requests_per_day: Option<u64>,
     /// Address of the operator's account, whose secret key stays in your wallet. Requires `sender-key` or `sender-signer`. Set either
     /// `operator` or `operator-key`, not both.
     /// Default: none.
@@ -564,6 +589,12 @@ pub enum RaftUrlError {
 }
 
 impl NodeConfig {
+    pub(crate) fn compile_limits(&self) -> CompileLimits {
+        let default = CompileLimits::default();
+        let cpu = self.compile_cpu_time.map_or(default.cpu, |span| span.0);
+        CompileLimits::new(cpu, self.compile_memory_bytes.unwrap_or(default.memory_bytes))
+    }
+
     /// Returns the URLs that the node advertises.
     pub(crate) fn urls(&self) -> Urls {
         let scheme = if self.insecure_dev { "http" } else { "https" };

@@ -166,6 +166,7 @@ impl Opened {
         let Self { startup: Startup { path, config, bootstrap }, avss } = self;
         let env = Env::real();
         let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
+        node.set_compile_limits(config.node.compile_limits());
         let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
         let clients = match &config.applications {
             Some(section) => match applications::serve(&node, section).await {

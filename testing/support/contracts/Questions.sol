@@ -23,6 +23,7 @@ abstract contract Questions is NotesTables {
     uint32 public count;
     mapping(uint32 index => bool) public isAnswered;
     mapping(uint32 index => Question) private _questions;
+    bool private _revertsMinedBatches;
     mapping(uint32 index => mapping(uint256 slot => uint256)) private _ballast;
 
     constructor(ICertificateChecker checker) NotesTables(checker) {
@@ -45,10 +46,16 @@ abstract contract Questions is NotesTables {
         _questions[index].revertsInBatch = true;
     }
 
+    /// Batches then pass their estimate, which has no gas price, and revert on chain.
+    function revertMinedBatches() external {
+        _revertsMinedBatches = true;
+    }
+
     function answer(uint32 index, uint256 value, bytes calldata proof) external {
         Question memory question = _questions[index];
         require(index < count && !isAnswered[index], "the question is not open");
         require(proof.length != 0 || !question.revertsInBatch, "the question takes no answer in a batch");
+        require(proof.length != 0 || !_revertsMinedBatches || tx.gasprice == 0, "mined batches revert");
         (uint96[] memory signed, uint96[] memory total) = _check(digest(index, value), question.createdBlock, proof);
         require(uint256(signed[0]) * 100 >= uint256(total[0]) * THRESHOLD_PERCENTAGE, "too little stake has signed");
         for (uint256 slot = 0; slot < question.slots; slot++) {

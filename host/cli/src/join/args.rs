@@ -54,6 +54,15 @@ pub struct JoinArgs {
     /// Allow a host in the plugin's avs.toml to have a private address, as the key http-addresses does. May be repeated.
     #[arg(long, value_name = "HOST=RANGE", value_parser = exception)]
     pub(super) http_addresses: Vec<String>,
+    /// The longest time limit that a version of the plugin may have, 10s to 15m. [default: 15m]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(super) max_time: Option<String>,
+    /// How many tasks the plugin may work on at once. [default: its share of the node]
+    #[arg(long, value_name = "NUMBER", value_parser = number_parser(1_u32, None))]
+    pub(super) max_concurrent_calls: Option<u32>,
+    /// How many HTTP requests the plugin may send in one day. [default: no limit]
+    #[arg(long, value_name = "NUMBER", value_parser = number_parser(1_u32, None))]
+    pub(super) max_http_requests_per_day: Option<u32>,
     /// Public URL of a member, instead of those in the descriptor. May be repeated.
     #[arg(long, value_name = "URL", value_parser = http_url)]
     pub(super) member: Vec<String>,

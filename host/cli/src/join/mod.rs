@@ -92,6 +92,9 @@ async fn configure(
     let review = review(env, &args.review_options(), descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
     review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
+    for warning in &review.warnings {
+        eprintln!("warning: {warning}");
+    }
     for (target, address) in blocked_services(&section.parse()?, &review.manifest) {
         eprintln!(
             "warning: the node will block the plugin's requests to {target}, which is not public; if you run that \

@@ -70,6 +70,15 @@ impl Section {
         if !args.http_addresses.is_empty() {
             table.insert("http-addresses", list(&args.http_addresses));
         }
+        if let Some(time) = &args.max_time {
+            table.insert("max-time", value(time.as_str()));
+        }
+        if let Some(calls) = args.max_concurrent_calls {
+            table.insert("max-concurrent-calls", value(i64::from(calls)));
+        }
+        if let Some(requests) = args.max_http_requests_per_day {
+            table.insert("max-http-requests-per-day", value(i64::from(requests)));
+        }
         table.insert("operator", value(args.operator.to_string()));
         let (key_name, password_name) = if descriptor.registry_kind.is_ecdsa() {
             ("signing-key", "signing-password")

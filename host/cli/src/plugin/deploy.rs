@@ -12,6 +12,7 @@ use eigenshift_plugin::files::NoRelease;
 use eigenshift_plugin::manifest::Trigger;
 use eigenshift_plugin::{Import, Manifest};
 use eigenshift_release::{Publication, Release, ReleaseError, Shadow, Source, SourceError, Standing};
+use eigenshift_service::check::limit_warnings;
 use eigenshift_service::config::edit;
 use eigenshift_service::releases;
 use eigenshift_types::{AvsId, B256};
@@ -102,6 +103,9 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     let members = own_node(&node, &avs);
     let mut preview = Preview::of(&release);
     preview.read(&members, &members.ask().await).await;
+    for warning in limit_warnings(&release.bundle, node.section(&avs).ok(), Some(&status)) {
+        eprintln!("warning: {warning}");
+    }
     let deployed: Deployed = node.admin()?.post_bytes(&path, release.bundle.to_bytes()).await?;
     println!("proposed {}", deployed.digest);
     if let Ok(manifest) = Manifest::parse(release.bundle.manifest()) {

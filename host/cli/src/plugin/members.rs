@@ -37,6 +37,13 @@ pub(super) struct MemberView {
 #[derive(Debug, Deserialize)]
 pub(super) struct SettingsView {
     pub publishers: Vec<Address>,
+    pub ledger_version: Option<u32>,
+    pub rotation: Option<RotationView>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct RotationView {
+    pub mode: String,
 }
 
 /// The members to ask, and what they must serve.

@@ -1,12 +1,15 @@
 //! `eigenshift plugin release`: sign a plugin version, without a node.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use eigenshift_chain::Wallet;
 use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_config::{number_parser, parse_address};
+use eigenshift_ledger::Rules;
 use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
+use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_release::{Release, Shadow, Source};
 use eigenshift_service::keys::{self, KeyError};
 use eigenshift_types::{Address, AvsId, Service};
@@ -14,7 +17,7 @@ use tokio::task::block_in_place;
 
 use super::PluginError;
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
-use super::members::{Members, Replies};
+use super::members::{Members, Replies, View};
 use super::text::show;
 use crate::keys::PasswordArgs;
 use crate::{CliError, join, logs};
@@ -103,16 +106,20 @@ struct Destination {
     sequence: u64,
     /// Who may sign. None if neither a descriptor nor a member says.
     publishers: Option<Vec<Address>>,
+    deployment: Deployment,
 }
 
 pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let shadow = args.shadow.checked()?;
     artifact::check_replaceable(&args.out)?;
     let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
-    let Destination { service, sequence, publishers } = destination(args).await?;
+    let Destination { service, sequence, publishers, deployment } = destination(args).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
     for ask in manifest.uses() {
         show(&format!("asks for         {ask}"));
+    }
+    for conflict in conflicts(&manifest, &deployment) {
+        logs::warn(&conflict);
     }
     let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &service)?;
     let account = wallet.address();
@@ -132,7 +139,7 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     {
         warn_about_sequence(sequence, None);
         let service = Service { avs: avs.clone(), chain_id, service_manager };
-        return Ok(Destination { service, sequence, publishers: None });
+        return Ok(Destination { service, sequence, publishers: None, deployment: Deployment::default() });
     }
     // The parser demands --for unless all of the above are given.
     let descriptor = join::read_descriptor(args.descriptor.as_deref().unwrap_or_default()).await?;
@@ -150,10 +157,21 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
         }
     };
     let service = descriptor.service();
+    let deployment = replies.views.iter().find_map(|(_, view)| cluster_limits(view)).unwrap_or_default();
     // The cluster may have changed its publishers since the descriptor was written.
     let current = replies.views.into_iter().find_map(|(_, view)| view.settings);
     let publishers = current.map_or(descriptor.publishers, |settings| settings.publishers);
-    Ok(Destination { service, sequence, publishers: Some(publishers) })
+    Ok(Destination { service, sequence, publishers: Some(publishers), deployment })
+}
+
+fn cluster_limits(view: &View) -> Option<Deployment> {
+    let settings = view.settings.as_ref()?;
+    Some(Deployment {
+        refuses_long_calls: !Rules::of(settings.ledger_version?).allows_long_calls(),
+        deadline: view.questions.deadline_ms.map(Duration::from_millis),
+        rotates_leadership: settings.rotation.as_ref()?.mode == "leadership",
+        ..Deployment::default()
+    })
 }
 
 /// Returns the number of activations, if enough of the `listed` members report it, and none reports anything else.

@@ -66,7 +66,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 0, "does not declare the value \"fede\""),
     ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers create no tasks"),
-    ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"10s\""),
+    ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"15m\""),
     (
         "avs.toml",
         "+[[transactions]]\ncontract = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"",

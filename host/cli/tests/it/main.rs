@@ -45,4 +45,5 @@ mod requests;
 mod rescue;
 mod service;
 mod shipping;
+mod slow_services;
 mod source_chains;

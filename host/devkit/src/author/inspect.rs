@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eigenshift_env::files::{FileError, file_error};
+use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::inspect::{Interface, Report, inspect};
 use eigenshift_plugin::{Grants, Import, Manifest, files};
 use eigenshift_types::{Bundle, Bytes};
@@ -75,8 +76,11 @@ const SUBMISSION_INTERFACE: &str = "eigenshift:avs/task-submission@";
 /// The interfaces whose functions return transactions.
 const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", SUBMISSION_INTERFACE];
 
-/// Prints whether the plugin observes, and which transactions it may send.
+/// Prints whether the plugin observes, and which transactions it may send. Warns of limits that it cannot reach.
 pub fn print_effects(report: &Report, manifest: &Manifest) {
+    for conflict in conflicts(manifest, &Deployment::default()) {
+        eprintln!("warning: {conflict}");
+    }
     match (report.check_observer(manifest), manifest.observe) {
         (Err(error), _) => println!("  observations: the bundle is refused: {error}"),
         (Ok(()), Some(observe)) => println!(

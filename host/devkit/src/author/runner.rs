@@ -17,8 +17,8 @@ use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error};
 use eigenshift_plugin::egress::Policy;
 use eigenshift_plugin::{
-    Answers, ChainReader, CompileLimits, Compiler, Grants, Host, HostOptions, HttpPolicy, Import, KeyValueStore,
-    Manifest, Plugin, Roots, TenantOptions, compile,
+    Answers, ChainReader, Compiler, Grants, Host, HostOptions, HttpPolicy, Import, KeyValueStore, Manifest, Plugin,
+    Roots, TenantOptions, compile,
 };
 use eigenshift_types::logic::{CallError, Observation, PeerResponse, ProcessError, Question, Signable, Task};
 use eigenshift_types::{B256, Bytes, OperatorId};
@@ -41,9 +41,6 @@ use super::tasks::{QuestionCall, RECORDED, RecordedTask, Response, TaskResult, T
 const STORE_CACHE_BYTES: usize = 1024 * 1024;
 /// Maximum number of queued store operations.
 const STORE_QUEUE_CAPACITY: usize = 64;
-
-/// Longer than a node's compile timeout, because an author's machine is often busy with builds.
-const COMPILE_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// Error code for a plugin that signs a response, but rejects the same response when another operator sends it.
 const NOT_COUNTED_CODE: &str = "own-answer-not-counted";
@@ -76,13 +73,11 @@ const FAILURE_CODES: [&str; 6] = [
 /// Error code for an event from which the plugin creates no task. This is a result, and can be recorded.
 const NO_TASK_CODE: &str = "event-creates-no-task";
 
-/// Starts a plugin host with a node's limits, but with more time to compile. Keeps compiled plugins in the user's cache
-/// folder for the next time.
+/// Starts a plugin host with a node's limits. Keeps compiled plugins in the user's cache folder for the next time.
 pub fn host(env: &Env) -> Result<Host, AuthorError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(AuthorError::OwnPath)?;
     let cache_dir = cache_folder().map(|folder| folder.join("compiled"));
-    let limits = CompileLimits { time: COMPILE_TIMEOUT, ..CompileLimits::default() };
-    Ok(Host::new(HostOptions { cache_dir, compiler, compile_limits: limits, ..HostOptions::default() }, env)?)
+    Ok(Host::new(HostOptions { cache_dir, compiler, ..HostOptions::default() }, env)?)
 }
 
 /// Runs one task, and measures each call of the plugin.

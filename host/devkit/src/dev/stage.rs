@@ -195,6 +195,9 @@ impl Stage {
         if plugin.has_task_submission() && !self.has_contract {
             return Err(AuthorError::NeedsContract);
         }
+        if manifest.is_slow() {
+            self.cluster.allow_long_calls(manifest.call_time());
+        }
         let schema = Schema::of(&plugin.descriptor().schema).with_request_names(self.request_names.clone());
         Ok(LoadedPlugin { bundle, manifest, schema, has_source: plugin.has_task_source(), _plugin: plugin })
     }

@@ -27,6 +27,9 @@ const MAX_SENT_REQUESTS: usize = 16;
 /// Maximum number of requests at the leader, from all members. Further ones are refused at once.
 const MAX_RECEIVED_REQUESTS: usize = 64;
 
+/// Maximum number of requests that a member keeps repeating after their clients have stopped waiting.
+const MAX_FOLLOWED_REQUESTS: usize = 256;
+
 pub(crate) struct Intake {
     ctx: Arc<AvsContext>,
     creator: TaskCreator,
@@ -35,16 +38,18 @@ pub(crate) struct Intake {
     recent: Mutex<RecentRequests>,
     /// The keys of the requests that are becoming a task or a plan. Two concurrent requests with one key would send two transactions.
     creating: Mutex<BTreeSet<String>>,
+    /// The keys of the requests that this member repeats until their slow gathers end.
+    followed: Mutex<BTreeSet<String>>,
     sent: Semaphore,
     received: Semaphore,
 }
 
-/// Holds a key in [`Intake::creating`].
-struct Creating<'a>(&'a Intake, &'a str);
+/// Holds a key in one of the sets of [`Intake`].
+pub(crate) struct HeldKey<'a>(&'a Mutex<BTreeSet<String>>, &'a str);
 
-impl Drop for Creating<'_> {
+impl Drop for HeldKey<'_> {
     fn drop(&mut self) {
-        self.0.creating.lock().remove(self.1);
+        self.0.lock().remove(self.1);
     }
 }
 
@@ -56,6 +61,7 @@ impl Intake {
             has_own_timers,
             recent: Mutex::default(),
             creating: Mutex::default(),
+            followed: Mutex::default(),
             sent: Semaphore::new(MAX_SENT_REQUESTS),
             received: Semaphore::new(MAX_RECEIVED_REQUESTS),
         }
@@ -72,6 +78,13 @@ impl Intake {
     pub async fn turn_to_send(&self) -> Result<SemaphorePermit<'_>, TriggerError> {
         let permit = self.ctx.env.timeout(CAPACITY_TIMEOUT, self.sent.acquire()).await;
         permit.and_then(Result::ok).ok_or(TriggerError::NoRoom(CAPACITY_TIMEOUT))
+    }
+
+    /// Allows one job for each key to repeat a request without its client.
+    pub fn follow<'a>(&'a self, key: &'a str) -> Option<HeldKey<'a>> {
+        let mut followed = self.followed.lock();
+        (followed.len() < MAX_FOLLOWED_REQUESTS && followed.insert(key.to_owned()))
+            .then(|| HeldKey(&self.followed, key))
     }
 
     /// Creates the task of a request, as the leader.
@@ -93,11 +106,16 @@ impl Intake {
         if ctx.ledger.read(|state| state.is_used(&id)) {
             return Ok(Admission::Admitted(Triggered::Used));
         }
+        if self.creator.gathers.is_pending(&id) {
+            return Err(TriggerError::Observing);
+        }
         let _permit = self.received.try_acquire().map_err(|_| TriggerError::NoRoom(Duration::ZERO))?;
         if ctx.setting(|settings| settings.max_open_tasks) < 2 && self.has_other_triggers().await? {
             return Ok(Admission::NoSpareCapacity);
         }
-        let admitted = self.recent.lock().admit(key, per_minute, ctx.now());
+        // A request with a slow gather was counted when that began.
+        let is_counted = self.creator.gathers.has_started(&id);
+        let admitted = if is_counted { Ok(()) } else { self.recent.lock().admit(key, per_minute, ctx.now()) };
         if let Err(delay) = admitted {
             return Ok(Admission::OverRate { per_minute, seconds: delay.as_secs() + 1 });
         }
@@ -107,7 +125,11 @@ impl Intake {
             self.recent.lock().charge_failure(ctx.now());
         }
         // After `NotNow`, the task may still be committed.
-        if !matches!(created, Ok(Triggered::Task { .. } | Triggered::Planned { .. }) | Err(TriggerError::NotNow(_))) {
+        if !matches!(
+            created,
+            Ok(Triggered::Task { .. } | Triggered::Planned { .. })
+                | Err(TriggerError::NotNow(_) | TriggerError::Observing)
+        ) {
             ctx.ledger.read(|state| {
                 if !state.is_used(&id) {
                     self.recent.lock().refund(key);
@@ -157,7 +179,7 @@ impl Intake {
         }
     }
 
-    fn start_creating<'a>(&'a self, key: &'a str) -> Option<Creating<'a>> {
+    fn start_creating<'a>(&'a self, key: &'a str) -> Option<HeldKey<'a>> {
         let is_contested = self.creator.is_contested();
         let may_start = self.ctx.ledger.read(|state| {
             let mut creating = self.creating.lock();
@@ -171,7 +193,7 @@ impl Intake {
                 && self.creator.admits(state, Work::Application(share))
                 && creating.insert(key.to_owned())
         });
-        may_start.then(|| Creating(self, key))
+        may_start.then(|| HeldKey(&self.creating, key))
     }
 
     /// Notes the applications' tasks and plans as they enter the ledger.

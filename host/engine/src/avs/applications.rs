@@ -5,19 +5,25 @@ use std::time::Duration;
 
 use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::{B256, Bytes, TaskIndex};
+use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::AvsHandle;
+use super::leader_requests::{OBSERVING_INTERVAL, OBSERVING_TIMEOUT};
 use crate::applications::{ApplicationError, request_key};
 use crate::peers::bodies::{Admission, TaskRequest};
 use crate::peers::messages;
 use crate::results::{Cursor, Feed, ResultError, TaskResult};
-use crate::rpc::requests::RequestError;
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::counters::Counter;
 
 /// How long this node may take to apply the task that the leader has just committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn is_observing(admitted: &Result<Triggered, ApplicationError>) -> bool {
+    matches!(admitted, Err(ApplicationError::Request(error)) if error.is_observing())
+}
 
 impl AvsHandle {
     /// Fails unless the active version of the AVS's logic takes requests from applications.
@@ -46,9 +52,28 @@ impl AvsHandle {
         let key = request.key.clone();
         let handle = self.clone();
         // A client that disconnects drops this future. That must not interrupt the creation of a task or transaction.
-        let job = self.ctx.spawn(async move { handle.admit_and_count(&request).await.inspect(on_accepted) });
+        let (reply, replied) = oneshot::channel();
+        self.ctx.spawn(async move {
+            let mut admitted = handle.send_to_leader(&request).instrument(handle.span.clone()).await;
+            while is_observing(&admitted) && handle.ctx.now() < deadline && !reply.is_closed() {
+                admitted = handle.repeat_request(&request).await;
+            }
+            if !is_observing(&admitted) {
+                handle.count_request(&admitted);
+                drop(reply.send(admitted.inspect(on_accepted)));
+                return;
+            }
+            drop(reply.send(admitted.clone()));
+            // The operators' values would expire if the client came back late.
+            let Some(_followed) = handle.intake.follow(&request.key) else { return };
+            while is_observing(&admitted) && handle.ctx.now() < deadline + OBSERVING_TIMEOUT {
+                admitted = handle.repeat_request(&request).await;
+            }
+            handle.count_request(&admitted);
+            drop(admitted.inspect(on_accepted));
+        });
         let stopped = || RequestError::from(TriggerError::not_now("the request was interrupted on this node"));
-        let triggered = job.await.ok().flatten().ok_or_else(stopped)??;
+        let triggered = replied.await.ok().ok_or_else(stopped)??;
         let left = || deadline.saturating_sub(self.ctx.now());
         let find = |state: &State| {
             let task = state.tasks.get(&self.task_of_request(state, &key, &triggered)?)?;
@@ -66,10 +91,23 @@ impl AvsHandle {
         }
     }
 
-    #[eigenshift_env::boxed]
-    async fn admit_and_count(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
-        let triggered = self.send_to_leader(request).instrument(self.span.clone()).await;
-        match &triggered {
+    /// Asks again for a request that has a slow gather. A passing obstacle does not end the wait.
+    async fn repeat_request(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
+        self.ctx.env.clock.sleep(OBSERVING_INTERVAL).await;
+        match self.send_to_leader(request).instrument(self.span.clone()).await {
+            Err(ApplicationError::Request(error))
+                if error.is(RequestCode::NoLeader)
+                    || error.is(RequestCode::NotNow)
+                    || error.code() == TriggerError::NoRoom(Duration::ZERO).code() =>
+            {
+                Err(RequestError::from(TriggerError::Observing).into())
+            }
+            admitted => admitted,
+        }
+    }
+
+    fn count_request(&self, admitted: &Result<Triggered, ApplicationError>) {
+        match admitted {
             Ok(_) => self.ctx.counters.add(Counter::ApplicationRequest, "accepted"),
             // The code may be the leader's.
             Err(error @ ApplicationError::Request(_)) => {
@@ -77,9 +115,9 @@ impl AvsHandle {
             }
             Err(error) => self.ctx.counters.add(Counter::ApplicationRequest, error.code()),
         }
-        triggered
     }
 
+    #[eigenshift_env::boxed]
     async fn send_to_leader(&self, request: &TaskRequest) -> Result<Triggered, ApplicationError> {
         self.check_applications()?;
         let id = TriggerId::Request { key: request.key.clone() };

@@ -8,6 +8,7 @@ use eigenshift_consensus::AskError;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::Rules;
 use eigenshift_ledger::settings::Mode;
+use eigenshift_types::logic::MAX_CALL_TIME;
 use eigenshift_types::{Bytes, NodeId, SignedJoin, TaskIndex};
 use futures::future::join_all;
 use tracing::Instrument;
@@ -30,14 +31,39 @@ const FIND_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum time between two leadership transfers that one member requests from this node.
 const MIN_ROTATE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// How often, and for how long, a member repeats a request for which the operators are still observing.
+pub(super) const OBSERVING_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const OBSERVING_TIMEOUT: Duration = MAX_CALL_TIME.saturating_mul(4);
+
 impl AvsHandle {
     /// Creates a task from a request, forwarding it to the leader if necessary. `key` is an idempotency key: repeating it does not create a
-    /// second task.
+    /// second task. If the logic has a slow `observe`, this waits for it, for up to an hour.
     #[eigenshift_env::boxed]
     pub async fn request_task(&self, key: String, payload: Bytes) -> Result<Triggered, RequestError> {
+        self.request_task_within(key, payload, OBSERVING_TIMEOUT).await
+    }
+
+    /// Like [`AvsHandle::request_task`], but fails with the code `still-observing` if a slow `observe` outlasts `wait`.
+    /// The operators continue, and the same request collects their values.
+    #[eigenshift_env::boxed]
+    pub async fn request_task_within(
+        &self,
+        key: String,
+        payload: Bytes,
+        wait: Duration,
+    ) -> Result<Triggered, RequestError> {
+        let deadline = self.ctx.now().saturating_add(wait);
         let request = TaskRequest { key, payload };
-        let local = || self.creator.request(request.key.clone(), request.payload.clone());
-        self.at_leader::<messages::CreateTask, _, _>(&request, local).instrument(self.span.clone()).await
+        loop {
+            let local = || self.creator.request(request.key.clone(), request.payload.clone());
+            let reply =
+                self.at_leader::<messages::CreateTask, _, _>(&request, local).instrument(self.span.clone()).await;
+            let is_over = self.ctx.now() >= deadline || self.ctx.stop.is_cancelled();
+            if is_over || !reply.as_ref().is_err_and(RequestError::is_observing) {
+                return reply;
+            }
+            self.ctx.env.clock.sleep(OBSERVING_INTERVAL).await;
+        }
     }
 
     /// Transfers leadership to the next member. In the rotation mode `assignment`, the next task goes to the next aggregator instead.

@@ -16,8 +16,8 @@ use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::status::blockers::{Stakes, of_reason};
 use crate::status::{
-    BlockedStatus, Cause, ClosedQuestion, ClosedTrigger, DeclinedQuestion, QuestionStatus, Questions, QuestionsStatus,
-    SweepStatus, WaitingTrigger,
+    BlockedStatus, Cause, ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions,
+    QuestionsStatus, SweepStatus, WaitingTrigger,
 };
 use crate::tasks::create::TriggerError;
 use crate::tasks::create::admission::{lacks_funds, lacks_stake};
@@ -205,6 +205,9 @@ impl AvsHandle {
                 .map(|asked_at| (now.saturating_sub(asked_at), "it waits on chain for task capacity".to_owned()));
             let first = survey.open.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let durable = &state.queue.durable;
+            let (running, queued) = self.ctx.long_calls.counts();
+            let limit_seconds = self.ctx.extra_time(state.bundle).as_secs();
+            let long_calls = LongCallsStatus { running, queued, limit_seconds };
             let status = QuestionsStatus {
                 open: survey.total + backlog,
                 waiting: state.queue.waiting.len(),
@@ -223,6 +226,7 @@ impl AvsHandle {
                 waiting_triggers: durable.retries.len(),
                 blocked: survey.blocked.values().cloned().collect(),
                 needed_operators: stakes.needed.into_values().collect(),
+                long_calls: (long_calls != LongCallsStatus::default()).then_some(long_calls),
             };
             (status, survey)
         })

@@ -19,6 +19,7 @@ const REVERT_SUFFIX_0_2: &str = "; correct the request, unless that reason passe
 fn trigger_errors() -> impl Iterator<Item = TriggerError> {
     let engine_errors = [
         TriggerError::NotLeader,
+        TriggerError::Observing,
         TriggerError::NoRoom(Duration::ZERO),
         TriggerError::NoOperators(String::new()),
         TriggerError::Invalid(""),
@@ -49,6 +50,10 @@ impl RequestError {
     pub fn is_transient(&self) -> bool {
         RequestCode::ALL.into_iter().any(|code| self.is(code) && code.is_transient())
             || trigger_errors().any(|error| error.code() == self.code && error.is_transient())
+    }
+
+    pub(super) fn is_observing(&self) -> bool {
+        self.code == TriggerError::Observing.code()
     }
 
     /// Converts the leader's rejection of a forwarded request into an error.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use eigenshift_ledger::Task;
+
 use super::AvsHandle;
 
 impl AvsHandle {
@@ -24,7 +26,10 @@ impl AvsHandle {
             let must_lead =
                 self.leads() && !ctx.group.transfer_to_successor().await && ctx.group.successors().is_empty();
             let node = ctx.identity.node;
-            let is_busy = self.read(|state| state.live_tasks().any(|task| task.aggregator == node));
+            // A long call may take minutes. The other operators deliver their responses to the next aggregator.
+            let may_end_soon = |task: &Task| !task.certificates.is_empty() || !ctx.long_calls.is_working_on(task);
+            let is_busy =
+                self.read(|state| state.live_tasks().any(|task| task.aggregator == node && may_end_soon(task)));
             if !is_busy && (must_lead || !self.leads()) {
                 return;
             }

@@ -73,6 +73,7 @@ impl AvsHandle {
                 reply(&Box::pin(batch_relay::serve(&self.batcher.signer, from, batch)).await?)
             }
             Incoming::Observe(query, reply) => reply(&self.observing.give(from, &query).await?),
+            Incoming::PollObservation(query, reply) => reply(&self.observing.progress(from, &query).await?),
             Incoming::Head((), reply) => reply(&self.ctx.chain.heads().borrow().block.number),
             Incoming::ReadsSource(source, reply) => reply(&self.reads_source(source)),
             Incoming::Time((), reply) => reply(&self.ctx.env.clock.unix_ms()),

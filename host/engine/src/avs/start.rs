@@ -24,10 +24,12 @@ use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
 use crate::context::applications::ApplicationTasks;
+use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::context::{AvsContext, Timeouts};
 use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
+use crate::logic::long_calls::LongCalls;
 use crate::logic::refusals::Refusals;
 use crate::logic::versions::{BundleStore, LoadedVersions};
 use crate::logic::{Callbacks, Timer};
@@ -48,7 +50,7 @@ use crate::tasks::queue::sweep;
 use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
-use crate::tasks::respond::prune;
+use crate::tasks::respond::{prune, release};
 use crate::tasks::runner::Runner;
 use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::signer::keys::SigningKeys;
@@ -63,6 +65,7 @@ use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
+use crate::util::cache::Cache;
 use crate::util::json_file::JsonFile;
 
 /// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One aggregate signature
@@ -171,6 +174,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let configured = (!is_fallback).then_some(started_with);
     let table_store =
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
+    let stop = CancellationToken::new();
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
@@ -194,7 +198,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         refusals: Refusals::default(),
         application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
-        stop: CancellationToken::new(),
+        slow: SlowWork::default(),
+        long_calls: LongCalls::new(env.clone(), stop.clone()),
+        stop,
     });
 
     let spending = Spending::open(file(options.spending), options.max_spending, sender.address()).await;
@@ -278,6 +284,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         answers: answers.clone(),
         origins,
         audit: audit.clone(),
+        checked_terms: Cache::default(),
         queue: queue.clone(),
     };
     let certifier = Certifier {
@@ -302,6 +309,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised(runner, Runner::run);
     ctx.spawn_supervised(observing, ObservationService::run);
     ctx.spawn_supervised(ctx.clone(), prune::run);
+    ctx.spawn_supervised(ctx.clone(), release::run);
     ctx.spawn_supervised(ctx.clone(), super::tables::watch);
     ctx.spawn_supervised(handle.intake.clone(), Intake::run);
     ctx.spawn_supervised((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));

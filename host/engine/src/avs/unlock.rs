@@ -306,6 +306,9 @@ impl AvsHandle {
         let spec = self.read(|state| state.tasks.get(&index?).map(|task| task.spec.clone()));
         let spec = spec.ok_or_else(|| RequestError::not_now("the question has no task at the moment"))?;
         let logic = ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded"))?;
+        if !ctx.response_time(logic.bundle_digest()).is_zero() {
+            return Err(RequestError::not_now("a slow bundle gets no preview, because each call may cost money"));
+        }
         let task = ctx.task(&spec);
         let observations = ctx.observations(&spec);
         let call = answer(logic.as_ref(), &task, &observations, &DryRunSigner);

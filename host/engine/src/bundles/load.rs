@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_types::B256;
 use futures::StreamExt;
@@ -16,6 +17,9 @@ use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
 use crate::logic::Callbacks;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::telemetry::counters::Counter;
+
+/// How often a running load checks that its bundle is still needed. The check is too costly for every ledger entry.
+const WANTED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of loading a bundle.
 #[derive(Clone)]
@@ -63,6 +67,16 @@ impl Loads {
     }
 }
 
+fn is_wanted(bundles: &Bundles, digest: B256) -> bool {
+    bundles.ctx.ledger.read(|state| wanted(state).contains(&digest))
+}
+
+async fn until_unwanted(bundles: &Bundles, digest: B256) {
+    while is_wanted(bundles, digest) {
+        bundles.ctx.env.clock.sleep(WANTED_CHECK_INTERVAL).await;
+    }
+}
+
 /// Retries until the bundle is loaded, is refused, waits for the operator, or is no longer needed.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
@@ -86,7 +100,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
         Err(why @ UntrustedBundle::InvalidSignature) => return refuse(why.to_string()),
     };
     let mut backoff = ctx.timeouts.backoff();
-    while ctx.ledger.read(|state| wanted(state).contains(&digest)) {
+    while is_wanted(bundles, digest) {
         let loaded = async {
             let _loading = load_semaphore.acquire().await.map_err(|closed| LoadFailure::NotNow(closed.to_string()))?;
             if !store.has(digest).await {
@@ -98,6 +112,9 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
                 store.approve(digest).await?;
+            }
+            if let Some(time) = store.call_time(digest).await {
+                ctx.slow.note_fetched(digest, time);
             }
             if !store.is_approved(digest)
                 && let Some(asks) = store.review(digest, last_approved(bundles, store)).await?
@@ -111,7 +128,12 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                 );
                 return Ok(Loaded::Waiting(attempt, Wait { asks: Some(asks), missing }));
             }
-            let logic = store.load(digest).await?;
+            // A load can take minutes. Dropping it frees the compiler for other bundles.
+            let logic = tokio::select! {
+                biased;
+                logic = store.load(digest) => logic?,
+                () = until_unwanted(bundles, digest) => return Ok(Loaded::NotWanted),
+            };
             ctx.counters.add(Counter::BundleLoad, "loaded");
             tracing::info!(bundle = %digest, "bundle loaded");
             Ok::<Loaded, LoadFailure>(Loaded::Logic(logic))

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_types::logic::{CallError, Observation, Signable, Task};
-use eigenshift_types::{B256, ResponseKey, SigningDomain, TaskSpec};
+use eigenshift_types::{B256, ResponseKey, SigningDomain, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -21,9 +21,11 @@ use crate::logic::versions::ShadowLogic;
 use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
 use crate::telemetry::counters::Counter;
+use crate::util::cache::Cache;
 
 /// Maximum number of tasks queued for comparison. Further tasks are skipped.
 const MAX_QUEUED_SAMPLES: usize = 64;
+const MAX_COMPARED: usize = 1024;
 
 /// A task with the active bundle's responses.
 struct Sample {
@@ -112,6 +114,12 @@ impl Shadows {
         unfinished.map(|(digest, shadow)| (*digest, Arc::clone(&shadow.logic))).collect()
     }
 
+    async fn until_stopped(&self, ctx: &AvsContext, digest: B256) {
+        while self.digests().contains(&digest) {
+            ctx.env.clock.sleep(ctx.timeouts.tick * 10).await;
+        }
+    }
+
     /// Counts a comparison. Returns whether the shadow run now has a verdict.
     fn record(&self, digest: B256, difference: Option<String>) -> bool {
         let mut running = self.running.lock();
@@ -184,13 +192,24 @@ async fn compare(
 pub(crate) async fn run(bundles: Arc<Bundles>) {
     let Bundles { ctx, shadows, .. } = &*bundles;
     let mut samples = shadows.queue.lock().await;
+    // Each attempt at a question offers its sample again, and a long call may cost money.
+    let compared = Cache::<(B256, TaskIndex), (), MAX_COMPARED>::default();
     while let Some(sample) = samples.recv().await {
         // Skip the sample if another bundle has been activated since: it holds only the old bundle's responses.
         if ctx.ledger.read(|state| state.bundle != sample.bundle) {
             continue;
         }
         for (digest, logic) in shadows.unfinished() {
-            match compare(ctx, digest, logic.as_ref(), &sample).await {
+            let is_slow = !ctx.extra_time(digest).is_zero();
+            if is_slow && compared.lock().put((digest, sample.task.index), ()).is_some() {
+                continue;
+            }
+            let result = tokio::select! {
+                biased;
+                result = compare(ctx, digest, logic.as_ref(), &sample) => result,
+                () = shadows.until_stopped(ctx, digest), if is_slow => continue,
+            };
+            match result {
                 Ok(difference) => {
                     let outcome = if difference.is_some() { "different" } else { "same" };
                     ctx.counters.add(Counter::Shadow, outcome);

@@ -1,4 +1,4 @@
-//! The rules that source chains and task indexes add to the replacement of a bundle.
+//! The rules that source chains, task indexes and long calls add to the replacement of a bundle.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::Bundles;
 use crate::chain::feed::bounds;
 use crate::context::AvsContext;
 use crate::logic::versions::SourceEvents;
-use crate::logic::{Callbacks, Numbering};
+use crate::logic::{Callbacks, Numbering, is_slow};
 use crate::rpc::requests::{RequestCode, RequestError};
 
 /// The `lag` of each source chain whose events create tasks, by chain id.
@@ -22,6 +22,8 @@ type Lags = BTreeMap<u64, Duration>;
 pub(super) enum Obstacle {
     #[error("events of other chains need ledger version 4: run `eigenshift cluster upgrade`")]
     OldLedger,
+    #[error("limits.time above 10s needs ledger version 5: run `eigenshift cluster upgrade`")]
+    LongCalls,
     /// `lag` decides in which block an event becomes a question, so a change would skip events or repeat them.
     #[error(
         "it changes the `lag` of chain {0}, whose events create tasks: keep `lag`, or first deploy a version without that chain's triggers"
@@ -59,6 +61,9 @@ fn compare(new: &Lags, active: &Lags, ledger_version: u32) -> Option<Obstacle> {
 /// Returns why a bundle must not become active. A node that has not loaded both versions cannot compare them, and has no objection.
 pub(super) fn obstacle(ctx: &AvsContext, digest: B256) -> Option<Obstacle> {
     let (active, ledger_version) = ctx.ledger.read(|state| (state.bundle, state.version()));
+    if !Rules::of(ledger_version).allows_long_calls() && is_slow(ctx.versions.get(digest)?.as_ref()) {
+        return Some(Obstacle::LongCalls);
+    }
     let lags_of = |digest: B256| ctx.versions.get(digest).map(|logic| lags(logic.as_ref()));
     let former_lag = || ctx.versions.lag_conflicts.get(&(digest, active)).map(Obstacle::FormerLag);
     compare(&lags_of(digest)?, &lags_of(active).unwrap_or_default(), ledger_version)

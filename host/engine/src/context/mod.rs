@@ -4,6 +4,7 @@
 pub(crate) mod applications;
 pub(crate) mod blocks;
 pub(crate) mod fees;
+pub(crate) mod slow;
 pub(crate) mod trial;
 
 use std::collections::BTreeSet;
@@ -29,8 +30,10 @@ use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
+use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::logic::Callbacks;
+use crate::logic::long_calls::LongCalls;
 use crate::logic::observed::Observed;
 use crate::logic::refusals::Refusals;
 use crate::logic::versions::LoadedVersions;
@@ -130,6 +133,8 @@ pub(crate) struct AvsContext {
     pub guard: Guard,
     pub versions: LoadedVersions,
     pub trial: Trial,
+    pub long_calls: LongCalls,
+    pub slow: SlowWork,
     pub operator_sets: OperatorSets,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
@@ -152,6 +157,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
+    long_calls, slow,
 );
 
 impl AvsContext {

@@ -30,7 +30,8 @@ pub(crate) enum Suspect {
 /// Never read the ledger while holding one of these locks.
 #[derive(Default)]
 pub(crate) struct Trial {
-    /// The activation whose trial this node last saw running, and when (monotonic). A restart ends the grace period.
+    /// The activation whose trial this node last saw running, and when the calls of that moment end at the latest
+    /// (monotonic). A restart ends the grace period.
     seen_running: Mutex<Option<(u64, Duration)>>,
     /// Each with its activation, oldest first.
     suspects: Mutex<VecDeque<(u64, Suspect)>>,
@@ -45,9 +46,11 @@ fn was_running(state: &State, later_tasks: usize) -> bool {
 
 impl Trial {
     /// Like [`Self::is_open`], and restarts the grace period while the trial runs. `state` must be up to date.
-    pub fn watch(&self, state: &State, now: Duration) -> bool {
+    /// Long calls extend that period by `extra`.
+    pub fn watch(&self, state: &State, extra: impl FnOnce() -> Duration, now: Duration) -> bool {
         if was_running(state, 0) {
-            *self.seen_running.lock() = Some((state.activations, now));
+            let calls_end = now + extra();
+            *self.seen_running.lock() = Some((state.activations, calls_end));
         }
         self.is_open(state, now)
     }
@@ -145,14 +148,27 @@ mod tests {
     fn a_trial_closes_a_grace_period_after_its_last_task() {
         let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
         let trial = Trial::default();
-        assert!(!trial.watch(&state, Duration::ZERO), "the first version has no trial");
+        assert!(!trial.watch(&state, Duration::default, Duration::ZERO), "the first version has no trial");
         state.former_bundles.push_back(B256::ZERO);
         state.trial.tasks = state.settings.as_ref().unwrap().trial.tasks;
-        assert!(trial.watch(&state, Duration::ZERO));
+        assert!(trial.watch(&state, Duration::default, Duration::ZERO));
         state.trial.tasks += 2;
         assert_eq!([0, 1, 2].map(|later_tasks| was_running(&state, later_tasks)), [false, false, true]);
-        assert_eq!([GRACE_PERIOD / 2, GRACE_PERIOD].map(|now| trial.watch(&state, now)), [true, false]);
+        assert_eq!(
+            [GRACE_PERIOD / 2, GRACE_PERIOD].map(|now| trial.watch(&state, Duration::default, now)),
+            [true, false]
+        );
         assert!(!Trial::default().is_open(&state, Duration::ZERO), "a restart opens no grace period");
+    }
+
+    #[test]
+    fn long_calls_extend_the_grace_period() {
+        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        state.former_bundles.push_back(B256::ZERO);
+        let trial = Trial::default();
+        assert!(trial.watch(&state, || Duration::from_secs(900), Duration::ZERO));
+        state.trial.tasks = u32::MAX;
+        assert_eq!([1019, 1020].map(|now| trial.is_open(&state, Duration::from_secs(now))), [true, false]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::Health;
-use crate::context::Timeouts;
+use crate::context::{AvsContext, Timeouts};
 use crate::telemetry::counters::Counter;
 use crate::util::since::Since;
 
@@ -43,11 +43,9 @@ impl Standstill {
         let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
         let policy = ctx.setting(|settings| Some(settings.rotation.policy));
         let stalled_for = self.stalled_for(progress, now);
+        let is_within = |limit: Duration| stalled_for < limit || stalled_for - limit < slow_work_time(ctx);
         let is_excused = !progress.is_transfer_due && ctx.fees_calm_for() < ctx.timeouts.overdue;
-        if ctx.leads()
-            || is_excused
-            || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(|limit| stalled_for < limit)
-        {
+        if ctx.leads() || is_excused || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(is_within) {
             return;
         }
         *self = Self::default();
@@ -69,6 +67,19 @@ impl Standstill {
         self.0.see([progress], now);
         now.saturating_sub(self.0.get(&progress).unwrap_or(now))
     }
+}
+
+/// For how long the long calls that are under way can keep a turn from ending.
+fn slow_work_time(ctx: &AvsContext) -> Duration {
+    ctx.ledger.read(|state| {
+        let mode = state.settings.as_ref().map(|settings| settings.rotation.mode);
+        if mode != Some(Mode::Leadership) || state.rotation.is_moving() {
+            return Duration::ZERO;
+        }
+        let observing = (!ctx.observed_triggers(state).is_empty()).then_some(state.bundle);
+        let bundles = state.live_tasks().map(|task| task.spec.bundle_digest).chain(observing);
+        bundles.map(|bundle| ctx.extra_time(bundle)).max().unwrap_or_default()
+    })
 }
 
 /// How long a leader may make no progress. None if the rotation policy is `sticky`, which does not rotate leadership.

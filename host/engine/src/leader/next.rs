@@ -1,6 +1,6 @@
 //! Decides which commands a leader must propose now. These rules are pure functions of the ledger and the leader's view and state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_consensus::PeerHealth;
@@ -9,10 +9,11 @@ use eigenshift_ledger::rotation;
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task};
-use eigenshift_types::{BlockRef, NodeId, Outcome, TaskIndex};
+use eigenshift_types::{B256, BlockRef, NodeId, Outcome, TaskIndex};
 
 use crate::context::Timeouts;
 use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
+use crate::context::slow::{Elapsed, extend};
 use crate::util::since::Since;
 
 /// Members notice a change of the gas price at slightly different times. A task leaves an aggregator that cannot pay only
@@ -26,6 +27,12 @@ pub(super) struct LeaderView {
     pub peers: BTreeMap<NodeId, PeerHealth>,
     /// The chain's newest block.
     pub head: BlockRef,
+    /// Its timestamp.
+    pub head_time: u64,
+    /// The time limits of the slow bundles.
+    pub extra_times: BTreeMap<B256, Duration>,
+    /// The tasks whose long call is queued or running on this node.
+    pub working: BTreeSet<TaskId>,
     /// When this node first saw each unsettled task, even if that was before it led.
     pub first_seen: Since<TaskId>,
     /// How long a certified answer may wait for its batch.
@@ -34,6 +41,25 @@ pub(super) struct LeaderView {
     pub fees_calm_for: Duration,
     /// The current monotonic time.
     pub now: Duration,
+}
+
+impl LeaderView {
+    fn extra_time(&self, task: &Task) -> Duration {
+        self.extra_times.get(&task.spec.bundle_digest).copied().unwrap_or_default()
+    }
+
+    fn expiry_of(&self, task: &Task, expiry: Expiry) -> Expiry {
+        extend(expiry, self.extra_time(task), || {
+            Elapsed::since(&task.spec, self.first_seen.age(&task.id(), self.now), self.head.number, self.head_time)
+        })
+    }
+
+    /// Whether operators are probably still working on a task, so that its aggregator cannot make progress.
+    fn awaits_calls(&self, task: &Task) -> bool {
+        self.working.contains(&task.id())
+            && task.certificates.is_empty()
+            && self.first_seen.age(&task.id(), self.now) < self.extra_time(task)
+    }
 }
 
 /// The state that a leader keeps during one term. Times are monotonic.
@@ -161,7 +187,8 @@ fn mark(
 fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &Timeouts) -> Vec<Command> {
     let is_open = |task: &Task| task.phase == Phase::Open;
     let progress_key = |task: &Task| (task.spec.index, task.assignment_epoch, task.certificates.len());
-    local.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(progress_key), view.now);
+    let can_progress = |task: &&Task| is_open(task) && !view.awaits_calls(task);
+    local.progress.see(state.unsettled_tasks().filter(can_progress).map(progress_key), view.now);
     local.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(progress_key), view.now);
     let is_idle = |task: &&Task| {
         if is_open(task) {
@@ -189,7 +216,7 @@ fn is_batch_overdue(state: &State, view: &LeaderView, task: &Task, timeouts: &Ti
     let age = view.first_seen.age(&task.id(), view.now).saturating_sub(timeouts.final_call);
     state.settings.as_ref().is_some_and(|settings| {
         let head = view.head.number.saturating_sub(settings.reassign_grace);
-        settings.expiry.is_half_over(task.spec.reference_block.number, age, head)
+        view.expiry_of(task, settings.expiry).is_half_over(task.spec.reference_block.number, age, head)
     })
 }
 
@@ -198,14 +225,17 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
     let open = || state.live_tasks().filter(|task| task.phase == Phase::Open);
     local.open.see(open().map(Task::id), view.now);
     let Some(expiry) = state.settings.as_ref().map(|settings| settings.expiry) else { return Vec::new() };
-    let is_old = |task: &&Task| matches!(expiry, Expiry::Ms(ms) if view.first_seen.age(&task.id(), view.now) / 2 >= Duration::from_millis(ms));
+    let is_old = |task: &&Task| match view.expiry_of(task, expiry) {
+        Expiry::Ms(ms) => view.first_seen.age(&task.id(), view.now) / 2 >= Duration::from_millis(ms),
+        Expiry::Blocks(_) => false,
+    };
     local.old.see(open().filter(is_old).map(Task::id), view.now);
     let close = |task: &Task| {
         let open_for = local.open.age(&task.id(), view.now);
         // Each leader restarts the expiry timer, because the cluster may have been leaderless. But leader changes must not keep a task open
         // forever.
         let is_overdue = is_old(&task) && open_for.max(local.old.age(&task.id(), view.now)) >= timeouts.idle_after;
-        let (outcome, at) = match expiry {
+        let (outcome, at) = match view.expiry_of(task, expiry) {
             Expiry::Ms(ms) if open_for >= Duration::from_millis(ms) || is_overdue => (Outcome::Expired, None),
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {

@@ -1,7 +1,7 @@
 //! The leader's rules, on a cluster of four operators whose log the test writes.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "tests stop at the first surprise")]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_consensus::{Peer, PeerHealth};
@@ -50,6 +50,9 @@ impl Leader {
             node: sim.operators[0].node,
             peers,
             head: block(10),
+            head_time: 0,
+            extra_times: BTreeMap::new(),
+            working: BTreeSet::new(),
             first_seen: Since::default(),
             batch_wait: Duration::ZERO,
             fees_calm_for: Duration::MAX,
@@ -92,6 +95,16 @@ impl Leader {
             (index, self.create(index))
         };
         (0..8).map(create).find(|(_, aggregator)| *aggregator != 0).unwrap()
+    }
+
+    /// Creates a task for another aggregator, of a bundle whose calls may take 300 s. The leader's own call is running.
+    fn create_slow(&mut self) -> u32 {
+        let (index, _) = self.create_for_another();
+        let task = self.sim.state().tasks[&index].clone();
+        self.view.extra_times.insert(task.spec.bundle_digest, Duration::from_secs(300));
+        self.view.working.insert(task.id());
+        self.view.first_seen.see([task.id()], self.view.now);
+        index
     }
 
     /// What the leader logs after so many more seconds. Digests of the state are left out.
@@ -234,6 +247,40 @@ fn a_task_without_progress_is_reassigned_after_a_timeout() {
     assert!(!moved(leader.after(0)), "the next aggregator has as much time");
     assert_eq!([1, 2].map(|term| leader.local.lead(term, leader.view.now)), [false, true]);
     assert!(!moved(leader.after(15)), "so it has under a new leader");
+}
+
+#[test]
+fn the_aggregator_of_a_slow_task_is_idle_from_the_end_of_the_leaders_own_call_or_of_the_limit() {
+    for (call_seconds, expected) in [(1, 16), (90, 105), (1000, 315)] {
+        let mut leader = Leader::with(|_| {});
+        let index = leader.create_slow();
+        let is_move = |command: &Command| matches!(command, Command::Assign { task, .. } if *task == index);
+        let moved_at = (1..400).find(|second| {
+            if *second == call_seconds {
+                leader.view.working.clear();
+            }
+            leader.after(1).iter().any(is_move)
+        });
+        assert_eq!(moved_at, Some(expected));
+    }
+}
+
+#[test]
+fn a_slow_task_expires_later_by_its_bundles_time() {
+    // The chain has a block every second, and its timestamps are of no use.
+    for expiry in [Expiry::Ms(60_000), Expiry::Blocks(60)] {
+        let mut leader = Leader::with(|settings| {
+            settings.ledger_version = 5;
+            settings.expiry = expiry;
+        });
+        let index = leader.create_slow();
+        let is_end = |command: &Command| matches!(command, Command::EndTask(end) if end.task == index);
+        let ends_after = |seconds: u64| {
+            leader.view.head.number += seconds;
+            leader.after(seconds).iter().any(is_end)
+        };
+        assert_eq!([0, 60, 299, 1].map(ends_after), [false, false, false, true], "{expiry:?}");
+    }
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! The leader's main loop: proposes the commands that are due, and transfers leadership.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::TransferError;
 use eigenshift_env::Backoff;
-use eigenshift_ledger::Command;
 use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Command, Task};
 use eigenshift_types::NodeId;
 use tokio::task::JoinHandle;
 
@@ -50,11 +50,22 @@ struct Cooldown {
 }
 
 fn leader_view(ctx: &AvsContext) -> LeaderView {
+    let head = *ctx.chain.heads().borrow();
+    let extra_times = ctx.extra_times();
+    let mut working = BTreeSet::new();
+    if !extra_times.is_empty() {
+        let is_working =
+            |task: &&Task| extra_times.contains_key(&task.spec.bundle_digest) && ctx.long_calls.is_working_on(task);
+        ctx.ledger.read(|state| working.extend(state.live_tasks().filter(is_working).map(Task::id)));
+    }
     LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
         batch_wait: ctx.batch_wait(),
-        head: ctx.chain.heads().borrow().block,
+        head: head.block,
+        head_time: head.timestamp,
+        extra_times,
+        working,
         first_seen: ctx.first_seen.lock().clone(),
         fees_calm_for: ctx.fees_calm_for(),
         now: ctx.now(),

@@ -5,9 +5,11 @@
 //! - [`signer`]: how a callback requests a signature.
 //! - [`versions`]: the loaded versions, and the store that provides others.
 //! - [`observed`]: signed observations and their validation.
+//! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
 //! - `wasm`: implements the callbacks with a plugin, and `reader` serves its chain reads. Both need the feature `wasm`.
 
+pub(crate) mod long_calls;
 pub mod observed;
 #[cfg(feature = "wasm")]
 mod reader;
@@ -26,9 +28,9 @@ use async_trait::async_trait;
 use eigenshift_chain::source::SourceChain;
 use eigenshift_config::Cron;
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings,
-    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
-    TransactionError, Trigger, TriggerPlan, Usage,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, DEFAULT_CALL_TIME, EventFilter,
+    Observation, ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate,
+    SubmissionDecision, Task, Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
 pub use eigenshift_types::logic::{Numbering, Subscription};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex};
@@ -54,6 +56,17 @@ pub trait Callbacks: Send + Sync + 'static {
 
     /// Maximum number of response keys per task.
     fn max_keys(&self) -> usize;
+
+    /// How long [`Callbacks::on_task_request`] and [`Observer::observe`] may take: at most 15 minutes, and the same on
+    /// all nodes. Above the default, they are *long calls*, which survive their attempt and need ledger version 5.
+    fn call_time(&self) -> Duration {
+        DEFAULT_CALL_TIME
+    }
+
+    /// How many long calls this node runs at once. It may change over time.
+    fn long_call_capacity(&self) -> usize {
+        32
+    }
 
     /// Does the AVS's work for a task. Returns the operator's responses, each encoded by the AVS (`K`).
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError>;
@@ -274,6 +287,11 @@ pub trait OperatorDirectory: Send + Sync {
 
     /// The URL that the operator published, if the AVS keeps such a list.
     async fn fetch_operator_url(&self, block: BlockRef, operator: Address) -> Result<Option<String>, CallError>;
+}
+
+/// Whether the logic makes long calls.
+pub(crate) fn is_slow(logic: &dyn Callbacks) -> bool {
+    logic.call_time() > DEFAULT_CALL_TIME
 }
 
 /// Asks the logic what the operator must sign for a task with these observations.

@@ -171,6 +171,11 @@ pub trait BundleStore: Send + Sync + 'static {
         None
     }
 
+    /// The [`Callbacks::call_time`] that a stored bundle declares. Runs none of its code.
+    async fn call_time(&self, _digest: B256) -> Option<Duration> {
+        None
+    }
+
     /// What a stored bundle's manifest says about a source chain. Runs none of its code.
     async fn source_events(&self, _digest: B256, _chain_id: u64) -> Option<SourceEvents> {
         None

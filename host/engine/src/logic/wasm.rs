@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_chain::Chain;
@@ -22,7 +23,7 @@ use super::signer::{DryRunSigner, Signer};
 use super::versions::ShadowLogic;
 use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
-    Timer, answer,
+    Timer, answer, is_slow,
 };
 
 /// A plugin, the AVS it works for, and the chain it reads.
@@ -33,7 +34,7 @@ pub struct WasmCallbacks {
     sources: Vec<Arc<SourceChain>>,
     reader: Arc<dyn ChainReader>,
     /// Calls to `observe` may wait for a slow service, so their concurrency is limited to half of what an AVS's default call slots and
-    /// memory allow.
+    /// memory allow. Long calls have their own limit.
     observe_permits: Semaphore,
     errors: ContractErrors,
 }
@@ -81,6 +82,14 @@ impl Callbacks for WasmCallbacks {
 
     fn max_keys(&self) -> usize {
         self.plugin.manifest().limits.keys_per_task as usize
+    }
+
+    fn call_time(&self) -> Duration {
+        self.plugin.manifest().call_time()
+    }
+
+    fn long_call_capacity(&self) -> usize {
+        self.plugin.long_call_capacity()
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
@@ -205,7 +214,7 @@ impl Observer for WasmCallbacks {
     }
 
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
-        let _slot = self.observe_permits.acquire().await;
+        let _slot = if is_slow(self) { None } else { self.observe_permits.acquire().await.ok() };
         self.plugin.observe(question, Arc::clone(&self.reader)).await
     }
 

@@ -7,10 +7,20 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex, schemas};
 use serde::{Deserialize, Serialize};
 
+use crate::logic::observed::SignedObservation;
+
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TaskRequest {
     pub key: String,
     pub payload: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ObservationProgress {
+    /// How many long calls the member runs at once.
+    pub capacity: u32,
+    /// None while the call is queued or running.
+    pub observation: Option<SignedObservation>,
 }
 
 /// What a member's operator can still sign for a task's question.

@@ -12,8 +12,8 @@ use eigenshift_types::logic::Trigger;
 use eigenshift_types::{B256, NodeId, NodeSignature, ResponseEnvelope, SignedJoin, TaskIndex};
 
 use super::bodies::{
-    Ack, Admission, BatchEntry, BatchReply, Joined, Part, PartRequest, ProvenJoin, RelayedBatch, SettingsApproval,
-    Standing, TaskRequest, Triggered,
+    Ack, Admission, BatchEntry, BatchReply, Joined, ObservationProgress, Part, PartRequest, ProvenJoin, RelayedBatch,
+    SettingsApproval, Standing, TaskRequest, Triggered,
 };
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
@@ -129,6 +129,8 @@ requests! {
 
     /// Asks for a member's observation. Not supported by release 0.1.
     Observe = "observe": Canonical(ObservationRequest) -> Canonical(SignedObservation);
+    /// Starts a member's observation under a slow bundle, or asks for its value. Requires ledger version 5.
+    PollObservation = "poll-observation": Canonical(ObservationRequest) -> Canonical(ObservationProgress);
     /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
     Cause = "cause": Json(TriggerId) -> Json(Option<Trigger>);
     /// Asks whether a member's plugin rejects a trigger as invalid.

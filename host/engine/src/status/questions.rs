@@ -155,6 +155,19 @@ pub struct QuestionsStatus {
     pub blocked: Vec<BlockedStatus>,
     #[serde(default)]
     pub needed_operators: Vec<NeededOperator>,
+    /// Absent unless the active bundle is slow, or long calls of an earlier one remain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub long_calls: Option<LongCallsStatus>,
+}
+
+/// This node's calls of `on-task-request` and `observe` for bundles whose `limits.time` exceeds 10 seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LongCallsStatus {
+    pub running: usize,
+    /// Number of calls that wait for a slot.
+    pub queued: usize,
+    /// The active bundle's `limits.time`, or 0 if that bundle is not slow.
+    pub limit_seconds: u64,
 }
 
 /// Advice for an operator whose endpoints lack the state of a question's block.

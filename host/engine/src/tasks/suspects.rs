@@ -11,7 +11,7 @@ use eigenshift_env::Backoff;
 use eigenshift_ledger::failure::{FailedCall, FailureReport, REPORT_LIFETIME_MS};
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Command, State, Task, TriggerId};
-use eigenshift_types::logic::{Blame, CallError, SubmissionDecision, Trigger, TriggerPlan};
+use eigenshift_types::logic::{Blame, CallError, DEFAULT_CALL_TIME, SubmissionDecision, Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeId, TaskIndex, frame, keccak256};
 
 use crate::bundles::failures::{self, Comparison};
@@ -45,7 +45,11 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
         ctx.env.clock.sleep(RETRY_INTERVAL).await;
     }
     let mut changes = ctx.ledger.changes();
-    let open_trial = || ctx.ledger.read(|state| ctx.trial.watch(state, ctx.now()).then_some(state.activations));
+    let open_trial = || {
+        ctx.ledger.read(|state| {
+            ctx.trial.watch(state, || comparison_time(ctx, state), ctx.now()).then_some(state.activations)
+        })
+    };
     loop {
         changes.mark_unchanged();
         if let Some(activations) = open_trial() {
@@ -63,6 +67,12 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
             return;
         }
     }
+}
+
+/// The time for a long call that fails, and for the call of an earlier version that it is compared with.
+fn comparison_time(ctx: &AvsContext, state: &State) -> Duration {
+    let earlier = state.former_bundles.iter().map(|bundle| ctx.extra_time(*bundle)).max();
+    ctx.extra_time(state.bundle) + earlier.unwrap_or_default()
 }
 
 /// The oldest report of another member after the log index `after` that names a call. A new report replaces its
@@ -110,7 +120,8 @@ async fn judge_trial(bundles: &Bundles, activations: u64) {
     }
 }
 
-/// Reports a suspect if it is a regression. Returns whether the previous version fails on it, too.
+/// Reports a suspect if it is a regression. Returns whether it needs no further comparison: the previous version fails
+/// on it too, or has spent a long call on it.
 async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
     let ctx = &bundles.ctx;
     if let Suspect::Observe(query, _) = suspect
@@ -118,8 +129,14 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
     {
         return false;
     }
+    let is_slow = !matches!(suspect, Suspect::Call(_))
+        && failures::previous_version(ctx).is_some_and(|previous| !ctx.extra_time(previous).is_zero());
+    // A long call may cost money, so its verdict is kept while the report is retried.
+    let mut kept: Option<Comparison> = None;
     for _ in 0..MAX_TRIES {
+        let began = ctx.now();
         let (call, comparison) = match suspect {
+            _ if kept.is_some() => (None, kept.take()),
             Suspect::Call(call) => (Some(call.clone()), Box::pin(repeat(ctx, call)).await),
             Suspect::Observe(query, why) => (None, Some(failures::compare_observe(bundles, query, why).await)),
             Suspect::Response(spec, why) => (None, Some(failures::compare_response(bundles, spec, why).await)),
@@ -131,16 +148,18 @@ async fn judge(bundles: &Bundles, activations: u64, suspect: &Suspect) -> bool {
                 match ctx.ledger.propose(&Command::BundleFailure(Box::new(report))).await {
                     Ok(_) => {
                         ctx.counters.add(Counter::NoAnswer, "reported");
-                        return false;
+                        return is_slow;
                     }
                     Err(error) => tracing::warn!("the plugin's failure was not reported to the cluster: {error}"),
                 }
+                kept = is_slow.then_some(Comparison::Regression(why));
             }
             Some(Comparison::AsBefore) => {
                 ctx.counters.add(Counter::NoAnswer, "as-before");
                 return true;
             }
             Some(Comparison::NoEvidence) if call.is_some() => return false,
+            Some(Comparison::NoEvidence) if is_slow && ctx.now() > began + DEFAULT_CALL_TIME => return true,
             // A service that the previous version reads may have failed by chance.
             Some(Comparison::NoEvidence) | None => {}
         }

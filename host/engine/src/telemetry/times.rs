@@ -16,7 +16,8 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 const MAX_TASKS: usize = 256;
 
 /// The upper bounds of a histogram's buckets, in seconds.
-pub const BOUNDS: [f64; 12] = [0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
+pub const BOUNDS: [f64; 16] =
+    [0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 900.0, 1800.0];
 
 /// When the steps of one task completed, in milliseconds since this node first saw the task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -189,10 +190,10 @@ mod tests {
     #[test]
     fn a_step_counts_in_the_first_bucket_that_holds_it() {
         let mut histogram = Histogram::default();
-        for ms in [25, 26, 300_000, 300_001] {
+        for ms in [25, 26, 1_800_000, 1_800_001] {
             histogram.add(Duration::from_millis(ms));
         }
-        assert_eq!(histogram.buckets, [1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1]);
-        assert!((histogram.sum - 600.052).abs() < 1e-9);
+        assert_eq!(histogram.buckets, [1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1]);
+        assert!((histogram.sum - 3600.052).abs() < 1e-9);
     }
 }

@@ -2,11 +2,12 @@
 
 use std::marker::PhantomData;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use eigenshift_engine::logic::signer::{SignError, Signer};
 use eigenshift_engine::logic::{Callbacks, Observer, OperatorDirectory};
-use eigenshift_types::logic::{AggregateKey, CallError, PeerResponse, ProcessError, Signable, Task};
+use eigenshift_types::logic::{AggregateKey, CallError, DEFAULT_CALL_TIME, PeerResponse, ProcessError, Signable, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId, ResponseKey, Service, TaskIndex, frame};
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -156,13 +157,14 @@ pub(super) struct Bridge<T, K, S> {
     /// Takes the place of a plugin's bundle digest. Derived from `version` alone.
     digest: B256,
     pub observer: OnceLock<Box<dyn Observer>>,
+    pub call_time: OnceLock<Duration>,
     _types: PhantomData<(T, K, S)>,
 }
 
 impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Bridge<T, K, S> {
     pub fn new(callbacks: TaskConsensusCallbacks<T, K, S>) -> Self {
         let digest = eigenshift_types::keccak256(frame::canonical(&("eigenshift native v1", &callbacks.version)));
-        Self { callbacks, digest, observer: OnceLock::new(), _types: PhantomData }
+        Self { callbacks, digest, observer: OnceLock::new(), call_time: OnceLock::new(), _types: PhantomData }
     }
 }
 
@@ -215,6 +217,10 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
 
     fn max_keys(&self) -> usize {
         self.callbacks.max_keys
+    }
+
+    fn call_time(&self) -> Duration {
+        self.call_time.get().copied().unwrap_or(DEFAULT_CALL_TIME)
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_chain::Chain;
 use eigenshift_config::listener_url;
@@ -12,6 +13,7 @@ use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{AvsHandle, Callbacks, RequestError, Timeouts, Triggered};
 use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
+use eigenshift_types::logic::{DEFAULT_CALL_TIME, MAX_CALL_TIME};
 use eigenshift_types::{Address, B256, BlockRef, Certificate, ResponseKey, Service, TaskIndex, frame};
 use futures::Stream;
 use tokio::sync::{Mutex, watch};
@@ -152,6 +154,14 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
     #[must_use]
     pub fn with_observe_callbacks<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
         self.bridge.observer.get_or_init(|| Box::new(callbacks));
+        self
+    }
+
+    /// Lets `on_task_request` and `observe` take this long, clamped to between 10 seconds and 15 minutes. More than 10
+    /// seconds needs ledger version 5. Call it once, before the node starts, with the same time on all nodes.
+    #[must_use]
+    pub fn with_call_time(self, time: Duration) -> Self {
+        self.bridge.call_time.get_or_init(|| time.clamp(DEFAULT_CALL_TIME, MAX_CALL_TIME));
         self
     }
 

@@ -268,16 +268,25 @@ async fn answers_with_a_gas_floor_go_alone_with_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_go_alone_with_a_warning_if_their_batch_needs_too_much_gas() {
+async fn a_batch_that_reverts_on_chain_is_not_followed_by_another() {
     let avs = Avs::small(BATCHED, 1, &[]).await;
-    // The first batch exceeds the limit of a transaction. The second also exceeds that of a block, so it cannot be estimated.
-    for (extra_gas, tasks, cause) in
-        [(5_000_000, 0..4, "more than a transaction may use"), (9_000_000, 4..8, "BatchOutOfGas")]
-    {
-        assert_eq!(avs.ask(extra_gas).await, each_alone(tasks));
-        avs.assert_warns(cause);
-        avs.assert_warns("lower batch.size");
-    }
+    avs.send(abi::revertMinedBatchesCall {}).await;
+    assert_eq!(avs.ask(0).await, each_alone(0..4));
+    avs.assert_warns("batches are suspended");
+    let sender = avs.cluster.operators[0].keys.wallet.address();
+    let before = avs.cluster.chain.transaction_count(sender).await.unwrap();
+    assert_eq!(avs.ask(0).await, each_alone(4..8));
+    assert_eq!(avs.cluster.chain.transaction_count(sender).await.unwrap(), before + 4);
+    avs.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_batch_that_needs_too_much_gas_is_halved_until_its_answers_go_alone() {
+    let avs = Avs::small(BATCHED, 1, &[]).await;
+    assert_eq!(avs.ask(5_000_000).await, [[0, 1], [2, 3]]);
+    // This batch exceeds a block, so it cannot be estimated. Its halves still exceed the limit of a transaction.
+    assert_eq!(avs.ask(9_000_000).await, each_alone(4..8));
+    avs.assert_warns("more than a transaction may use");
     assert_eq!(avs.ask(0).await.len(), 1);
     assert!(!warnings(&avs.cluster).contains("batch"), "a batch that is sent ends the warning");
     avs.cluster.end().await;

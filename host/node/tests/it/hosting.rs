@@ -31,12 +31,12 @@ async fn another(cluster: &Cluster, number: usize, entrance: Entrance) -> AvsOpt
     AvsOptions { service, entrance, share_bls_key: true, ..options }
 }
 
-async fn found(cluster: &Cluster, number: usize) -> AvsOptions {
+pub async fn found(cluster: &Cluster, number: usize) -> AvsOptions {
     let start_block = cluster.chain.head().await.unwrap().block.number;
     another(cluster, number, Entrance::Found { settings: Box::new(cluster.settings.clone()), start_block }).await
 }
 
-async fn join(cluster: &Cluster, number: usize, through: usize) -> AvsOptions {
+pub async fn join(cluster: &Cluster, number: usize, through: usize) -> AvsOptions {
     another(cluster, number, Entrance::Join { urls: vec![cluster.http_url(through)], registry: cluster.registry }).await
 }
 
@@ -83,13 +83,13 @@ async fn task(handle: &AvsHandle, key: &str, payload: impl Into<Bytes>) -> (Task
     (index, wait(handle, &format!("{key} ends"), closed).await)
 }
 
-async fn done(handle: &AvsHandle, key: &str) -> TaskIndex {
+pub async fn done(handle: &AvsHandle, key: &str) -> TaskIndex {
     let (index, outcome) = task(handle, key, *b"payload").await;
     assert_eq!(outcome, Outcome::Done, "{key}");
     index
 }
 
-async fn voters(handle: &AvsHandle, count: usize) {
+pub async fn voters(handle: &AvsHandle, count: usize) {
     wait(handle, "the voters", |state: &State| (state.voters.len() == count).then_some(())).await;
 }
 

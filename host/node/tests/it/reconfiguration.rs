@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_engine::status::{ChannelError, ChannelStatus};
 use eigenshift_node::{Approval, AvsOptions, Logic, NodeError, PluginOptions, Provided, Source, identity};
-use eigenshift_plugin::{Grants, Import, SecretValue, TenantOptions};
+use eigenshift_plugin::{Grants, Import, SecretValue, TenantLimits, TenantOptions};
 use eigenshift_testing::cluster::rounds::{publisher, roll_back, wait_active};
 use eigenshift_testing::cluster::versions::{keeper, version};
 use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, within};
@@ -49,6 +49,10 @@ impl Source for Configuration {
 
     async fn provided(&self, _: &AvsId) -> Result<Option<Provided>, NodeError> {
         self.0.lock().clone().map(Some).ok_or_else(|| NodeError::Configuration("line 3: invalid".to_owned()))
+    }
+
+    async fn plugin_limits(&self, _: &AvsId) -> Result<Option<TenantLimits>, NodeError> {
+        Ok(Some(TenantLimits::default()))
     }
 
     fn found(&self, _: &AvsId) {}
@@ -283,5 +287,55 @@ async fn a_failing_channel_is_a_warning_and_a_metric_but_the_node_stays_ready() 
         }
     };
     within("the node is ready, with a warning", warned).await;
+    cluster.end().await;
+}
+
+fn slow_version() -> Bundle {
+    Bundle::new(version(0, 0).component().clone(), manifest("", "time = \"3m\""))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_version_above_max_time_waits_until_the_operator_raises_it() {
+    let mut cluster = Cluster::prepare(&Plan { admin: true, settings: two_of_three().settings, ..Plan::of(1) }).await;
+    let mut limits = TenantLimits::default();
+    limits.max_time = Duration::from_secs(60);
+    cluster.operators[0].setup = Box::new(move |setup| setup.plugin_limits = Some(limits));
+    cluster.run(0, Logic::plugin(version(0, 0), Grants::all())).await;
+    cluster.wait_voters(1).await;
+    let slow = slow_version();
+    deploy(&cluster, 0, &slow).await;
+    until_waiting(&cluster, 0, &slow, "max-time").await;
+
+    let uncapped = Arc::new(Configuration::default());
+    uncapped.set(&Grants::all(), &TenantOptions::default());
+    cluster.node(0).configured_by(uncapped);
+    assert_eq!(approve(&cluster, 0, &slow).await.status, 200);
+    wait_active(&cluster, slow.digest()).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_ledger_version_4_a_slow_version_neither_bootstraps_nor_takes_over() {
+    let plan = Plan {
+        settings: |settings| {
+            settings.ledger_version = 4;
+            settings.publishers = vec![publisher().address()];
+        },
+        ..Plan::of(1)
+    };
+    let mut cluster = Cluster::prepare(&plan).await;
+    let plugin = |bundle: Bundle| {
+        let provided = TenantOptions::default();
+        Logic::Plugin(Box::new(PluginOptions { bundle, grants: Grants::all(), approval: Approval::Unneeded, provided }))
+    };
+    let slow = slow_version();
+    let refused = cluster.try_run(0, plugin(slow.clone())).await.map(drop).unwrap_err();
+    assert!(refused.to_string().contains("remove ledger-version"), "{refused}");
+
+    cluster.run(0, plugin(version(0, 0))).await;
+    cluster.wait_voters(1).await;
+    deploy(&cluster, 0, &slow).await;
+    until_waiting(&cluster, 0, &slow, "eigenshift cluster upgrade").await;
+    assert_ne!(cluster.handle(0).read(|state| state.bundle), slow.digest());
     cluster.end().await;
 }

@@ -9,7 +9,9 @@ use eigenshift_env::files::{FileError, file_error, read_private, without_bom};
 use eigenshift_plugin::capability::secrets::MAX_SECRET_BYTES;
 use eigenshift_plugin::egress::{Network, NetworkError, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
-use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets, TenantOptions};
+use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets, TenantLimits, TenantOptions};
+use eigenshift_types::duration::text_of;
+use eigenshift_types::logic::{DEFAULT_CALL_TIME, MAX_CALL_TIME};
 
 use super::{AvsConfig, Span, TransactionConfig};
 
@@ -88,15 +90,21 @@ pub(crate) enum LimitError {
     AnyContract,
     #[error("http-concurrency: give 1 to {0}")]
     Concurrency(u32),
-    #[error("http-timeout: give {}ms to {}s", MIN_HTTP_TIMEOUT.as_millis(), .0.as_secs())]
+    #[error("http-timeout: give {}ms to {}m", MIN_HTTP_TIMEOUT.as_millis(), .0.as_secs() / 60)]
     Timeout(Duration),
     #[error("http-request-bytes: give {0} at most")]
     RequestBytes(u64),
     #[error("http-response-bytes: give 1 to {0}")]
     ResponseBytes(u64),
+    #[error("max-time: give {} to {}", text_of(DEFAULT_CALL_TIME), text_of(MAX_CALL_TIME))]
+    Time,
+    #[error("max-concurrent-calls: give at least 1, or remove the key")]
+    NoCalls,
+    #[error("max-http-requests-per-day: give at least 1, or remove the key")]
+    NoRequests,
 }
 
-/// Checks `[[avs.transactions]]` and the `http-` limits. No limit may exceed the plugin host's maximum, which is also its default.
+/// Checks `[[avs.transactions]]` and the plugin's limits. No limit may exceed the plugin host's maximum.
 pub(crate) fn check(avs: &AvsConfig) -> Result<(), LimitError> {
     if avs.transactions.iter().any(|rule| rule.contract == Receiver::Any) {
         return Err(LimitError::AnyContract);
@@ -114,22 +122,48 @@ pub(crate) fn check(avs: &AvsConfig) -> Result<(), LimitError> {
     if avs.http_response_bytes.is_some_and(|given| given == 0 || given > max.response_bytes) {
         return Err(LimitError::ResponseBytes(max.response_bytes));
     }
+    if avs.max_time.is_some_and(|Span(given)| !(DEFAULT_CALL_TIME..=MAX_CALL_TIME).contains(&given)) {
+        return Err(LimitError::Time);
+    }
+    if avs.max_concurrent_calls == Some(0) {
+        return Err(LimitError::NoCalls);
+    }
+    if avs.max_http_requests_per_day == Some(0) {
+        return Err(LimitError::NoRequests);
+    }
     Ok(())
 }
 
-/// Returns the options that give the plugin its secrets and its HTTP limits. Blocks the thread.
-pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions, eigenshift_chain::Error> {
+/// Returns the operator's caps on the plugin's work.
+pub(crate) fn limits(avs: &AvsConfig) -> TenantLimits {
+    let mut limits = TenantLimits::default();
+    limits.max_time = avs.max_time.map_or(limits.max_time, |Span(given)| given);
+    limits.max_concurrent_calls = avs.max_concurrent_calls;
+    limits.max_http_requests_per_day = avs.max_http_requests_per_day;
+    limits.strict_http_concurrency = avs.http_concurrency.is_some();
+    limits
+}
+
+/// Returns the default policy with the operator's numeric limits.
+pub(crate) fn http_limits(avs: &AvsConfig) -> HttpPolicy {
     let max = HttpPolicy::default();
-    let http = HttpPolicy {
-        allow: avs.http_allow.clone(),
-        addresses: address_policy(&avs.http_addresses),
+    HttpPolicy {
         concurrency: avs.http_concurrency.unwrap_or(max.concurrency),
         timeout: avs.http_timeout.map_or(max.timeout, |Span(given)| given),
         request_bytes: avs.http_request_bytes.unwrap_or(max.request_bytes),
         response_bytes: avs.http_response_bytes.unwrap_or(max.response_bytes),
+        ..max
+    }
+}
+
+/// Returns the options that give the plugin its secrets and its HTTP limits. Blocks the thread.
+pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions, eigenshift_chain::Error> {
+    let http = HttpPolicy {
+        allow: avs.http_allow.clone(),
+        addresses: address_policy(&avs.http_addresses),
         roots: avs.grants.contains(&Import::Http).then(|| Roots::for_plugin(avs.id.as_str())).flatten(),
         proxies: avs.proxies(avs.http_proxy.as_ref())?,
-        ..max
+        ..http_limits(avs)
     };
     Ok(TenantOptions { secrets, http, ..TenantOptions::default() })
 }
@@ -186,6 +220,21 @@ mod tests {
         let limits = |http: HttpPolicy| (http.concurrency, http.timeout, http.request_bytes, http.response_bytes);
         assert_eq!(limits(http(&text.replacen("grants = [", given, 1))), (2, Duration::from_secs(3), 4, 5));
         assert_eq!(limits(http(text)), limits(HttpPolicy::default()));
+    }
+
+    #[test]
+    fn the_caps_on_calls_reach_the_plugin_host() {
+        let text = include_str!("../../../../examples/price-oracle/operator-1.toml");
+        let read = |text: &str| {
+            let config: crate::config::Config = eigenshift_config::toml::from_str(text).unwrap();
+            limits(config.avss.first().unwrap())
+        };
+        assert_eq!(read(text), TenantLimits::default());
+        assert!(read(&text.replacen("grants = [", "http-concurrency = 16\ngrants = [", 1)).strict_http_concurrency);
+        let given = "max-time = \"90s\"\nmax-concurrent-calls = 2\nmax-http-requests-per-day = 3\ngrants = [";
+        let caps = read(&text.replacen("grants = [", given, 1));
+        assert_eq!(caps.max_time, Duration::from_secs(90));
+        assert_eq!((caps.max_concurrent_calls, caps.max_http_requests_per_day), (Some(2), Some(3)));
     }
 
     #[test]

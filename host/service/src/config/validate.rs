@@ -26,6 +26,11 @@ use super::{
 /// The allowed values of `channel-every`.
 const CHANNEL_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60);
 
+/// The allowed values of `compile-cpu-time`.
+const COMPILE_CPU_TIMES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(60 * 60);
+/// With less, the compiler's own program may not fit.
+const MIN_COMPILE_MEMORY_BYTES: u64 = 256 * 1024 * 1024;
+
 /// As many as a manifest may declare.
 const MAX_SOURCE_CHAINS: usize = 8;
 
@@ -186,6 +191,12 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
     }
     if let Some(down_after) = node.down_after.map(|span| span.0).filter(|down_after| *down_after <= heartbeat) {
         found.push(format!("down-after: {down_after:?} is too short, heartbeats are sent only every {heartbeat:?}"));
+    }
+    if node.compile_cpu_time.is_some_and(|span| !COMPILE_CPU_TIMES.contains(&span.0)) {
+        found.push("compile-cpu-time: give 1s to 1h".to_owned());
+    }
+    if node.compile_memory_bytes.is_some_and(|bytes| bytes < MIN_COMPILE_MEMORY_BYTES) {
+        found.push(format!("compile-memory-bytes: give at least {MIN_COMPILE_MEMORY_BYTES}"));
     }
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());

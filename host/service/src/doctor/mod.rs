@@ -154,6 +154,10 @@ async fn check_avs(
         }
     };
     check_files(env, avs, &files, node, report, new_host).await;
+    let status = local_status.iter().chain(replies.iter().flatten()).find(|status| status.settings.is_some());
+    for warning in check::limit_warnings(&files.bundle, Some(avs), status) {
+        report.add(&label("limits"), Warning(warning));
+    }
 
     let quorums = if avs.register.is_empty() { vec![0] } else { sorted(avs.register.clone()) };
     match Operator::connect(env, avs.clone(), files.keys(), node, quorums).await {

@@ -18,8 +18,15 @@ const STORE_QUEUE_CAPACITY: usize = 64;
 const STORE_CACHE_BYTES: usize = 1 << 20;
 
 /// Loads the plugin as the node will.
-async fn load(env: &Env, avs: &AvsConfig, files: &AvsFiles, new_host: NewHost) -> Result<String, Box<dyn Error>> {
+async fn load(
+    env: &Env,
+    avs: &AvsConfig,
+    files: &AvsFiles,
+    node: &NodeConfig,
+    new_host: NewHost,
+) -> Result<String, Box<dyn Error>> {
     let host = new_host(env)?;
+    host.set_compile_limits(node.compile_limits());
     let manifest = Manifest::parse(files.bundle.manifest()).map_err(LoadError::from)?;
     let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
     let keyvalue = if manifest.imports.contains(&Import::Keyvalue) {
@@ -31,6 +38,7 @@ async fn load(env: &Env, avs: &AvsConfig, files: &AvsFiles, new_host: NewHost) -
         None
     };
     let tenant = host.tenant_with(TenantOptions { keyvalue, ..files.provided() });
+    tenant.set_limits(provided::limits(avs));
     let grants = provided::grants(avs).declared_by(&manifest);
     host.load_for(&tenant, files.bundle.clone(), &grants).await?;
     Ok(format!("{} {} loads", manifest.name, manifest.version))
@@ -51,7 +59,7 @@ pub(super) async fn check_load(
     if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
         return errors.into_iter().map(check::fallback_warning).map(Warning).collect();
     }
-    vec![match load(env, avs, files, new_host).await {
+    vec![match load(env, avs, files, node, new_host).await {
         Ok(loaded) => Passed(loaded),
         Err(error) if can_fall_back => Warning(check::fallback_warning(error)),
         Err(error) => Failed(error.to_string()),

@@ -17,7 +17,7 @@ use eigenshift_types::{Address, AvsId, B256, Bundle, ClusterId};
 use tokio::task::block_in_place;
 
 use super::error::{JoinError, one_line};
-use crate::check::NewHost;
+use crate::check::{NewHost, limit_warnings};
 use crate::config::AvsConfig;
 use crate::config::provided::{self, AddressException};
 use crate::{ServiceError, logs};
@@ -47,6 +47,8 @@ pub struct Review {
     pub pinned_manifest: Manifest,
     /// The cluster's id and its active bundle, as a member reports them. `None` with `--bootstrap`.
     pub cluster: Option<(ClusterId, B256)>,
+    /// The limits that the version to install cannot reach.
+    pub warnings: Vec<String>,
 }
 
 /// Checks a descriptor against the chain, its release and a member of the cluster. Writes nothing.
@@ -81,13 +83,21 @@ pub async fn review(
         (pinned, _) => pinned?,
     };
     let pinned_digest = bundle.digest();
-    let mut review = Review { bundle, pinned_manifest: manifest.clone(), manifest, pinned_digest, cluster: None };
+    let mut review = Review {
+        bundle,
+        pinned_manifest: manifest.clone(),
+        manifest,
+        pinned_digest,
+        cluster: None,
+        warnings: Vec::new(),
+    };
 
     let reply = first_status(env, &avs.join, &avs.id).await;
     if options.bootstrap {
         if descriptor.cluster_id.is_some() || reply.is_ok() {
             return Err(JoinError::ClusterExists(avs.id.clone()).into());
         }
+        review.warnings = limit_warnings(&review.bundle, Some(avs), None);
         return Ok(review);
     }
     let (url, status) = reply?;
@@ -116,6 +126,7 @@ pub async fn review(
             Err(error) => logs::warn(&format!("the channel has no usable release: {}", one_line(&error.to_string()))),
         }
     }
+    review.warnings = limit_warnings(&review.bundle, Some(avs), Some(&status));
     Ok(review)
 }
 
@@ -219,6 +230,7 @@ pub fn check_needs(env: &Env, avs: &AvsConfig, bundle: &Bundle, new_host: NewHos
     let needs = |why: &dyn std::fmt::Display| JoinError::Needs(printable(&why.to_string()));
     let host = new_host(env).map_err(|why| JoinError::Program(why.to_string()))?;
     let tenant = host.tenant_with(provided::options(avs, provided::secrets(&avs.secrets)?)?);
+    tenant.set_limits(provided::limits(avs));
     host.check_manifest(&tenant, bundle.manifest(), &provided::grants(avs)).map_err(|why| needs(&why))?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use eigenshift_node::{
     AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Source, TransactionOptions,
 };
 use eigenshift_plugin::egress::{Host, Target};
-use eigenshift_plugin::{Manifest, TenantOptions};
+use eigenshift_plugin::{Manifest, TenantLimits, TenantOptions};
 use eigenshift_types::{AvsId, U256};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -181,6 +181,7 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     setup.first_bundle = avs.first_bundle;
+    setup.plugin_limits = Some(provided::limits(avs));
     setup.source_chains = source_chains::connect(avs, &shared.endpoints, &shared.env).await?;
     // Sending fails only while the node shuts down.
     let _ = shared.starts.send(avs.clone());
@@ -303,6 +304,11 @@ impl Source for ConfigSource {
         let grants = provided::grants(&section);
         let publishers = section.publishers();
         Ok(Some(Provided { grants, options, publishers, first_bundle: section.first_bundle, source_chains }))
+    }
+
+    async fn plugin_limits(&self, avs: &AvsId) -> Result<Option<TenantLimits>, NodeError> {
+        let (_, limits) = self.section(avs, |section| Ok(provided::limits(section))).await?;
+        Ok(Some(limits))
     }
 
     fn found(&self, avs: &AvsId) {

@@ -20,6 +20,7 @@ pub mod abi {
         event Answered(uint32 indexed index, uint256 value);
 
         function ask(uint32 number, uint32 slots);
+        function revertMinedBatches();
         function revertInBatch(uint32 index);
         function answer(uint32 index, uint256 value, bytes proof);
         function isAnswered(uint32 index) returns (bool);

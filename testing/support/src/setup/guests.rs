@@ -51,6 +51,13 @@ pub struct Guest {
 
 const GUESTS: &[Guest] = &[
     Guest {
+        name: "classifier",
+        imports: &["chain", "config", "http", "log", "secrets"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        leftover: None,
+    },
+    Guest {
         name: "flights",
         imports: &["chain", "config", "http", "log", "secrets"],
         unused: &[],

@@ -70,12 +70,17 @@ fn model(json: &Value) -> Result<Model, BindingsError> {
 #[test]
 fn checked_in_bindings_are_those_that_the_generator_writes() {
     let should_update = std::env::var("EIGENSHIFT_UPDATE_BINDINGS").is_ok_and(|value| value == "1");
-    for plugin in ["templates/squares", "templates/weather", "flights"] {
+    for (plugin, rust_folder, languages) in [
+        ("templates/squares", "rust", &LANGUAGES[..]),
+        ("templates/weather", "rust", &LANGUAGES[..]),
+        ("flights", "rust", &LANGUAGES[..]),
+        ("classifier", "", &[(Language::Rust, "")][..]),
+    ] {
         let plugin = eigenshift_testing::root().join("plugins").join(plugin);
-        let contract = ContractFile::read(&plugin.join("rust")).unwrap().unwrap();
+        let contract = ContractFile::read(&plugin.join(rust_folder)).unwrap().unwrap();
         let artifact = Artifact::read(&contract.artifact).unwrap();
         artifact.check_fresh().unwrap();
-        for (language, folder) in LANGUAGES {
+        for &(language, folder) in languages {
             let (name, text) = generate(&artifact, language).unwrap();
             assert!(text.lines().next().unwrap().contains(NOTICE), "{name}");
             if should_update {

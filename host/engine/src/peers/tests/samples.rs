@@ -22,7 +22,9 @@ use eigenshift_types::{
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
 use crate::logic::observed::{ObservationRequest, SignedObservation};
-use crate::peers::bodies::{Admission, BatchEntry, BatchReply, Part, PartRequest, RelayedBatch, Standing, TaskRequest};
+use crate::peers::bodies::{
+    Admission, BatchEntry, BatchReply, ObservationProgress, Part, PartRequest, RelayedBatch, Standing, TaskRequest,
+};
 use crate::peers::messages;
 use crate::peers::request::{Canonical, Encoding, Request};
 use crate::rpc::requests::RequestCode;
@@ -162,6 +164,9 @@ fn creation(lines: &mut Lines) {
         bundle: DIGEST,
     });
     let observation = SignedObservation { at: TIME_MS, value: data("1.08"), signature: SIGNATURE };
+    let progress =
+        [None, Some(observation.clone())].map(|observation| ObservationProgress { capacity: 32, observation });
+    lines.exchange::<messages::PollObservation>(&asked, &progress);
     lines.exchange::<messages::Observe>(&asked, &[observation]);
 }
 
@@ -376,6 +381,7 @@ fn refusals(lines: &mut Lines) {
         TriggerError::NotNow(reason()),
         TriggerError::NoOperators(reason()),
         TriggerError::NotObserved(reason()),
+        TriggerError::Observing,
         TriggerError::Invalid("reason"),
         TriggerError::Reverted(reason()),
     ] {

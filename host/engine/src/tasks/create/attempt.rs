@@ -7,7 +7,6 @@ use eigenshift_types::{BlockRef, NodeId, NodeSignature, TaskIndex};
 
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
-use super::gather::gather;
 use super::terms::{self, Terms};
 use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
 use crate::peers::{approvals, messages};
@@ -41,8 +40,8 @@ impl TaskCreator {
         if needs_observations || needs_index {
             let logic = ctx.logic_of(spec).ok_or_else(|| TriggerError::not_now("the bundle is not loaded here yet"))?;
             if let Some(observer) = logic.observer().filter(|_| needs_observations) {
-                let gathered = Box::pin(gather(ctx, &self.observing, observer, trigger, spec, &set)).await;
-                spec.request = gathered.map_err(|error| TriggerError::NotObserved(error.to_string()))?;
+                let gathered = self.gathers.observed_request(observer, trigger, None, spec, &set).await;
+                spec.request = gathered?;
             }
             if needs_index {
                 spec.index = self.take_index(logic.as_ref(), trigger).await?;

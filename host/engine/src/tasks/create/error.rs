@@ -29,6 +29,9 @@ pub enum TriggerError {
     /// from the observations.
     #[error("no task was created: {0}")]
     NotObserved(String),
+    /// The plugin's `observe` may take minutes, and the operators have not finished. The request is not stored yet.
+    #[error("the operators are still observing; repeat the request with the same idempotency key within a minute")]
+    Observing,
     /// The plugin cannot create tasks from this kind of trigger, or what it returned is not allowed.
     #[error("invalid trigger: {0}")]
     Invalid(&'static str),
@@ -51,6 +54,7 @@ impl TriggerError {
             Self::NotNow(_) | Self::Chain(_) => "not-now",
             Self::NoOperators(_) => "no-operators",
             Self::NotObserved(_) => "not-observed",
+            Self::Observing => "still-observing",
             Self::Invalid(_) => "invalid-trigger",
             Self::Reverted(_) => "transaction-reverted",
             Self::Transaction(error) => error.code(),
@@ -66,7 +70,8 @@ impl TriggerError {
             | Self::NotNow(_)
             | Self::Chain(_)
             | Self::NoOperators(_)
-            | Self::NotObserved(_) => true,
+            | Self::NotObserved(_)
+            | Self::Observing => true,
             Self::Plugin(error) => error.is_transient(),
             Self::Invalid(_) | Self::Reverted(_) | Self::Transaction(_) => false,
         }

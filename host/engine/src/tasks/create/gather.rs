@@ -11,6 +11,7 @@ use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
+use super::error::TriggerError;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
@@ -20,14 +21,14 @@ use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::validate::observe::ObservationService;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
-const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
+pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
 /// An error quotes at most this many different reasons.
 const MAX_REASONS: usize = 4;
 /// Fits a plugin's longest message (1 KiB) and the host's words before it. Advice comes last, so an honest reason is never truncated.
 const MAX_REASON_CHARS: usize = 1280;
 
 /// Why the leader has no usable observations for a task.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum GatherError {
     #[error("too few operators provided an observation: {missing}{reasons}")]
     TooFewObservers {
@@ -43,6 +44,20 @@ pub(crate) enum GatherError {
     TooLarge { count: usize, max_request_bytes: usize, missing: String },
     #[error("combine returned no result: {0}")]
     Combine(CallError),
+    #[error("the operators are still observing")]
+    Pending,
+    #[error("too many requests are waiting for the operators to observe")]
+    QueueFull,
+}
+
+impl From<GatherError> for TriggerError {
+    fn from(error: GatherError) -> Self {
+        match error {
+            GatherError::Pending => Self::Observing,
+            GatherError::QueueFull => Self::not_now(error),
+            _ => Self::NotObserved(error.to_string()),
+        }
+    }
 }
 
 impl GatherError {
@@ -62,19 +77,23 @@ pub(crate) async fn gather(
     set: &OperatorSet,
 ) -> Result<Bytes, GatherError> {
     let gathered = observed_request(ctx, observation_service, observer, trigger, spec, set).await;
-    if let (Err(reason), Some(question)) = (&gathered, QuestionId::of_trigger(trigger, spec.reference_block.number)) {
+    log_outcome(trigger, spec, &gathered);
+    gathered
+}
+
+pub(super) fn log_outcome(trigger: &TriggerId, spec: &TaskSpec, gathered: &Result<Bytes, GatherError>) {
+    if let (Err(reason), Some(question)) = (gathered, QuestionId::of_trigger(trigger, spec.reference_block.number)) {
         // `eigenshift dev` reads these fields.
         tracing::debug!(%question, %reason, "a question has no usable observations");
     }
     // `eigenshift dev` reads these too: the ledger has no record of a timer's attempts.
-    match (trigger, &gathered) {
+    match (trigger, gathered) {
         (TriggerId::Timer { name, .. }, Ok(_)) => tracing::debug!(timer = %name, "a timer has its observations"),
         (TriggerId::Timer { name, .. }, Err(reason)) => {
             tracing::debug!(timer = %name, %reason, "a timer has no usable observations");
         }
         _ => {}
     }
-    gathered
 }
 
 async fn observed_request(
@@ -91,8 +110,21 @@ async fn observed_request(
     let now = observation_service.time();
     let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_GATHERED_AGE };
     let entries = collect(ctx, observation_service, &query, &rules, wait).await?;
+    combined_request(ctx, observer, trigger, spec, &rules, entries).await
+}
+
+/// Attaches the entries that fit to the task's request, provided that `combine` accepts them.
+pub(super) async fn combined_request(
+    ctx: &AvsContext,
+    observer: &dyn Observer,
+    trigger: &TriggerId,
+    spec: &TaskSpec,
+    rules: &Rules<'_>,
+    entries: Vec<Entry>,
+) -> Result<Bytes, GatherError> {
+    let set = rules.set;
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
-    let observed = Observed::fitting(query.request, entries, set, max_request_bytes);
+    let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
         return Err(GatherError::TooLarge { count, max_request_bytes, missing });
@@ -107,6 +139,18 @@ async fn observed_request(
     }
 }
 
+/// The members that are up and in the set, with their positions.
+pub(super) fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
+    let positions: BTreeMap<_, _> = set.operators.iter().map(|record| record.address).zip(0..).collect();
+    ctx.ledger.read(|state| {
+        let up = state.members.iter().filter(|(_, member)| !member.down);
+        up.filter_map(|(node, member)| {
+            Some((*node, *positions.get(&member.operator())?, (member.operator(), *member.key())))
+        })
+        .collect()
+    })
+}
+
 /// Queries all members that are up. Once the operators that replied reach the stake threshold, waits up to `wait` for the others.
 async fn collect(
     ctx: &AvsContext,
@@ -115,14 +159,7 @@ async fn collect(
     rules: &Rules<'_>,
     wait: Duration,
 ) -> Result<Vec<Entry>, GatherError> {
-    let positions: BTreeMap<_, _> = rules.set.operators.iter().map(|record| record.address).zip(0..).collect();
-    let members: Vec<(NodeId, usize, Author)> = ctx.ledger.read(|state| {
-        let up = state.members.iter().filter(|(_, member)| !member.down);
-        up.filter_map(|(node, member)| {
-            Some((*node, *positions.get(&member.operator())?, (member.operator(), *member.key())))
-        })
-        .collect()
-    });
+    let members = observers(ctx, rules.set);
     let clock = &ctx.env.clock;
     let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =
@@ -179,14 +216,14 @@ async fn collect(
 }
 
 /// Makes another member's text safe for the log.
-fn bounded_reason(why: &str) -> String {
+pub(super) fn bounded_reason(why: &str) -> String {
     let mut letters = why.chars().filter(|letter| !letter.is_control());
     let start: String = letters.by_ref().take(MAX_REASON_CHARS).collect();
     if letters.next().is_some() { format!("{start}...") } else { start }
 }
 
 /// Quotes each reason once, with the nodes that gave it. Usually all give the same one.
-fn format_reasons(reasons: &BTreeMap<NodeId, String>) -> String {
+pub(super) fn format_reasons(reasons: &BTreeMap<NodeId, String>) -> String {
     let mut groups: Vec<(&String, Vec<String>)> = Vec::new();
     for (node, why) in reasons {
         match groups.iter_mut().find(|(known, _)| *known == why) {

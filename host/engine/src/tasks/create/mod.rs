@@ -4,7 +4,8 @@
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
 //! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
-//! - [`gather`](mod@gather): collects observations for a new task.
+//! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`gathers`]
+//!   runs it in the background.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 //! - [`read_ahead`]: queries plugin and chain about the next events of a backlog.
 //! - [`replacement`]: whether a new task may take another one's index.
@@ -13,7 +14,9 @@ pub(crate) mod admission;
 mod attempt;
 mod error;
 pub(crate) mod gather;
+pub(crate) mod gathers;
 pub(crate) mod planned;
+mod poll;
 pub(crate) mod read_ahead;
 pub(crate) mod replacement;
 pub(crate) mod standing;
@@ -43,7 +46,8 @@ pub use crate::peers::bodies::Triggered;
 use crate::replication::ledger::CommandError;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, is_previous, lacks_funds, lacks_stake};
 use crate::tasks::create::error::LedgerRefusal;
-use crate::tasks::create::gather::{GatherError, gather};
+use crate::tasks::create::gather::GatherError;
+use crate::tasks::create::gathers::Gathers;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::numbering::{check_plugin_index, cluster_flag};
@@ -106,6 +110,7 @@ pub(crate) struct TaskCreator {
     outbox: Arc<Outbox>,
     health: Arc<Health>,
     observing: Arc<ObservationService>,
+    pub gathers: Arc<Gathers>,
     request_permits: Arc<Semaphore>,
     /// One more than the highest task index that this process has proposed, so that concurrent requests get different indexes.
     next_index: Arc<Mutex<TaskIndex>>,
@@ -134,6 +139,7 @@ impl TaskCreator {
         Self {
             origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health), Arc::clone(&causes))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
+            gathers: Arc::new(Gathers::new(Arc::clone(&ctx), Arc::clone(&observing))),
             ctx,
             outbox,
             health,
@@ -240,13 +246,20 @@ impl TaskCreator {
     async fn try_create(&self, firing: Firing, timeout: Duration) -> Result<Triggered, TriggerError> {
         let Firing { ref id, ref trigger, chain_id, block, prepared } = firing;
         let number = block.map_or(0, |block| block.number);
+        if self.gathers.is_pending(id) {
+            return Err(TriggerError::Observing);
+        }
         self.wait_for_capacity(id, number, timeout).await?;
         if self.ctx.ledger.read(|state| state.is_used_at(id, number)) {
             return Ok(Triggered::Used);
         }
-        let block = match block {
+        let gathered_at = match self.gathers.block_of(id) {
+            Some(old) if !matches!(id, TriggerId::Event { .. }) && self.observing.is_reorged(old).await => None,
+            known => known,
+        };
+        let block = match gathered_at.or(block) {
             Some(block) => block,
-            None => self.reference_block().await?,
+            None => self.reference_block(id).await?,
         };
         let logic = self.ctx.active_logic();
         let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
@@ -363,8 +376,12 @@ impl TaskCreator {
         }
     }
 
-    /// The block whose state new tasks read: `reference-lag` blocks behind the head.
-    async fn reference_block(&self) -> Result<BlockRef, TriggerError> {
+    /// The block whose state new tasks read: `reference-lag` blocks behind the head, unless the members already observe
+    /// at another one.
+    async fn reference_block(&self, id: &TriggerId) -> Result<BlockRef, TriggerError> {
+        if let Some(block) = self.observing.adopted_block(id).await {
+            return Ok(block);
+        }
         let chain = &self.ctx.chain;
         let head = self.fresh_head.read(&self.ctx).await.map_err(TriggerError::chain)?;
         let lag = self.ctx.setting(|settings| settings.reference_lag);
@@ -469,13 +486,13 @@ impl TaskCreator {
             bundle_digest: logic.bundle_digest(),
         };
         if let Some(observer) = logic.observer() {
-            let gather_job = Box::pin(gather(ctx, &self.observing, observer, id, &spec, &set));
+            let gather_job = self.gathers.observed_request(observer, id, Some(trigger), &spec, &set);
             let to_trigger_error = |error: GatherError| match trigger {
                 _ if !ctx.leads() => TriggerError::NotLeader,
                 Trigger::Event(_) if error.is_invalid() => {
                     TriggerError::Plugin(CallError::InvalidTask(error.to_string()))
                 }
-                _ => TriggerError::NotObserved(error.to_string()),
+                _ => TriggerError::from(error),
             };
             spec.request = gather_job.await.map_err(to_trigger_error)?;
             // While the observations were gathered, the operator sets of other tasks may have replaced this one in the ledger.

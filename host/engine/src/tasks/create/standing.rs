@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
+use crate::logic::long_calls::{CallKey, Stage};
 use crate::logic::refusals::Refusal;
 use crate::peers::bodies::Standing;
 use crate::peers::{self, messages};
@@ -30,7 +31,7 @@ pub(crate) fn own_failure(ctx: &AvsContext, task: &Task) -> Option<Refusal> {
         Refusal::Until(until) => until > now,
         _ => now.saturating_sub(at) <= ctx.age(task.id()),
     };
-    applies.then_some(refusal)
+    (applies && !ctx.long_calls.is_working_on(task)).then_some(refusal)
 }
 
 /// This member's reply to a poll.
@@ -41,17 +42,25 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
         Some((task.clone(), state.bundle, is_guard_lost))
     });
     let (task, active, is_guard_lost) = known.ok_or_else(|| RequestError::not_now("this node has no such task"))?;
+    // Read before the guard, because a result leaves the registry once it is signed.
+    let is_former = task.spec.bundle_digest != active;
+    let former_call = if is_former { ctx.long_calls.progress(&CallKey::of_task(&task)) } else { None };
+    let holds_work = former_call.is_some_and(|call| call.holds_bundle);
+    // One slow failure ends the attempt. It takes a second one to overrule the operators that have a result.
+    let tolerated_failures = u32::from(!task.is_live());
+    let hangs =
+        former_call.is_some_and(|call| call.stage != Stage::Succeeded && call.slow_failures > tolerated_failures);
     let stance = stance(ctx, &task).await.map_err(RequestError::not_now)?;
     // A former node of this operator may have taken the lock with it.
     let may_have_signed = is_guard_lost && !task.certificates.is_empty();
-    let is_bound = if stance.is_locked { stance.bundle != Some(active) } else { may_have_signed };
+    let is_bound = if stance.is_locked { stance.bundle != Some(active) } else { may_have_signed || holds_work };
     // No unlock helps a former bundle, while the active one may derive the locked answer again.
-    let is_blocked = task.spec.bundle_digest != active && ctx.guard.blocked.contradicts_lock(&task);
+    let is_blocked = is_former && ctx.guard.blocked.contradicts_lock(&task);
     Ok(Standing {
         is_free: stance.is_unlocked || !is_bound,
         is_locked: stance.is_locked,
         is_unlocked: stance.is_unlocked,
-        has_failed: is_blocked || own_failure(ctx, &task).is_some(),
+        has_failed: is_blocked || hangs || own_failure(ctx, &task).is_some(),
         unlocked_table: stance.unlocked_table,
     })
 }
@@ -131,6 +140,15 @@ impl Poll {
     pub fn unlocked_tables(&self) -> BTreeSet<u32> {
         self.replies.values().filter_map(|standing| standing.unlocked_table).collect()
     }
+}
+
+/// Whether operators that reach the thresholds have signed an answer to a task's question.
+pub(crate) async fn is_signed(ctx: &AvsContext, task: &Task) -> bool {
+    let Some(set) = ctx.ledger.read(|state| state.sets.get(&task.spec.set_digest).cloned()) else { return false };
+    let has_signatures = |poll: &Poll| poll.reaches(|standing| standing.is_locked);
+    let mut poll = Poll::new(Arc::new(set), task.spec.quorums.clone());
+    poll.run(ctx, task.id(), has_signatures).await;
+    has_signatures(&poll)
 }
 
 /// Whether an open task should make way for its next attempt before it expires.

@@ -2,7 +2,8 @@
 //!
 //! No attempt may make an answerable question unanswerable, and the ledger offers no way back to a former bundle. So a
 //! task moves to the active bundle only if that derives the certified digests, if enough operators are free to sign
-//! its answer, or if the former bundle cannot finish.
+//! its answer, or if the former bundle cannot finish. An operator with a running long call, or with its result, is not
+//! free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,7 +136,7 @@ async fn poll_operators(
         poll.unlocked_tables().is_empty()
             && (poll.reaches(|standing| standing.is_free && !standing.is_locked && !standing.is_unlocked)
                 || poll.reaches(|standing| standing.is_locked && standing.is_free && !standing.is_unlocked)
-                || poll.reaches(|standing| standing.is_locked && !standing.is_free))
+                || poll.reaches(|standing| !standing.is_free && (standing.is_locked || !standing.has_failed)))
     };
     poll.run(ctx, old.id(), is_decided).await;
     let mut unlocked = poll.unlocked_tables();

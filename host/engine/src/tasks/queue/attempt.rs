@@ -40,7 +40,9 @@ pub(crate) async fn start(queue: &Arc<Queue>, creator: &TaskCreator, id: TaskId)
     let (trigger, block, activations) = known.ok_or_else(|| TriggerError::not_now("the task no longer waits"))?;
     match creator.next_attempt(&trigger, block).await {
         Ok(_) => drop(queue.obstacles.lock().pop(&trigger)),
-        Err(error @ (TriggerError::NoRoom(_) | TriggerError::NotLeader)) => return Err(error),
+        Err(error @ (TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing)) => {
+            return Err(error);
+        }
         Err(error) => {
             let before = queue.obstacles.get(&trigger).filter(|known| known.activations == activations);
             let count = before.map_or(1, |known| known.count.saturating_add(1));

@@ -193,6 +193,10 @@ async fn awaits_unlock(ctx: &AvsContext, task: &Task) -> bool {
     if own.is_unlocked || !own.is_locked || own.bundle == Some(spec.bundle_digest) {
         return own.is_unlocked;
     }
+    // This check repeats every few seconds, and a long call may cost money.
+    if !ctx.response_time(spec.bundle_digest).is_zero() {
+        return true;
+    }
     let Some(logic) = ctx.logic_of(spec) else { return true };
     let plugin_task = ctx.task(spec);
     let observations = ctx.observations(spec);

@@ -73,6 +73,8 @@ pub(crate) struct Queue {
     health: Arc<Health>,
     /// Questions for which this node could not create a task, with the reasons.
     failed: Mutex<BTreeMap<QuestionId, String>>,
+    /// Waiting questions whose attempts continue when their slow gathers end.
+    observing: Mutex<BTreeSet<QuestionId>>,
     /// Questions that have a running task, but that this node's plugin considers invalid or already answered.
     closing_hints: Mutex<BTreeSet<QuestionId>>,
     /// For each chain, this node has tried to create the tasks of all events before this position. The key is that of [`Event::chain_id`].
@@ -99,6 +101,7 @@ impl Queue {
             ctx,
             health,
             failed: Mutex::default(),
+            observing: Mutex::default(),
             closing_hints: Mutex::default(),
             read_to: Mutex::default(),
             unreadable: Mutex::default(),

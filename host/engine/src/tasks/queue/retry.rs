@@ -39,6 +39,10 @@ const STATE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum number of concurrent task creations for waiting questions. Each may wait for observations.
 const MAX_CREATIONS: usize = 8;
+/// No further retry that needs observations starts while this many have a slow gather.
+const MAX_OBSERVING: usize = 64;
+/// When such a retry is considered again.
+const OBSERVING_DELAY: Duration = Duration::from_secs(5);
 /// How many times the voters may refuse to defer a question before the leader stops proposing it. The [cursor](super::cursor) check later
 /// finds the question again.
 const MAX_REFUSALS: u32 = 5;
@@ -90,6 +94,7 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         changes.borrow_and_update();
         let has_attempts = ctx.ledger.read(|state| {
             ctx.refusals.set_active(state.bundle);
+            queue.schedule.lock().extra_time = ctx.extra_time(state.bundle);
             queue.schedule.lock().see(state, ctx.now(), |id| queue.keeps_failing(id));
             state.deadline_ms().is_some()
                 && state
@@ -200,8 +205,9 @@ impl Retries {
         let (activations, capacity) = queue.ctx.ledger.read(|state| (state.activations, Capacity::of(state)));
         let grace = self.failure_grace(capacity, now);
         self.stalled.examine(&queue, grace);
+        let has_observed = self.resume_observed(capacity).await;
         if now < self.next_pass {
-            return !self.creations.is_empty();
+            return has_observed || !self.creations.is_empty();
         }
         let failed: Vec<_> = queue.ctx.ledger.read(|state| {
             let failed = queue.failed.lock();
@@ -269,7 +275,42 @@ impl Retries {
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
             self.start_attempt(id).await;
         }
-        wants_capacity || !self.creations.is_empty()
+        wants_capacity || has_observed || !self.creations.is_empty()
+    }
+
+    /// Continues the attempts whose slow gathers have ended. Returns whether there are any.
+    async fn resume_observed(&mut self, capacity: Capacity) -> bool {
+        let ctx = &self.queue.ctx;
+        let mut ended: Vec<QuestionId> = ctx.ledger.read(|state| {
+            let mut observing = self.queue.observing.lock();
+            observing.retain(|id| gets_attempt(state, id));
+            observing.iter().copied().collect()
+        });
+        ended.retain(|id| !self.creator.gathers.is_pending(&id.trigger(ctx.service.chain_id)));
+        let has_ended = !ended.is_empty();
+        ended.truncate(capacity.available().min(MAX_CREATIONS).saturating_sub(self.creations.len()));
+        for id in ended {
+            self.queue.observing.lock().remove(&id);
+            self.start_attempt(id).await;
+        }
+        has_ended
+    }
+
+    /// Postpones the due questions that have a slow gather or must wait for one, so that they hide no others.
+    fn skip_observing(&self, due: &mut Vec<QuestionId>, now: Duration) {
+        let ctx = &self.queue.ctx;
+        let observing = self.queue.observing.lock().clone();
+        let may_observe = |state: &State, id: &QuestionId| {
+            state.task_of(id).is_none_or(|task| task.spec.bundle_digest != state.bundle && task.certificates.is_empty())
+        };
+        due.retain(|id| {
+            let must_wait = observing.contains(id)
+                || (observing.len() >= MAX_OBSERVING && ctx.ledger.read(|state| may_observe(state, id)));
+            if must_wait {
+                self.queue.schedule.lock().postpone(id, now + OBSERVING_DELAY);
+            }
+            !must_wait
+        });
     }
 
     /// Questions that may have to be closed now, whether or not an attempt is due. An overdue question is returned at most once per
@@ -315,11 +356,7 @@ impl Retries {
     async fn due(&mut self, max: usize, now: Duration) -> (Vec<QuestionId>, bool) {
         let ctx = &self.queue.ctx;
         let mut due = self.queue.schedule.lock().due(now);
-        let gets_attempt = |state: &State, id: &QuestionId| {
-            state.queue.waiting.get(id).is_some_and(|waiting| {
-                waiting.task.is_none_or(|task| state.deadline_ms().is_some() && !state.unsettled.contains(&task))
-            })
-        };
+        self.skip_observing(&mut due, now);
         ctx.ledger.read(|state| due.retain(|id| gets_attempt(state, id) && !self.creations.contains_key(id)));
         if due.is_empty() {
             return (due, false);
@@ -384,6 +421,12 @@ impl Retries {
     }
 }
 
+fn gets_attempt(state: &State, id: &QuestionId) -> bool {
+    state.queue.waiting.get(id).is_some_and(|waiting| {
+        waiting.task.is_none_or(|task| state.deadline_ms().is_some() && !state.unsettled.contains(&task))
+    })
+}
+
 /// Whether this node's plugin fails at a question's next step. Only plugins read old state, so no other question needs it.
 async fn plugin_fails(ctx: &Arc<AvsContext>, id: &QuestionId) -> bool {
     if let Some(refusal) = ctx.refusals.get(&id.trigger(ctx.service.chain_id)) {
@@ -409,6 +452,8 @@ async fn restart(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId, task: 
     tracing::debug!(task = task.0, "no further attempt yet: {error}");
     if matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader) {
         queue.schedule.lock().postpone(&id, queue.ctx.now());
+    } else if error == TriggerError::Observing {
+        queue.observing.lock().insert(id);
     }
 }
 
@@ -416,7 +461,8 @@ async fn restart(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId, task: 
 async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
     let ctx = &queue.ctx;
     let trigger = id.trigger(ctx.service.chain_id);
-    if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now()) {
+    // The other members may have observed although this node's plugin asked for a delay.
+    if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now()).filter(|_| !creator.gathers.has_started(&trigger)) {
         return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(MAX_RETRY_DELAY));
     }
     let created = match find_event(ctx, &id).await {
@@ -427,6 +473,9 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
     match created {
         Ok(_) => ctx.counters.add(Counter::Attempt, "repeated"),
         Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => queue.schedule.lock().postpone(&id, ctx.now()),
+        Err(TriggerError::Observing) => {
+            queue.observing.lock().insert(id);
+        }
         Err(error) => {
             if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
                 ctx.refusals.note(&trigger, Some(delay), ctx.now());

@@ -22,6 +22,8 @@ const MIN_FAILING_DELAY: Duration = Duration::from_secs(60);
 const FAILING_INTERVAL: Duration = Duration::from_secs(5);
 /// While retries happen, each waiting question extends the [`NEGLECT_TIMEOUT`] by this much.
 const NEGLECT_ALLOWANCE: Duration = Duration::from_secs(30);
+/// A quarter of the long calls that a node runs at once by default.
+const ASSUMED_SLOW_RETRIES: u32 = 8;
 /// This many transient failures of retries, without a success in between, indicate an outage.
 const OUTAGE_FAILURES: u32 = 256;
 /// Maximum number of due questions that one pass considers.
@@ -74,6 +76,8 @@ pub(super) struct Schedule {
     last_progress: Duration,
     /// A question that has failed again recently.
     pub repeated: Option<QuestionId>,
+    /// The time limit of the active bundle, if it is slow.
+    pub extra_time: Duration,
 }
 
 impl Schedule {
@@ -160,9 +164,13 @@ impl Schedule {
         let idle = || self.entries.iter().filter(|(_, entry)| !entry.is_running);
         self.order = idle().map(|(id, entry)| (entry.keeps_failing, entry.due, *id)).collect();
         self.running = self.entries.len() - self.order.len();
-        let is_busy = is_durable && now < self.last_progress + NEGLECT_TIMEOUT;
+        // A retry may wait for one long call to free capacity, and for another one to observe.
+        let slow = self.extra_time * 2;
+        let share = state.settings.as_ref().map_or(1, |settings| settings.max_open_tasks / 4);
+        let allowance = NEGLECT_ALLOWANCE + slow / share.clamp(1, ASSUMED_SLOW_RETRIES);
+        let is_busy = is_durable && now < self.last_progress + NEGLECT_TIMEOUT + slow;
         let queued = |entry: &Entry| if is_busy { u32::try_from(entry.queued).unwrap_or(u32::MAX) } else { 0 };
-        let timeout = |entry: &Entry| NEGLECT_TIMEOUT + NEGLECT_ALLOWANCE * queued(entry);
+        let timeout = |entry: &Entry| NEGLECT_TIMEOUT + slow + allowance * queued(entry);
         self.neglected = idle().find(|(_, entry)| now.saturating_sub(entry.last) >= timeout(entry)).map(|(id, _)| *id);
     }
 
@@ -276,6 +284,16 @@ mod tests {
         state.activations += 1;
         schedule.see(&state, 61 * SECOND, |_| false);
         assert_eq!((schedule.due(61 * SECOND).len(), schedule.quota(8, true, 61 * SECOND)), (MAX_DUE, 4));
+    }
+
+    #[test]
+    fn a_slow_bundle_delays_the_accusation_of_neglect_by_two_calls() {
+        let mut schedule = Schedule { extra_time: 900 * SECOND, ..Schedule::default() };
+        let neglected_at = |seconds: u32| {
+            schedule.see(&durable(1), seconds * SECOND, |_| false);
+            schedule.neglected()
+        };
+        assert_eq!([0, 2399, 2400].map(neglected_at), [None, None, Some(id(0))]);
     }
 
     #[test]

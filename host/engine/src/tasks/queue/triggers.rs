@@ -33,7 +33,10 @@ const CONTESTED_RETRY_PERIOD: Duration = Duration::from_secs(240);
 
 /// A task between two attempts. Times are monotonic.
 struct Entry {
+    trigger: TriggerId,
     is_request: bool,
+    /// Whether its attempt waits for a slow gather.
+    is_observing: bool,
     since: Duration,
     /// Zero if the cause of its failure may just have been fixed.
     due: Duration,
@@ -77,6 +80,8 @@ impl Retries {
             }
             let mut entry = idle.remove(&task.id()).unwrap_or_else(|| Entry {
                 is_request: task.trigger.application_key().is_some(),
+                trigger: task.trigger.clone(),
+                is_observing: false,
                 since: now,
                 due: now + BACKOFF.delay(waiting.attempts.saturating_sub(1)),
                 next_check: now,
@@ -96,7 +101,7 @@ impl Retries {
     fn due(&self, max_open: u32, is_contested: bool, now: Duration) -> Vec<TaskId> {
         let is_paced = is_contested && now.saturating_sub(self.last_start) < CONTESTED_RETRY_PERIOD / max_open.max(1);
         let until = if is_paced { Duration::ZERO } else { now };
-        let mut due: Vec<_> = self.idle.iter().filter(|(_, entry)| entry.due <= until).collect();
+        let mut due: Vec<_> = self.idle.iter().filter(|(_, entry)| entry.due <= until && !entry.is_observing).collect();
         due.sort_by_key(|(_, entry)| (entry.is_request, entry.due));
         let quota = (max_open as usize / 4).max(1).saturating_sub(self.running.len());
         due.into_iter().take(quota.min(MAX_CONCURRENT_CHECKS)).map(|(id, _)| *id).collect()
@@ -141,6 +146,12 @@ impl Retries {
     /// Runs one pass of the leader's work. Returns whether to reserve capacity for a retry.
     async fn lead(&mut self, queue: &Arc<Queue>, creator: &TaskCreator, failures: &mut Failures) -> bool {
         let ctx = &queue.ctx;
+        for entry in self.idle.values_mut() {
+            if entry.is_observing && !creator.gathers.is_pending(&entry.trigger) {
+                entry.is_observing = false;
+                entry.due = Duration::ZERO;
+            }
+        }
         let mut due = self.due(ctx.setting(|settings| settings.max_open_tasks), creator.is_contested(), ctx.now());
         if !due.is_empty() && creator.blocker().await.is_some() {
             due.clear();
@@ -157,6 +168,7 @@ impl Retries {
             let Some(entry) = self.idle.get_mut(id) else { continue };
             match result {
                 Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => wants_capacity = true,
+                Err(TriggerError::Observing) => entry.is_observing = true,
                 result => {
                     tracing::debug!(task = id.0, ?result, "further attempt");
                     // After a success, the entry disappears.
@@ -182,8 +194,9 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         let has_work = !retries.idle.is_empty();
         let wants_capacity = has_work && ctx.leads() && Box::pin(retries.lead(&queue, &creator, &mut failures)).await;
         creator.update_demand(|demand| demand.has_trigger_retry = wants_capacity);
+        let allowance = 2 * ctx.ledger.read(|state| ctx.extra_time(state.bundle));
         if now >= next_accusation
-            && let Some(index) = retries.neglected(now)
+            && let Some(index) = retries.neglected(now.saturating_sub(allowance))
             && !ctx.leads()
             && queue.health.is_healthy()
         {

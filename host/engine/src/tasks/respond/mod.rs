@@ -3,13 +3,16 @@
 //! # Layout
 //! - this file: retries transient failures, and reports why there is no response.
 //! - `prepare`: validates the task, and gets the responses from the plugin or from the signing guard.
+//! - `long_call`: gets them from a slow plugin. [`release`]: cancels the long calls that nobody needs.
 //! - [`sign`]: signs responses, and persists them in the signing guard (the slashing protection database).
 //! - [`deliver`]: sends them to the aggregator until they are certified.
 //! - [`prune`]: prunes the signing guard.
 
 pub(crate) mod deliver;
+mod long_call;
 mod prepare;
 pub(crate) mod prune;
+pub(crate) mod release;
 pub(crate) mod sign;
 
 use std::sync::Arc;
@@ -17,9 +20,10 @@ use std::time::Duration;
 
 use eigenshift_env::Backoff;
 use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{State, Task};
-use eigenshift_types::{Address, NodeId};
+use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::{Address, B256, NodeId};
 use tokio::sync::watch;
 
 use crate::bundles::Bundles;
@@ -32,6 +36,7 @@ use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::prepare::Unsigned;
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
+use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::check::{NoResponse, call_failed};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::observe::ObservationService;
@@ -39,12 +44,16 @@ use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
+use crate::util::cache::Cache;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
 /// The delays before the further calls of a plugin that has trapped or exceeded a limit. The failure may depend on data
 /// that changes, but each call may cost a web request, so the attempt gets no more calls than these.
 const PLUGIN_RETRY_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(10)];
+/// In later attempts, the delay after a plugin's error grows to this multiple of the longest ordinary backoff.
+const MAX_ERROR_DELAY_FACTOR: u32 = 6;
+const MAX_CHECKED_TERMS: usize = 8192;
 
 pub(crate) struct Responder {
     pub ctx: Arc<AvsContext>,
@@ -58,6 +67,9 @@ pub(crate) struct Responder {
     pub origins: Arc<OriginChecker>,
     pub audit: Arc<Audit>,
     pub queue: Arc<Queue>,
+    /// The terms of slow tasks whose origin and stakes this node has verified. By the end of a long call, the endpoint
+    /// may have pruned the state that these checks read, and the leader that knew the trigger may be gone.
+    pub checked_terms: Cache<B256, (), MAX_CHECKED_TERMS>,
 }
 
 impl Responder {
@@ -80,6 +92,15 @@ impl Responder {
                 Ok(signed) => break signed,
                 Err(Unsigned::Refused(why)) => why,
                 Err(Unsigned::PluginFailed(error)) => after_plugin_failure(error, &mut failures),
+                Err(Unsigned::WorkFailed(error)) if self.is_last_attempt(&task) => NoResponse::later(error),
+                Err(Unsigned::WorkFailed(error)) => {
+                    let attempts = ctx.ledger.read(|state| state.queue.waiting_for(&task).map(|known| known.attempts));
+                    after_work_failure(error, attempts.unwrap_or_default(), ctx.timeouts.retry_most)
+                }
+                Err(Unsigned::Pending(ticket)) => match self.await_long_call(&task, ticket, arrived).await {
+                    Ok(()) => continue,
+                    Err(why) => why,
+                },
                 Err(Unsigned::Blocked(blocker)) => {
                     self.report_blocker(&task, blocker);
                     tokio::select! {
@@ -125,6 +146,12 @@ impl Responder {
             complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
         }
         true
+    }
+
+    /// Whether giving up on this attempt may lose the question.
+    fn is_last_attempt(&self, task: &Task) -> bool {
+        let head_time = self.ctx.chain.heads().borrow().timestamp;
+        !self.ctx.ledger.read(|state| has_next_attempt(state, task, head_time))
     }
 
     fn report_blocker(&self, task: &Task, blocker: Blocker) {
@@ -186,6 +213,16 @@ impl Responder {
     }
 }
 
+/// Whether the cluster retries a task that expires within one `expiry` of `head_time`.
+fn has_next_attempt(state: &State, task: &Task, head_time: u64) -> bool {
+    let Some(Expiry::Ms(ms)) = state.settings.as_ref().map(|settings| settings.expiry) else { return false };
+    let is_retried = match task.trigger {
+        TriggerId::Event { .. } => state.rules().has_question_queue() && state.deadline_ms().is_some(),
+        _ => is_disposable(state, task),
+    };
+    is_retried && !state.is_past_deadline(task.spec.reference_time, head_time.saturating_add(ms / 1000))
+}
+
 /// `failures` counts the deterministic failures in this attempt.
 fn after_plugin_failure(error: CallError, failures: &mut usize) -> NoResponse {
     let delay = PLUGIN_RETRY_DELAYS.get(*failures).copied();
@@ -195,6 +232,16 @@ fn after_plugin_failure(error: CallError, failures: &mut usize) -> NoResponse {
         NoResponse::Later(why, _) => NoResponse::Final(why),
         why => why,
     }
+}
+
+/// A timeout ends this node's part in the attempt. After another error, the backoff resumes where the failed attempts
+/// have left it.
+fn after_work_failure(error: CallError, failed_attempts: u32, retry_most: Duration) -> NoResponse {
+    if error == CallError::Deadline {
+        return NoResponse::never(error);
+    }
+    let backoff = Backoff::new(retry_most, retry_most.saturating_mul(MAX_ERROR_DELAY_FACTOR));
+    NoResponse::Later(error.to_string(), failed_attempts.checked_sub(1).map(|earlier| backoff.delay(earlier)))
 }
 
 /// Waits until the next attempt. Returns false if no attempt can succeed.
@@ -229,7 +276,37 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_testing::ledger::Sim;
+
     use super::*;
+
+    #[test]
+    fn a_timeout_is_left_to_the_next_attempt_only_if_there_is_one() {
+        let mut sim = Sim::with(|settings| settings.ledger_version = 5);
+        sim.log_as(0, &sim.create(0, true));
+        let has_next = |key: &str, expiry, deadline_ms| {
+            let mut state = sim.state().clone();
+            state.settings.as_mut().unwrap().expiry = expiry;
+            state.queue.deadline_ms = deadline_ms;
+            let task = Task { trigger: TriggerId::Request { key: key.to_owned() }, ..state.tasks[&0].clone() };
+            has_next_attempt(&state, &task, task.spec.reference_time)
+        };
+        let minute = Expiry::Ms(60_000);
+        assert_eq!([0, 60_000, 600_000].map(|ms| has_next("application/a", minute, ms)), [false, false, true]);
+        assert!(!has_next("application/a", Expiry::Blocks(5), 600_000));
+        assert!(!has_next("administrator", minute, 600_000));
+    }
+
+    #[test]
+    fn a_timeout_is_not_retried_in_its_attempt_and_errors_back_off_across_attempts() {
+        let delay = |error, attempts| match after_work_failure(error, attempts, Duration::from_secs(5)) {
+            NoResponse::Later(_, delay) => Some(delay.unwrap_or_default().as_secs()),
+            _ => None,
+        };
+        assert_eq!(delay(CallError::Deadline, 0), None);
+        let delays = [0, 1, 2, 99].map(|attempts| delay(CallError::Guest(String::new()), attempts));
+        assert_eq!(delays, [0, 5, 10, 30].map(Some));
+    }
 
     #[test]
     fn a_plugin_that_fails_deterministically_is_called_four_times_in_an_attempt() {

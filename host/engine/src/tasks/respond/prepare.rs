@@ -3,22 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
+use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{Blame, CallError, PeerResponse, ProcessError, Signable};
 use eigenshift_types::{B256, BlockRef, NodeId, SigningDomain, TaskIndex, TaskSpec};
 
 use super::Responder;
+use super::long_call::terms_digest;
 use super::sign::TaskSigner;
 use crate::bundles::failures;
+use crate::logic::long_calls::Ticket;
 use crate::logic::signer::SignError;
-use crate::logic::{Callbacks, answer, catch_panic};
+use crate::logic::{Callbacks, Schedule, answer, catch_panic};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Answer, Permit, Question, Stored};
 use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::signer::stance::has_lost_guard;
+use crate::tasks::sources::slots::schedule_of;
 use crate::tasks::validate::check::{NoResponse, call_failed, check_against_chain, check_reorged_out, first_table};
 
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
@@ -30,6 +33,10 @@ pub(super) enum Unsigned {
     Refused(NoResponse),
     /// With the same input, the plugin would fail again.
     PluginFailed(CallError),
+    /// An ordinary `on-task-request` timed out or returned an error. A web service may have billed it.
+    WorkFailed(CallError),
+    /// The task's long call has no result yet.
+    Pending(Ticket),
     /// The leader is not at fault.
     Blocked(Blocker),
 }
@@ -81,6 +88,12 @@ fn next(task: &Task, question: &Question, stored: &Stored) -> Action {
     } else {
         Action::Report(Blocker::OtherAnswer(stored.bundle().unwrap_or_default()))
     }
+}
+
+/// Whether a reorg of the reference block voids the task's trigger. A request or a time slot outlives its block.
+fn needs_canonical_block(task: &Task, logic: &dyn Callbacks) -> bool {
+    let slot = logic.source().and_then(|source| schedule_of(source, &task.trigger));
+    matches!(task.trigger, TriggerId::Event { .. }) || matches!(slot, Some((Schedule::Blocks { .. }, _)))
 }
 
 /// A task, and what this node knows about its question.
@@ -196,9 +209,27 @@ impl Responder {
                 checked => checked?,
             }
         }
-        self.origins.check_cron_block(task, logic.as_ref()).await?;
-        check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account).await?;
-        self.origins.check(task, logic.as_ref(), attempt.creator).await?;
+        let terms = self.needs_long_call(logic.as_ref()).then(|| terms_digest(task));
+        let is_new = terms.is_none_or(|terms| !self.checked_terms.contains(&terms));
+        if is_new {
+            self.origins.check_cron_block(task, logic.as_ref()).await?;
+        }
+        // An operator table may expire during a long call.
+        if is_new || task.spec.table_time.is_some() {
+            check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account).await?;
+        }
+        if is_new {
+            self.origins.check(task, logic.as_ref(), attempt.creator).await?;
+        }
+        if let Some(terms) = terms {
+            self.checked_terms.put(terms, ());
+            // The leader is not at fault for a reorg during the call.
+            if needs_canonical_block(task, logic.as_ref())
+                && !ctx.chain.is_canonical(task.spec.reference_block).await.map_err(NoResponse::later)?
+            {
+                return Err(NoResponse::later("the task's reference block is not on the canonical chain").into());
+            }
+        }
         if is_index_taken {
             return Err(Unsigned::Blocked(Blocker::IndexTaken));
         }
@@ -247,7 +278,15 @@ impl Responder {
         if let Some(id) = question {
             self.check_question(id, task, logic.as_ref()).await?;
         }
-        let plugin_output = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.observations(&task.spec), &signer).await;
+        let input = ctx.task(&task.spec);
+        let is_long = self.needs_long_call(logic.as_ref());
+        let plugin_output = if is_long {
+            let ticket = self.request_long_call(task, &logic);
+            let Some(responses) = ticket.success() else { return Err(Unsigned::Pending(ticket)) };
+            catch_panic(logic.on_submit_task_to_leader(&input, &responses, &signer)).await
+        } else {
+            answer(logic.as_ref(), &input, &ctx.observations(&task.spec), &signer).await
+        };
         self.queue.note_result(task, plugin_output.as_ref().err());
         if let (Some(id), Err(CallError::InvalidTask(_))) = (question, &plugin_output) {
             self.queue.suspect(id);
@@ -259,8 +298,14 @@ impl Responder {
                     self.queue.note_result(task, Some(error));
                 }
             }),
+            Err(error @ (CallError::Deadline | CallError::Guest(_))) if !is_long && logic.observer().is_none() => {
+                return Err(Unsigned::WorkFailed(error));
+            }
             Err(error) => Err(SignError::Call(error)),
         };
+        if is_long {
+            self.settle_long_call(task, signed.as_ref().err());
+        }
         let signed = signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error))?;
         signed.iter().for_each(|response| self.audit.own_responses.add(task.id(), response));
         Ok((signed, messages))

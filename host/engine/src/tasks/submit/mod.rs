@@ -237,11 +237,13 @@ impl Submission<'_> {
 
     fn local_view(&self, task: &Task) -> LocalView {
         let ctx = self.ctx;
+        // In the literal, the borrow would last while `expiry_of` borrows again. A new head in between would deadlock.
+        let head = ctx.chain.heads().borrow().block;
         LocalView {
             submits: ctx.logic_of(&task.spec).map(|logic| logic.submission().is_some()),
-            head: ctx.chain.heads().borrow().block,
+            head,
             age: ctx.now().saturating_sub(self.since),
-            expiry: ctx.setting(|settings| Some(settings.expiry)),
+            expiry: ctx.setting(|settings| Some(ctx.expiry_of(task, settings.expiry))),
             final_attempt_lead_time: ctx.timeouts.final_call,
             grace: ctx.setting(|settings| settings.reassign_grace),
             // Without the pending transaction, the rules replace it with the task's own call, as they do after a restart.
@@ -403,9 +405,13 @@ impl Submission<'_> {
                         }
                     }
                 }
-                let is_batch = self.outbox.call_of(intent.tx).is_some_and(|call| call.is_batch());
-                if is_batch && !std::mem::replace(&mut self.has_failed_in_batch, true) {
+            }
+            let is_batch = self.outbox.call_of(intent.tx).is_some_and(|call| call.is_batch());
+            if is_batch && !std::mem::replace(&mut self.has_failed_in_batch, true) {
+                if receipt.success {
                     self.batcher.note_fallback(Fallback::CallFailed);
+                } else {
+                    self.batcher.note_revert();
                 }
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.

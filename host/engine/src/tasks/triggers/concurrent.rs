@@ -12,15 +12,13 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::context::AvsContext;
 use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::gathers::SPARE_GATHERS;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 
 /// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of triggers for which the leader gathers observations concurrently.
 const MAX_CONCURRENT: usize = 64;
-/// The leader may gather observations for this many more triggers than there is free task capacity. These spare permits keep a slow data
-/// source from blocking a cluster that allows only one open task.
-const SPARE_PERMITS: usize = 4;
 /// Once this many task creations are tracked, the finished ones are discarded. Finished creations accumulate because no caller polls a
 /// trigger that already has its task, or a timer slot that has passed.
 const MAX_RESULTS: usize = 2048;
@@ -49,18 +47,23 @@ impl ConcurrentCreator {
         let ended = self.started.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
         match ended {
             Some(Err(TryRecvError::Empty)) => return None,
+            Some(Ok(Err(TriggerError::Observing))) => drop(self.started.lock().remove(&id)),
             Some(ended) => {
                 self.started.lock().remove(&id);
                 return Some(ended.unwrap_or_else(|_| Err(TriggerError::not_now("task creation panicked"))));
             }
             None => {}
         }
+        if self.creator.gathers.is_pending(&id) {
+            return None;
+        }
         let free = ctx.ledger.read(Capacity::of).available();
         if free == 0 || ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) {
-            return Some(self.creator.create(firing, Duration::ZERO).await);
+            let created = self.creator.create(firing, Duration::ZERO).await;
+            return (created != Err(TriggerError::Observing)).then_some(created);
         }
         firing.prepared = None;
-        let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
+        let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_GATHERS;
         if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_within_capacity) {
             let mut started = self.started.lock();
             if started.len() >= MAX_RESULTS {

@@ -16,6 +16,7 @@ use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::context::blocks::{final_number, polled_confirmed_number};
 use crate::health::{ChainRead, Health};
+use crate::tasks::create::gathers::MAX_GATHERS;
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
@@ -31,6 +32,8 @@ use crate::telemetry::failures::Failures;
 
 /// Interval at which skipped blocks are requested again.
 const PRUNED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum time between two attempts to give the ledger its first cursor.
+const CURSOR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failing event is retried in memory before it is deferred.
 const LOCAL_RETRY_PERIOD: Duration = Duration::from_secs(5);
 
@@ -102,6 +105,7 @@ pub(crate) struct Events {
     last_pruned: Option<u64>,
     /// When that block is tried again (monotonic).
     next_probe: Duration,
+    next_cursor_attempt: Duration,
     pruned_wait: PrunedWait,
     /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
@@ -130,6 +134,7 @@ impl Events {
             ahead: ReadAhead::new(),
             last_pruned: None,
             next_probe: Duration::ZERO,
+            next_cursor_attempt: Duration::ZERO,
             pruned_wait: PrunedWait::default(),
             ignored: BTreeSet::new(),
             waiting: BTreeMap::new(),
@@ -280,7 +285,8 @@ impl Events {
                 if handled >= MAX_BATCH {
                     return Some(Duration::ZERO);
                 }
-                if self.queue.is_busy() || !self.may_overtake(&ctx.counters, id.position.block) {
+                if self.queue.is_busy() || !self.may_overtake(ctx, id.position.block) {
+                    self.establish_cursor(ctx).await;
                     return Some(
                         self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)),
                     );
@@ -324,15 +330,29 @@ impl Events {
         !self.ignored.contains(id) && ctx.ledger.read(|state| state.intake(id)) == Intake::New
     }
 
+    /// Slow gathers can be overtaken by any number of blocks only if the ledger has a cursor.
+    async fn establish_cursor(&mut self, ctx: &AvsContext) {
+        if observes_slowly(ctx) && ctx.now() >= self.next_cursor_attempt {
+            if let Err(error) = Box::pin(cursor::establish(&self.queue)).await {
+                tracing::debug!("the ledger has no cursor yet: {error}");
+            }
+            self.next_cursor_attempt = ctx.now() + CURSOR_RETRY_INTERVAL;
+        }
+    }
+
     /// Whether an event in `block` may get its task before the waiting events do.
-    fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
+    fn may_overtake(&mut self, ctx: &AvsContext, block: u64) -> bool {
         let unobserved: Vec<_> =
             self.waiting.values().filter(|waiting| waiting.is_unobserved()).map(|waiting| waiting.event.id).collect();
         let others = self.waiting.len() - unobserved.len();
         if let Some(oldest) = legacy::excess_unobserved(&unobserved)
             && let Some(WaitingEvent { why: Some(why), .. }) = self.waiting.remove(&oldest)
         {
-            self.drop_event(counters, oldest, &why);
+            self.drop_event(&ctx.counters, oldest, &why);
+        }
+        if observes_slowly(ctx) && ctx.ledger.read(|state| state.queue.cursor.is_some()) {
+            let capacity = ctx.active_logic().map_or(0, |logic| logic.long_call_capacity());
+            return others < capacity.clamp(MAX_WAITING, MAX_GATHERS);
         }
         // The next leader rescans only `OVERLAP` blocks before the last event that has a task.
         let would_lose =
@@ -483,6 +503,10 @@ impl Events {
         self.ignored.insert(id);
         NextStep::Done
     }
+}
+
+fn observes_slowly(ctx: &AvsContext) -> bool {
+    !ctx.observe_time(ctx.ledger.read(|state| state.bundle)).is_zero()
 }
 
 /// Whether the plugin rejects an event, or fails on it permanently.

@@ -14,11 +14,12 @@ use crate::logic::{Schedule, Timer};
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
 use crate::tasks::sources::slots::{
-    CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at,
+    CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at, slot_number,
 };
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::retry_delay;
 use crate::telemetry::counters::Counter;
+use crate::telemetry::times::millis;
 
 /// Frees the slots that were given a task long before their start time, so that they can get a task when they are due. Only a Byzantine
 /// leader uses a slot that early.
@@ -91,7 +92,9 @@ pub(super) struct Timers {
     retry_at: BTreeMap<String, Duration>,
     /// Start of the last block slot that failed at its own block, when that block was old.
     substituted: BTreeMap<String, u64>,
-    /// The value of [`State::activations`] to which the three maps belong.
+    /// Start of the last slot whose observations were unusable. It is retried only until the next one begins.
+    unobserved: BTreeMap<String, u64>,
+    /// The value of [`State::activations`] to which the maps belong.
     activations: u64,
     is_waiting_for_capacity: bool,
     /// Whether a slot's observations were being gathered at the last check.
@@ -107,6 +110,7 @@ impl Timers {
             last_handled: BTreeMap::new(),
             retry_at: BTreeMap::new(),
             substituted: BTreeMap::new(),
+            unobserved: BTreeMap::new(),
             activations: 0,
             is_waiting_for_capacity: false,
             is_gathering: false,
@@ -136,6 +140,7 @@ impl Timers {
             self.last_handled.clear();
             self.retry_at.clear();
             self.substituted.clear();
+            self.unobserved.clear();
             self.backoff.reset();
         }
     }
@@ -169,6 +174,7 @@ impl Timers {
                 progress.unix_ms.map_or(CLOCK_CHECK_INTERVAL, |now| Duration::from_millis(1000 - now % 1000))
             };
             let due = ctx.ledger.read(|state| progress.due_slot(state, schedule));
+            let due = due.map(|slot| self.unfinished_or(ctx, creator, slot, |start| slot_number(schedule, start)));
             delays.push(self.fire(ctx, creator, due, next).await);
         }
         for timer in timers {
@@ -180,6 +186,9 @@ impl Timers {
             // Another leader's clock may be a little ahead. All slots up to the last one that it used count as handled.
             let is_due = ctx.ledger.read(|state| newest_slot(state, &timer.name) < Some(start));
             let due = is_due.then_some(Slot { name: timer.name, number, start, ready_block: None });
+            let every = millis(timer.every).max(1);
+            let number_of = |start: u64| start.is_multiple_of(every).then_some(start / every);
+            let due = due.map(|slot| self.unfinished_or(ctx, creator, slot, number_of));
             delays.push(self.fire(ctx, creator, due, next).await);
         }
         let may_reserve = (self.is_waiting_for_capacity || self.is_gathering) && ctx.ledger.read(is_below_share);
@@ -187,6 +196,28 @@ impl Timers {
             demand.has_slot = may_reserve && (self.is_waiting_for_capacity || demand.has_slot);
         });
         delays.into_iter().min()
+    }
+
+    /// The slot on which the members are working, or else `current`. Without this, a timer whose period is shorter than
+    /// a slow `observe` would never get a task.
+    fn unfinished_or(
+        &self,
+        ctx: &AvsContext,
+        creator: &ConcurrentCreator,
+        current: Slot,
+        number_of: impl Fn(u64) -> Option<u64>,
+    ) -> Slot {
+        let name = &current.name;
+        let started = creator.creator.gathers.slots(name).into_iter().filter(|start| *start <= current.start);
+        let Some((start, number)) = started.filter_map(|start| Some((start, number_of(start)?))).max() else {
+            return current;
+        };
+        let ended = self.last_handled.get(name).max(self.unobserved.get(name)).copied();
+        if start == current.start || Some(start) <= ended.max(ctx.ledger.read(|state| newest_slot(state, name))) {
+            return current;
+        }
+        // A superseded block slot has no substitute block.
+        Slot { number, start, ready_block: current.ready_block.and(Some(start)), name: current.name }
     }
 
     /// Creates the task of a due slot. Returns the delay until the next check, which is `next` if there is nothing left to do.
@@ -198,6 +229,10 @@ impl Timers {
         next: Duration,
     ) -> Duration {
         let Some(slot) = due.filter(|slot| self.last_handled.get(&slot.name) != Some(&slot.start)) else { return next };
+        // A slow gather reserves no capacity.
+        if creator.creator.gathers.is_pending(&slot.id()) {
+            return next.min(RESULT_POLL_INTERVAL);
+        }
         // The slot stays due until somebody can pay for its transaction.
         if ctx.ledger.read(lacks_funds).is_some() {
             return next.min(CLOCK_CHECK_INTERVAL);
@@ -224,6 +259,9 @@ impl Timers {
             if matches!(error, TriggerError::NoRoom(_)) {
                 self.is_waiting_for_capacity = true;
                 return ctx.timeouts.tick;
+            }
+            if matches!(error, TriggerError::NotObserved(_)) {
+                self.unobserved.insert(slot.name.clone(), slot.start);
             }
             if !is_substituted && slot.substitute_block().is_some() && may_lack_state(&error) {
                 tracing::warn!(

@@ -11,7 +11,7 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{self, CallError, Question};
-use eigenshift_types::{B256, Bytes, NodeId, OperatorSet, Quorums, TaskSpec, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, Quorums, TaskSpec, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
@@ -21,10 +21,12 @@ use crate::logic::observed::{
     Author, Entry, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
 };
 use crate::logic::{Observer, catch_panic};
+use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::sources::slots::{counts_blocks, schedule_of};
+use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of};
 use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::validate::complaints::complain;
+use crate::tasks::validate::slow_values::{SlowValues, record};
 use crate::telemetry::counters::Counter;
 
 /// How long the plugin is not asked again about a question that it has rejected.
@@ -38,6 +40,7 @@ const MAX_KEPT: usize = 4096;
 const MAX_AUTHORS: usize = 2048;
 /// The ledger's limit for a timer name or request key.
 const MAX_NAME_BYTES: usize = 128;
+const SLOW_EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This operator's value for one trigger.
 struct CachedObservation {
@@ -57,6 +60,7 @@ pub(crate) struct ObservationService {
     health: Arc<Health>,
     /// Keyed by trigger and bundle digest.
     kept: Mutex<BTreeMap<(TriggerId, B256), Arc<CachedObservation>>>,
+    pub slow: SlowValues,
     entry_added: Notify,
     calls: Semaphore,
     /// When this process started (monotonic).
@@ -129,6 +133,7 @@ struct Check {
     set: Arc<OperatorSet>,
     quorums: Quorums,
     max_bytes: u32,
+    max_age: Duration,
     authors: BTreeMap<NodeId, Author>,
 }
 
@@ -148,6 +153,7 @@ impl Check {
             set: Arc::clone(set),
             quorums: spec.quorums.clone(),
             max_bytes: observer.settings().max_bytes,
+            max_age: MAX_LOGGED_AGE + ctx.extra_time(spec.bundle_digest),
             authors,
         }
     }
@@ -159,8 +165,8 @@ impl Check {
         entries: Vec<Entry>,
         now: Option<u64>,
     ) -> Result<Option<String>, NoResponse> {
-        let Self { questions, set, quorums, max_bytes, authors } = self;
-        let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, MAX_LOGGED_AGE));
+        let Self { questions, set, quorums, max_bytes, max_age, authors } = self;
+        let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, max_age));
         let validate = move || {
             let mut first_fault = None;
             for question in questions {
@@ -182,6 +188,7 @@ impl ObservationService {
             ctx,
             health,
             kept: Mutex::default(),
+            slow: SlowValues::default(),
             entry_added: Notify::new(),
             calls,
             authors: Mutex::default(),
@@ -195,6 +202,15 @@ impl ObservationService {
 
     /// Returns this operator's signed observation. The code `not-now` means that the leader may retry immediately.
     pub async fn give(&self, from: NodeId, query: &ObservationRequest) -> Result<SignedObservation, RequestError> {
+        self.progress(from, query).await?.observation.ok_or_else(|| RequestError::not_now("it is still working"))
+    }
+
+    /// Like [`Self::give`]. Under a slow bundle, it starts the call without waiting, and later polls need no I/O.
+    pub async fn progress(
+        &self,
+        from: NodeId,
+        query: &ObservationRequest,
+    ) -> Result<ObservationProgress, RequestError> {
         let ctx = &self.ctx;
         let leadership = *ctx.group.leadership().borrow();
         if leadership.leader != Some(from) {
@@ -227,6 +243,12 @@ impl ObservationService {
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer =
             logic.observer().ok_or_else(|| not_observed_error("the active bundle does not export `observe`"))?;
+        let is_slow = !ctx.extra_time(query.bundle).is_zero();
+        let capacity = if is_slow { u32::try_from(logic.long_call_capacity()).unwrap_or(u32::MAX) } else { 0 };
+        if is_slow && let Some(polled) = self.slow.poll(ctx, query, leadership.term) {
+            ctx.slow.note_asked(&query.trigger, query.reference_block.number, ctx.now());
+            return Ok(ObservationProgress { capacity, observation: polled? });
+        }
         let _call = self
             .calls
             .try_acquire()
@@ -236,7 +258,7 @@ impl ObservationService {
         let schedule = logic.source().and_then(|source| schedule_of(source, &query.trigger));
         let is_block_slot = schedule.is_some_and(|(schedule, _)| counts_blocks(&schedule));
         if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot && waiting_bundle.is_none() {
-            self.check_age(query.reference_block.number).await?;
+            self.check_age(query.reference_block.number, query.bundle).await?;
         }
         let event_task = task_of_event(ctx, &query.trigger, query.reference_block, logic.as_ref()).await?;
         if event_task.is_some_and(|task| task.request != query.request) {
@@ -247,10 +269,63 @@ impl ObservationService {
             self.check_refusals(&query.trigger)?;
         }
         self.cache_member_keys();
+        if is_slow {
+            if query.trigger.begins_after(self.time().saturating_add(MAX_EARLY_MS)) {
+                return Err(not_observed_error("the timer's slot has not begun"));
+            }
+            if !matches!(query.trigger, TriggerId::Event { .. }) && waiting_bundle.is_none() {
+                Box::pin(self.follow_reorg(query)).await?;
+            }
+            self.slow.start(ctx, &self.health, Arc::clone(&logic), query, leadership.term)?;
+            ctx.slow.note_asked(&query.trigger, query.reference_block.number, ctx.now());
+            self.entry_added.notify_one();
+            return Ok(ObservationProgress { capacity, observation: None });
+        }
         let kept = self.cache_entry(query, leadership.term)?;
         let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, query)).await?.clone();
         let signature = ctx.ledger.key().sign(&signed(query.digest(ctx.identity), ctx.identity.node, at, &value));
-        Ok(SignedObservation { at, value, signature })
+        Ok(ObservationProgress { capacity, observation: Some(SignedObservation { at, value, signature }) })
+    }
+
+    /// Whether the chain is known to have another block with this number.
+    pub async fn is_reorged(&self, block: BlockRef) -> bool {
+        let chain = &self.ctx.chain;
+        let is_absent = matches!(chain.is_canonical(block).await, Ok(false));
+        // An endpoint that is behind has no such block at all.
+        is_absent && matches!(chain.header_by_number(block.number).await, Ok(Some(_)))
+    }
+
+    /// Lets a slot or request move to another block after a reorg. No call starts at a reorged block, because the
+    /// leader could then choose between two values.
+    async fn follow_reorg(&self, query: &ObservationRequest) -> Result<(), RequestError> {
+        if !self.ctx.chain.is_canonical(query.reference_block).await.map_err(RequestError::not_now)? {
+            return Err(RequestError::not_now("the reference block is not in its endpoint's chain"));
+        }
+        if let Some(old) = self.slow.block_of(&query.trigger, query.bundle)
+            && old != query.reference_block
+            && self.is_reorged(old).await
+        {
+            self.slow.cancel(&self.ctx, query, old);
+        }
+        Ok(())
+    }
+
+    /// The block at which the members already observe a slot or request, if its task may read it. A former leader has
+    /// chosen it, but this node would be blamed for an invalid task.
+    pub async fn adopted_block(&self, trigger: &TriggerId) -> Option<BlockRef> {
+        let ctx = &self.ctx;
+        let bundle = ctx.ledger.read(|state| state.bundle);
+        let block = self.slow.block_of(trigger, bundle)?;
+        self.check_age(block.number, bundle).await.ok()?;
+        let is_before_slot = |time: u64| trigger.begins_after(time.saturating_mul(1000).saturating_add(MAX_EARLY_MS));
+        let lag = ctx.setting(|settings| settings.reference_lag);
+        let next = ctx.chain.header_by_number(block.number.saturating_add(lag).saturating_add(1)).await.ok()?;
+        // A development chain's clock may be far behind.
+        let head_time = ctx.chain.heads().borrow().timestamp;
+        if next.is_some_and(|next| is_before_slot(next.timestamp)) && !is_before_slot(head_time) {
+            return None;
+        }
+        ctx.chain.is_canonical(block).await.ok()?.then_some(block)
     }
 
     /// Fails if the plugin recently declined this trigger, so that a leader cannot force repeated plugin calls. Each call may use up quota
@@ -268,7 +343,7 @@ impl ObservationService {
     }
 
     /// Rejects a reference block that is minutes out of date. An on-chain data feed would return a stale value at that block.
-    async fn check_age(&self, block: u64) -> Result<(), RequestError> {
+    async fn check_age(&self, block: u64, bundle: B256) -> Result<(), RequestError> {
         let chain = &self.ctx.chain;
         let lag = self.ctx.setting(|settings| settings.reference_lag);
         let head = *chain.heads().borrow();
@@ -278,7 +353,9 @@ impl ObservationService {
         }
         let header = chain.header_by_number(next_block).await.map_err(RequestError::not_now)?;
         let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {next_block} is not known")))?;
-        if head.timestamp.saturating_sub(header.timestamp) > MAX_LOGGED_AGE.as_secs() {
+        // A slow gather keeps its block when the leader changes.
+        let max_age = MAX_LOGGED_AGE + 2 * self.ctx.extra_time(bundle);
+        if head.timestamp.saturating_sub(header.timestamp) > max_age.as_secs() {
             return Err(not_observed_error("the reference block is more than two minutes behind"));
         }
         Ok(())
@@ -324,17 +401,7 @@ impl ObservationService {
         let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
         let value = catch_panic(observer.observe(&question)).await;
-        self.ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
-        self.ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), self.ctx.now());
-        if let Err(error) = &value {
-            self.ctx.suspect_observe(query, error);
-        }
-        let to_request_error = |error| match error {
-            CallError::Busy => RequestError::not_now(error),
-            CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),
-            error => not_observed_error(error),
-        };
-        Ok((self.time(), value.map_err(to_request_error)?))
+        Ok((self.time(), record(&self.ctx, query, value)?))
     }
 
     fn cache_member_keys(&self) {
@@ -376,7 +443,7 @@ impl ObservationService {
         let spec = task.spec.clone();
         let observed = Observed::decode(&spec.request);
         let own = self.kept.lock().remove(&(task.trigger.clone(), spec.bundle_digest));
-        if own.is_some()
+        if (own.is_some() || self.slow.remove(&task.trigger, spec.bundle_digest))
             && observed.iter().flat_map(|observed| &observed.entries).all(|entry| entry.node != ctx.identity.node)
         {
             ctx.counters.add(Counter::Observation, "left-out");
@@ -419,31 +486,37 @@ impl ObservationService {
         Err(if gets_retries { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
     }
 
-    /// Evicts each value after a minute. Complains if the leader that requested a value is still the leader but has created no task from
+    /// Evicts each expired value. Complains if the leader that requested a value is still the leader but has created no task from
     /// it. That leader may be withholding an unfavourable result.
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
         let mut last_complaint_term = 0;
         loop {
             let oldest = self.kept.lock().values().map(|kept| kept.since).min();
-            let Some(oldest) = oldest else {
+            let left = oldest.map(|oldest| (oldest + VALUE_LIFETIME).saturating_sub(ctx.now()));
+            let Some(left) = (if self.slow.is_empty() { left } else { Some(SLOW_EXPIRY_INTERVAL) }) else {
                 self.entry_added.notified().await;
                 continue;
             };
-            let left = (oldest + VALUE_LIFETIME).saturating_sub(ctx.now());
             ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
             let now = ctx.now();
             let expired: Vec<_> =
                 self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
+            let is_withheld = |trigger: &TriggerId, bundle: B256, block: u64, term: u64| {
+                term > last_complaint_term
+                    && ctx
+                        .ledger
+                        .read(|state| state.term == term && state.bundle == bundle && !state.is_used_at(trigger, block))
+            };
             let withheld = expired.iter().find(|((trigger, bundle), kept)| {
-                let is_unreported = kept.term > last_complaint_term && kept.value.initialized();
-                is_unreported
-                    && ctx.ledger.read(|state| {
-                        state.term == kept.term && state.bundle == *bundle && !state.is_used_at(trigger, kept.block)
-                    })
+                kept.value.initialized() && is_withheld(trigger, *bundle, kept.block, kept.term)
             });
-            if let Some((_, kept)) = withheld.filter(|_| !ctx.leads()) {
-                last_complaint_term = kept.term;
+            let held = self.slow.expire(ctx);
+            let slow =
+                held.iter().find(|(call, term)| is_withheld(&call.trigger, call.bundle, call.block.number, *term));
+            let term = withheld.map(|(_, kept)| kept.term).or(slow.map(|(_, term)| *term));
+            if let Some(term) = term.filter(|_| !ctx.leads()) {
+                last_complaint_term = term;
                 let evidence = "the leader has held this node's observation for a minute without creating a task";
                 complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;
                 self.health.accuse(ctx.ledger.read(|state| state.leader), evidence);

@@ -350,7 +350,9 @@ impl OriginChecker {
     async fn check_slot(&self, task: &Task, schedule: &Schedule, start: u64) -> Result<Trigger, NoResponse> {
         let slot = slot_number(schedule, start);
         let slot = slot.ok_or_else(|| NoResponse::invalid("the task's schedule has no such slot"))?;
-        let allowance = self.ctx.age(task.id()).saturating_add(MAX_LATENESS);
+        // A slow gather may wait for its turn, and then take twice the time of a call.
+        let lateness = MAX_LATENESS + 3 * self.ctx.observe_time(task.spec.bundle_digest);
+        let allowance = self.ctx.age(task.id()).saturating_add(lateness);
         match schedule {
             Schedule::Cron { schedule, .. } => {
                 let now = self.health.agreed_time().ok_or_else(|| NoResponse::later("the members' clocks disagree"))?;

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_env::Backoff;
 use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::Outcome;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
+use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
@@ -24,40 +24,25 @@ use crate::health::Health;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
+use crate::tasks::create::standing::is_signed;
 use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
+use crate::tasks::verify::deadline::{Deadline, Excuse};
 
 /// Maximum number of tasks watched at a time.
 const MAX_WATCHED: usize = 32;
-const MAX_ACCUSATION_DELAY: Duration = Duration::from_secs(600);
-
-/// The time at which this node accuses the leader if some work is still outstanding. The wait doubles after each accusation. Times are
-/// monotonic.
-#[derive(Clone, Copy)]
-pub(crate) struct Deadline {
-    pub at: Duration,
-    pub wait: Duration,
-    pub rounds: u32,
-}
-
-impl Deadline {
-    pub const fn after(wait: Duration, now: Duration) -> Self {
-        Self { at: now.saturating_add(wait), wait, rounds: 0 }
-    }
-
-    pub fn next(self, now: Duration) -> Self {
-        Self {
-            rounds: self.rounds.saturating_add(1),
-            ..Self::after(Backoff::new(self.wait, MAX_ACCUSATION_DELAY).delay(1), now)
-        }
-    }
-}
+/// A leader may gather no more slow observations than this at once, however many calls this node could run.
+const ASSUMED_GATHERINGS: usize = 32;
+/// A leader may reserve capacity for one retry and one slot.
+const RESERVED_TASKS: usize = 2;
 
 #[derive(Clone, Copy)]
 struct WatchedTask {
     deadline: Deadline,
     /// The assignment epoch in which this node found the task's certificate or receipt invalid.
     invalid_in_epoch: Option<u64>,
+    /// Until when the long calls of other operators may postpone the deadline.
+    calls_end: Option<Duration>,
 }
 
 /// A schedule whose current slot has no task.
@@ -125,6 +110,8 @@ struct AuditState {
     plans: BTreeMap<TriggerId, Option<Deadline>>,
     /// A task that the leader should have closed.
     expired: Option<(TaskId, Deadline)>,
+    /// When the members are next asked whether they have signed the watched slow tasks.
+    next_poll: Duration,
 }
 
 impl Audit {
@@ -157,16 +144,18 @@ impl Audit {
 
     fn watch(&self, task: &Task, invalid_in_epoch: Option<u64>) {
         let ctx = &self.ctx;
-        let extra = ctx.setting(|settings| match settings.expiry {
+        let extra = ctx.setting(|settings| match ctx.expiry_of(task, settings.expiry) {
             // A plugin may wait for further response keys until the task is about to expire.
             Expiry::Ms(ms) if task.spec.keys_expected > 1 => ms,
             _ => settings.window_ms,
         });
         let wait = (ctx.timeouts.overdue + ctx.batch_wait()).saturating_add(Duration::from_millis(extra));
         let deadline = Deadline::after(wait, ctx.now());
+        let call_time = ctx.response_time(task.spec.bundle_digest);
+        let calls_end = (!call_time.is_zero()).then(|| ctx.now() + call_time);
         let mut tasks = self.tasks.lock();
         if tasks.len() < MAX_WATCHED || tasks.contains_key(&task.id()) {
-            let watched = tasks.entry(task.id()).or_insert(WatchedTask { deadline, invalid_in_epoch });
+            let watched = tasks.entry(task.id()).or_insert(WatchedTask { deadline, invalid_in_epoch, calls_end });
             watched.invalid_in_epoch = invalid_in_epoch.or(watched.invalid_in_epoch);
         }
     }
@@ -179,6 +168,10 @@ impl Audit {
             if !self.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
+            }
+            if ctx.now() >= audit_state.next_poll {
+                audit_state.next_poll = ctx.now() + ctx.timeouts.overdue / 4;
+                self.excuse_unsigned_tasks().await;
             }
             self.check_tasks().await;
             self.check_expiry(&mut audit_state);
@@ -207,11 +200,35 @@ impl Audit {
         deadline.next(self.ctx.now())
     }
 
+    /// Restarts the deadlines of the slow tasks that too few operators have signed. A task that they answer quickly
+    /// keeps its deadline, so a mute aggregator gains nothing from the bundle's time limit.
+    async fn excuse_unsigned_tasks(&self) {
+        let slow: Vec<(TaskId, Duration)> =
+            self.tasks.lock().iter().filter_map(|(id, watched)| Some((*id, watched.calls_end?))).collect();
+        join_all(slow.into_iter().map(|(id, calls_end)| self.excuse_if_unsigned(id, calls_end))).await;
+    }
+
+    async fn excuse_if_unsigned(&self, id: TaskId, calls_end: Duration) {
+        let ctx = &self.ctx;
+        let now = ctx.now();
+        let task = ctx.ledger.read(|state| state.tasks.get(&id.0).filter(|task| task.id() == id).cloned());
+        let is_unsigned = match task {
+            Some(task) if task.certificates.is_empty() => !is_signed(ctx, &task).await,
+            _ => false,
+        };
+        let mut tasks = self.tasks.lock();
+        let Some(watched) = tasks.get_mut(&id) else { return };
+        watched.calls_end = (is_unsigned && now < calls_end).then_some(calls_end);
+        if is_unsigned {
+            watched.deadline = watched.deadline.restart(now.min(calls_end));
+        }
+    }
+
     async fn check_tasks(&self) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let due: Vec<_> = self.tasks.lock().extract_if(.., |_, watched| watched.deadline.at <= now).collect();
-        for (id, WatchedTask { deadline, invalid_in_epoch }) in due {
+        for (id, WatchedTask { deadline, invalid_in_epoch, calls_end }) in due {
             let unknown = |state: &State| {
                 let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
                 (verdict(state, task, invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
@@ -223,7 +240,7 @@ impl Audit {
             let deadline =
                 self.accuse(deadline, &format!("task {} has had no result for {} s", id.0, deadline.wait.as_secs()));
             if task.is_unsettled() {
-                self.tasks.lock().insert(id, WatchedTask { deadline, invalid_in_epoch });
+                self.tasks.lock().insert(id, WatchedTask { deadline, invalid_in_epoch, calls_end });
             }
         }
     }
@@ -246,7 +263,7 @@ impl Audit {
         let head = ctx.chain.heads().borrow().block.number;
         let expired = ctx.ledger.read(|state| {
             let expiry = state.settings.as_ref()?.expiry;
-            let has_expired = |task: &&Task| match expiry {
+            let has_expired = |task: &&Task| match ctx.expiry_of(task, expiry) {
                 Expiry::Ms(ms) => ctx.age(task.id()) / 2 >= Duration::from_millis(ms),
                 Expiry::Blocks(blocks) => head >= task.spec.reference_block.number.saturating_add(blocks),
             };
@@ -274,11 +291,7 @@ impl Audit {
             let now = ctx.now();
             let deadline = match before.remove(&cause.id) {
                 Some(known) => known,
-                None => needs_no_plan(ctx, &cause).await.then_some(Deadline {
-                    at: now,
-                    wait: ctx.timeouts.overdue,
-                    rounds: 0,
-                }),
+                None => needs_no_plan(ctx, &cause).await.then_some(Deadline::due(ctx.timeouts.overdue, now)),
             };
             let deadline = match deadline {
                 Some(due) if now >= due.at => {
@@ -305,15 +318,15 @@ impl Audit {
             let known = before.remove(&timer.name).filter(|(known, _)| *known == newest);
             let mut deadline = known.map_or(Deadline::after(ctx.timeouts.overdue, now), |(_, deadline)| deadline);
             if now >= deadline.at && self.is_queued(|_| true).await {
-                deadline.at = now + deadline.wait;
+                deadline = deadline.restart(now);
             } else if now >= deadline.at {
                 let head = ctx.chain.heads().borrow().block;
                 let trigger = Trigger::Timer { name: timer.name.clone(), slot };
                 deadline = match catch_panic(source.on_trigger(head, &trigger)).await {
                     Ok(TriggerPlan::Create(_)) if ctx.events_only => deadline.next(now),
-                    Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => {
-                        self.accuse(deadline, &format!("the timer {:?} has not fired", timer.name))
-                    }
+                    Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => self
+                        .excuse_slot(deadline, &timer.name, 0)
+                        .unwrap_or_else(|| self.accuse(deadline, &format!("the timer {:?} has not fired", timer.name))),
                     _ => deadline.next(now),
                 };
             }
@@ -369,7 +382,9 @@ impl Audit {
                 let is_excused =
                     self.is_queued(|_| true).await || (slot.ready_block.is_some() && self.health.is_behind().await);
                 Some(if is_excused {
-                    Deadline { at: ctx.now() + deadline.wait, ..deadline }
+                    deadline.restart(ctx.now())
+                } else if let Some(later) = self.excuse_slot(deadline, &slot.name, first) {
+                    later
                 } else {
                     self.accuse(deadline, &format!("the schedule {:?} has not fired", slot.name))
                 })
@@ -378,13 +393,52 @@ impl Audit {
         Some(WatchedSchedule { first, asked: slot.start, deadline })
     }
 
+    /// Postpones the deadline of the slots from `first` on. The observation of an earlier slot must finish before them.
+    fn excuse_slot(&self, deadline: Deadline, schedule: &str, first: u64) -> Option<Deadline> {
+        let start_of = |id: &TriggerId| match id {
+            TriggerId::Timer { name, start } if name == schedule => Some(*start),
+            _ => None,
+        };
+        self.excuse(deadline, |observed| Excuse {
+            is_asked: observed.iter().filter_map(start_of).any(|start| start >= first),
+            is_busy: observed.iter().filter_map(start_of).any(|start| start < first),
+        })
+    }
+
+    /// Postpones the deadline of a trigger if long calls can be the reason that it has no task. `judge` gets the
+    /// triggers that are being observed.
+    pub(crate) fn excuse(&self, deadline: Deadline, judge: impl FnOnce(&[TriggerId]) -> Excuse) -> Option<Deadline> {
+        let ctx = &self.ctx;
+        ctx.ledger.read(|state| {
+            let mut excuse = judge(&ctx.observed_triggers(state));
+            // Slots, requests and later events may have taken the capacity first.
+            let is_full = Capacity::of(state).free() <= state.live_tasks().count().min(RESERVED_TASKS);
+            let times = state.live_tasks().map(|task| ctx.response_time(task.spec.bundle_digest));
+            let full_for = times.max().filter(|_| is_full).unwrap_or_default();
+            excuse.is_busy |= !full_for.is_zero() || self.is_busy_observing(state);
+            deadline.excuse(excuse, ctx.observe_time(state.bundle).max(full_for), ctx.now())
+        })
+    }
+
+    /// Whether a further slow observation may have to wait. Half of the capacity is enough, because the leader's own
+    /// may be smaller.
+    fn is_busy_observing(&self, state: &State) -> bool {
+        let ctx = &self.ctx;
+        let logic = ctx.versions.get(state.bundle).filter(|_| !ctx.observe_time(state.bundle).is_zero());
+        let Some(logic) = logic else { return false };
+        let (running, queued) = ctx.long_calls.counts();
+        let used = ctx.observed_triggers(state).len().max(running + queued);
+        2 * used >= logic.long_call_capacity().min(Capacity::of(state).free()).clamp(1, ASSUMED_GATHERINGS)
+    }
+
     /// Whether a trigger has a legitimate reason to wait: at least half of the task capacity is in use, and a task for which `goes_first`
     /// returns true is in progress. A task does not count if it has run for longer than it takes to produce and confirm a result, because
     /// the leader may keep it open on purpose.
     pub(crate) async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
         let ctx = &self.ctx;
         let youngest = ctx.ledger.read(|state| {
-            let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| ctx.age(task.id()));
+            let age = |task: &Task| ctx.age(task.id()).saturating_sub(ctx.response_time(task.spec.bundle_digest));
+            let ages = state.live_tasks().filter(|task| goes_first(task)).map(age);
             ages.min().filter(|_| Capacity::of(state).free() <= state.live_tasks().count())
         });
         let Some(excess_age) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue + ctx.batch_wait())) else {
@@ -439,15 +493,5 @@ mod tests {
     fn tasks_for_earlier_slots_do_not_reset_a_schedules_deadline() {
         let watched = WatchedSchedule { first: 30, asked: 30, deadline: None };
         assert_eq!([None, Some(20), Some(30)].map(|used| watched.is_outstanding(used)), [true, true, false]);
-    }
-
-    #[test]
-    fn accusations_for_the_same_work_become_rarer() {
-        let first = Deadline::after(Duration::from_secs(60), Duration::ZERO);
-        let deadlines = std::iter::successors(Some(first), |deadline| Some(deadline.next(deadline.at)));
-        assert_eq!(
-            deadlines.take(6).map(|deadline| deadline.wait.as_secs()).collect::<Vec<_>>(),
-            [60, 120, 240, 480, 600, 600]
-        );
     }
 }

@@ -22,7 +22,8 @@ use crate::tasks::errors::StepError;
 use crate::tasks::legacy::window_floor;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, first_open};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
-use crate::tasks::verify::audit::{Audit, Deadline};
+use crate::tasks::verify::audit::Audit;
+use crate::tasks::verify::deadline::{Deadline, Excuse};
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
@@ -237,22 +238,33 @@ impl ChainBacklog {
         let is_draining =
             ctx.ledger.read(|state| state.rules().has_durable_questions() && state.queue.waiting.len() > MAX_WATCHED);
         let mut has_accused = false;
+        // Whether an earlier event has just left the backlog. Slow observations drain it only a few events at a time.
+        let mut has_advanced = false;
+        // Whether an earlier event is being observed. Other operators may have no capacity for more, and that event's
+        // own deadline bounds the leader.
+        let mut is_behind = false;
+        let observed = ctx.ledger.read(|state| ctx.observed_triggers(state));
         for (id, WatchedQuestion { time, deadline }) in watched {
             let (intake, rules) = ctx.ledger.read(|state| (state.intake(&id), state.rules()));
             let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
             let has_max_accusations =
                 deadline.rounds >= MAX_ROUNDS && (!rules.has_question_queue() || intake == Intake::Deferred);
             let is_handled = intake == Intake::Taken || (intake == Intake::Deferred && is_draining);
+            has_advanced |= is_handled;
+            let is_asked = observed.contains(&id.trigger(ctx.service.chain_id));
+            is_behind |= is_asked && deadline.rounds == 0;
             let next = if is_handled || id.position < floor || has_max_accusations {
                 None
-            } else if is_paused {
-                Some(Deadline { at: now + deadline.wait, ..deadline })
+            } else if is_paused || (is_behind && !is_asked) || (has_advanced && deadline.is_excused()) {
+                Some(deadline.restart(now))
             } else if now < deadline.at {
                 continue;
             } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_create_task(&id).await) {
                 None
             } else if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await {
-                Some(Deadline { at: now + deadline.wait, ..deadline })
+                Some(deadline.restart(now))
+            } else if let Some(later) = self.audit.excuse(deadline, |_| Excuse { is_asked, is_busy: false }) {
+                Some(later)
             } else if std::mem::replace(&mut has_accused, true) {
                 Some(deadline.next(now))
             } else {

@@ -61,7 +61,8 @@ impl EndingApprover {
     /// Approves ending a task if it has timed out, or if this node could not finish it either.
     pub async fn approve(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
         let ctx = &self.outbox.ctx;
-        let (task, settings) = self.unsettled_task(from, id)?;
+        let (task, mut settings) = self.unsettled_task(from, id)?;
+        settings.expiry = ctx.expiry_of(&task, settings.expiry);
         let head = ctx.chain.heads().borrow().block.number;
         if !has_timed_out(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;

@@ -9,11 +9,13 @@
 //! - this file: the checks above.
 //! - [`audit`]: accuses a leader that stalls tasks or does not fire timers.
 //! - [`backlog`]: counts questions without a task, and accuses a leader that withholds one.
+//! - `deadline`: when these two accuse, and for how long long calls excuse the leader.
 //! - [`endings`]: a voter's approval for ending a task without a result.
 //! - `progress`: reports which ended tasks this voter has checked.
 
 pub(crate) mod audit;
 pub(crate) mod backlog;
+mod deadline;
 pub(crate) mod endings;
 mod progress;
 

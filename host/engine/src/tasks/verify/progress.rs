@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::context::AvsContext;
-use crate::tasks::verify::audit::{Audit, Deadline};
+use crate::tasks::verify::audit::Audit;
+use crate::tasks::verify::deadline::Deadline;
 
 /// How long a check or a complaint delays the report. That is enough to replace a leader that censors complaints. A
 /// complaint that no majority shares must not stop eviction forever.

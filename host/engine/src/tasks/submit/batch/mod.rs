@@ -7,9 +7,11 @@
 //! - this file: the waiting answers, and the steps that send a batch.
 //! - `plan`: the pure rules for which answers form a batch, and when it leaves.
 //! - `round`: collects the operators' signatures over a batch.
+//! - `suspension`: backs off after a reverted batch.
 
 mod plan;
 mod round;
+mod suspension;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +38,7 @@ use crate::tasks::submit::submission::expires_soon;
 use crate::telemetry::counters::Counter;
 use plan::{Candidate, Limits, due_batches};
 use round::{Round, RoundResult};
+use suspension::Suspension;
 
 /// How long the contract's `maxSpan` is cached. A proxy may be upgraded.
 const SPAN_LIFETIME: Duration = Duration::from_secs(60);
@@ -62,6 +65,10 @@ pub(crate) enum Fallback {
     TooMuchGas(u64),
     #[error("the chain refused a batch: {0}; if it needs too much gas, lower batch.size in avs.toml")]
     Refused(String),
+    #[error("a batch needs more gas than the endpoint estimates (BatchOutOfGas): lower batch.size in avs.toml")]
+    OutOfGas,
+    #[error("a mined batch reverted, so batches are suspended for a while: look for a callback whose gas use varies")]
+    Suspended,
     #[error("a call reverted inside a batch")]
     CallFailed,
     #[error(
@@ -80,7 +87,8 @@ impl Fallback {
             Self::UnsuitableCall => "unsuitable-call",
             Self::GasFloor => "gas-floor",
             Self::TooFewSignatures => "too-few-signatures",
-            Self::TooMuchGas(_) => "too-much-gas",
+            Self::TooMuchGas(_) | Self::OutOfGas => "too-much-gas",
+            Self::Suspended => "batch-reverted",
             Self::Refused(_) => "refused",
             Self::CallFailed => "call-failed",
             Self::AllCallsFailed => "all-calls-failed",
@@ -98,6 +106,7 @@ impl From<IntentError> for Fallback {
         match error {
             IntentError::TooMuchGas(gas) => Self::TooMuchGas(gas),
             IntentError::Chain(Error::Reverted(data)) if batch::have_all_calls_failed(&data) => Self::AllCallsFailed,
+            IntentError::Chain(Error::Reverted(data)) if batch::is_out_of_gas(&data) => Self::OutOfGas,
             IntentError::Chain(Error::Reverted(data)) => Self::Refused(revert::explain(&data)),
             IntentError::Chain(Error::Refused { message, .. }) => Self::Refused(message),
             error => Self::failed(error),
@@ -170,11 +179,19 @@ pub(crate) struct Batcher {
     span: Mutex<Option<(Option<u32>, Duration)>>,
     /// The last reason for a fallback since a batch was sent.
     fallback: Mutex<Option<Fallback>>,
+    suspension: Mutex<Suspension>,
 }
 
 impl Batcher {
     pub fn new(outbox: Arc<Outbox>, signer: BatchSigner) -> Self {
-        Self { outbox, signer, waiting: Mutex::default(), span: Mutex::default(), fallback: Mutex::default() }
+        Self {
+            outbox,
+            signer,
+            waiting: Mutex::default(),
+            span: Mutex::default(),
+            fallback: Mutex::default(),
+            suspension: Mutex::default(),
+        }
     }
 
     /// Says why answers go alone although the active bundle asks for batches.
@@ -193,12 +210,22 @@ impl Batcher {
         }
     }
 
+    /// Records that one of this node's batches was mined and reverted.
+    pub fn note_revert(&self) {
+        if self.suspension.lock().start(self.outbox.ctx.now()) {
+            self.note_fallback(Fallback::Suspended);
+        }
+    }
+
     /// Offers a task's answer for a batch, and waits for the outcome. Cancelling the call withdraws an answer that still waits.
     pub async fn offer(self: &Arc<Self>, task: &Task) -> Batched {
         let ctx = &self.outbox.ctx;
         let Some(settings) = ctx.logic_of(&task.spec).and_then(|logic| logic.batch()) else { return Batched::Alone };
         if self.outbox.funds.is_over_fee_limit() {
             return Batched::Later;
+        }
+        if self.suspension.lock().is_active(ctx.now()) {
+            return Batched::Alone;
         }
         let (sent, mut outcome) = oneshot::channel();
         let prepared = async { Ok((self.span().await?, self.answer(task, settings, sent).await?)) };
@@ -222,8 +249,12 @@ impl Batcher {
             for batch in self.take_due(Limits { size: size as usize, span }) {
                 ctx.spawn(Arc::clone(self).send(batch));
             }
-            if expires_within(ctx, task, ctx.setting(|settings| Some(settings.expiry)), Duration::ZERO)
-                && outcome.is_empty()
+            if expires_within(
+                ctx,
+                task,
+                ctx.setting(|settings| Some(ctx.expiry_of(task, settings.expiry))),
+                Duration::ZERO,
+            ) && outcome.is_empty()
             {
                 return Batched::Alone;
             }
@@ -297,8 +328,8 @@ impl Batcher {
         ctx.ledger.read(|state| {
             let mut waiting = self.waiting.lock();
             waiting.retain(|answer| answer.is_current(state));
-            let expiry = state.settings.as_ref().map(|settings| settings.expiry);
             let is_due = |Answer { task, waits_until, .. }: &Answer| {
+                let expiry = state.settings.as_ref().map(|settings| ctx.expiry_of(task, settings.expiry));
                 now >= *waits_until
                     // This includes a node that shuts down.
                     || !state.is_healthy(ctx.identity.node)
@@ -321,19 +352,27 @@ impl Batcher {
         })
     }
 
-    async fn send(self: Arc<Self>, mut answers: Vec<Answer>) {
-        match self.try_send(&mut answers).await {
-            Ok(false) => {}
-            Ok(true) => {
-                self.outbox.ctx.counters.add(Counter::Batch, "sent");
-                *self.fallback.lock() = None;
-                for answer in answers {
-                    // The worker may have been cancelled.
-                    answer.sent.send(()).ok();
+    async fn send(self: Arc<Self>, answers: Vec<Answer>) {
+        let mut batches = vec![answers];
+        while let Some(mut answers) = batches.pop() {
+            match self.try_send(&mut answers).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    self.outbox.ctx.counters.add(Counter::Batch, "sent");
+                    *self.fallback.lock() = None;
+                    for answer in answers {
+                        // The worker may have been cancelled.
+                        answer.sent.send(()).ok();
+                    }
                 }
+                Err(_) if self.outbox.funds.is_over_fee_limit() => {}
+                Err(Fallback::TooMuchGas(_) | Fallback::OutOfGas) if answers.len() > 2 => {
+                    self.outbox.ctx.counters.add(Counter::Batch, "split");
+                    let newer = answers.split_off(answers.len() / 2);
+                    batches.extend([newer, answers]);
+                }
+                Err(why) => self.note_fallback(why),
             }
-            Err(_) if self.outbox.funds.is_over_fee_limit() => {}
-            Err(why) => self.note_fallback(why),
         }
     }
 

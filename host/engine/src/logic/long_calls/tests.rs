@@ -1,0 +1,139 @@
+use std::future::{pending, ready};
+
+use eigenshift_env::Clock;
+use futures::FutureExt;
+
+use super::*;
+
+const TIME: Duration = Duration::from_secs(120);
+
+struct ManualClock(watch::Sender<Duration>);
+
+impl Clock for ManualClock {
+    fn unix_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        *self.0.borrow()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        let end = self.monotonic() + duration;
+        let mut time = self.0.subscribe();
+        async move { drop(time.wait_for(|now| *now >= end).await) }.boxed()
+    }
+}
+
+struct Fixture {
+    calls: LongCalls,
+    clock: Arc<ManualClock>,
+    limits: Limits,
+}
+
+fn key(index: TaskIndex) -> CallKey {
+    CallKey { index: Some(index), ..CallKey::first_of(TriggerId::Request { key: index.to_string() }) }
+}
+
+impl Fixture {
+    fn new(capacity: usize) -> Self {
+        let clock = Arc::new(ManualClock(watch::Sender::new(Duration::ZERO)));
+        let mut env = Env::real();
+        env.clock = clock.clone();
+        Self { calls: LongCalls::new(env, CancellationToken::new()), clock, limits: Limits { time: TIME, capacity } }
+    }
+
+    fn hang(&self, index: TaskIndex) -> Ticket {
+        self.calls.request(key(index), self.limits, pending().boxed())
+    }
+
+    async fn advance(&self, duration: Duration) {
+        tokio::task::yield_now().await;
+        self.clock.0.send_modify(|now| *now += duration);
+        tokio::task::yield_now().await;
+    }
+
+    fn running(&self) -> Vec<TaskIndex> {
+        (0..20)
+            .filter(|index| self.calls.progress(&key(*index)).is_some_and(|own| own.stage == Stage::Running))
+            .collect()
+    }
+
+    fn holds_bundle(&self, index: TaskIndex) -> bool {
+        self.calls.progress(&key(index)).unwrap().holds_bundle
+    }
+}
+
+#[tokio::test]
+async fn a_call_outlives_its_ticket_and_serves_only_the_same_input() {
+    let test = Fixture::new(1);
+    let work = test.clock.sleep(TIME).map(|()| Ok(vec![Bytes::new()]));
+    drop(test.calls.request(key(0), test.limits, work.boxed()));
+    test.calls.review(&BTreeMap::new(), |_| Demand::Needed);
+    test.advance(TIME).await;
+    assert_eq!(test.hang(0).finished().await.result, Ok(vec![Bytes::new()]));
+    let other = CallKey { bundle: B256::repeat_byte(1), ..key(0) };
+    assert_eq!(test.calls.request(other, test.limits, pending().boxed()).success(), None);
+    assert!(test.holds_bundle(0));
+    test.advance(HOLD_TIMEOUT).await;
+    assert!(!test.holds_bundle(0));
+}
+
+#[tokio::test]
+async fn the_oldest_question_in_demand_starts_next_and_gets_its_full_time() {
+    let test = Fixture::new(1);
+    let _tickets = [5, 10, 9, 2].map(|index| test.hang(index));
+    drop(test.hang(1));
+    test.advance(TIME).await;
+    test.calls.review(&BTreeMap::new(), |key| match key.index {
+        Some(5) => Demand::Gone,
+        Some(2) => Demand::Unlikely,
+        _ => Demand::Needed,
+    });
+    test.advance(TIME).await;
+    assert_eq!(test.running(), [9]);
+}
+
+#[tokio::test]
+async fn questions_that_hang_give_way_to_other_questions_and_bundles() {
+    let test = Fixture::new(4);
+    let first = [0, 1, 2, 3].map(|index| test.hang(index));
+    assert!(test.holds_bundle(0));
+    test.advance(TIME + TIMEOUT_MARGIN).await;
+    for ticket in first {
+        assert_eq!(ticket.finished().await.result, Err(CallError::Deadline));
+    }
+    test.advance(TIME).await;
+    let _tickets = [0, 1, 2, 3, 4, 5, 6].map(|index| test.hang(index));
+    assert_eq!(test.running(), [0, 1, 4, 5]);
+    assert!(!test.holds_bundle(0));
+    test.advance(TIME + TIMEOUT_MARGIN).await;
+    assert_eq!(test.running(), [2, 3, 6]);
+}
+
+#[tokio::test]
+async fn a_failing_service_is_called_seven_times_in_seven_minutes() {
+    let test = Fixture::new(1);
+    let mut starts = Vec::new();
+    for _ in 0..420 {
+        let work = ready(Err(CallError::Guest(String::new()))).boxed();
+        starts.push(test.calls.request(key(0), test.limits, work).finished().await.started_at.as_secs());
+        test.advance(Duration::from_secs(1)).await;
+    }
+    starts.dedup();
+    assert_eq!(starts, [0, 5, 15, 35, 75, 155, 315]);
+}
+
+#[tokio::test]
+async fn stopping_drops_running_and_queued_work() {
+    let test = Fixture::new(1);
+    let (mut senders, receivers): (Vec<_>, Vec<_>) = (0..2).map(|_| oneshot::channel::<CallResult>()).unzip();
+    for (index, receiver) in (0..).zip(receivers) {
+        test.calls.request(key(index), test.limits, receiver.map(Result::unwrap).boxed());
+    }
+    test.advance(Duration::ZERO).await;
+    test.calls.stop.cancel();
+    for sender in &mut senders {
+        sender.closed().await;
+    }
+}

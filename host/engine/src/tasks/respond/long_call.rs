@@ -1,0 +1,85 @@
+//! Connects an attempt's worker to the long call of its task.
+//!
+//! The worker validates the task, requests the call, and waits. Then it starts over, so that it reads the signing
+//! guard, the deadline and the contract again before it signs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::Task;
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_types::logic::CallError;
+use eigenshift_types::{B256, frame, keccak256};
+use futures::FutureExt;
+
+use super::Responder;
+use crate::bundles::failures;
+use crate::logic::long_calls::{CallKey, Finished, Limits, Ticket};
+use crate::logic::signer::SignError;
+use crate::logic::{Callbacks, is_slow};
+use crate::tasks::validate::check::{NoResponse, call_failed};
+
+/// Identifies what the checks of a task's origin and stakes cover. An attempt that only repeats the task keeps it.
+pub(super) fn terms_digest(task: &Task) -> B256 {
+    keccak256(frame::canonical(&(&task.trigger, &task.spec, task.first_created_at, task.submits, task.batch_size)))
+}
+
+impl Responder {
+    /// Whether the logic's responses come from a long call. `combine` is never one.
+    pub(super) fn needs_long_call(&self, logic: &dyn Callbacks) -> bool {
+        is_slow(logic) && logic.observer().is_none() && self.ctx.rules().allows_long_calls()
+    }
+
+    pub(super) fn request_long_call(&self, task: &Task, logic: &Arc<dyn Callbacks>) -> Ticket {
+        let limits = Limits::of(logic.as_ref());
+        let logic = Arc::clone(logic);
+        let input = self.ctx.task(&task.spec);
+        let work = async move { logic.on_task_request(&input).await };
+        self.ctx.long_calls.request(CallKey::of_task(task), limits, work.boxed())
+    }
+
+    /// Waits for the call of an attempt that reached this node at `arrived`, and reports a failure.
+    pub(super) async fn await_long_call(
+        &self,
+        task: &Task,
+        ticket: Ticket,
+        arrived: Duration,
+    ) -> Result<(), NoResponse> {
+        self.answers.missing(task.spec.index, "its plugin is working on the task, or waits for a free call slot");
+        let Finished { result, started_at, retry_at, .. } = ticket.finished().await;
+        let delay = retry_at.saturating_sub(self.ctx.now());
+        let error = match result {
+            Ok(_) => {
+                self.queue.note_result(task, None);
+                return Ok(());
+            }
+            Err(CallError::RetryAfter(_)) => CallError::RetryAfter(delay),
+            Err(error) => error,
+        };
+        self.queue.note_result(task, Some(&error));
+        if let (Some(id), CallError::InvalidTask(_)) = (QuestionId::of_task(task), &error) {
+            self.queue.suspect(id);
+        }
+        failures::report(&self.bundles, &task.spec, &SignError::Call(error.clone()));
+        if error == CallError::Deadline && started_at >= arrived && !self.is_last_attempt(task) {
+            return Err(NoResponse::never(error));
+        }
+        Err(match call_failed(error) {
+            NoResponse::Later(why, _) => NoResponse::Later(why, Some(delay)),
+            why => why,
+        })
+    }
+
+    /// Drops a result once the signing guard holds it, or if it can never be signed.
+    pub(super) fn settle_long_call(&self, task: &Task, error: Option<&SignError>) {
+        let calls = &self.ctx.long_calls;
+        let key = CallKey::of_task(task);
+        match error {
+            None => calls.forget(&key),
+            Some(SignError::Guard(_)) => {}
+            Some(SignError::Call(error)) if error.is_transient() => {}
+            Some(SignError::Call(error)) => calls.reject(&key, error.clone()),
+            Some(error) => calls.reject(&key, CallError::BadOutput(error.to_string())),
+        }
+    }
+}

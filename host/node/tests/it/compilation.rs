@@ -1,0 +1,60 @@
+//! What a node does when its compiler runs short of resources.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use eigenshift_env::Env;
+use eigenshift_env::processes::{Command, Ending, Finished, Scripted};
+use eigenshift_node::{Logic, PluginHost};
+use eigenshift_plugin::{CompileLimits, Compiler, Grants, Host, HostOptions};
+use eigenshift_testing::cluster::rounds::{publisher, wait_active};
+use eigenshift_testing::cluster::versions::version;
+use eigenshift_testing::cluster::{Cluster, Plan, until};
+use eigenshift_types::Bundle;
+
+use crate::swap::deploy;
+
+const SIGKILL: i32 = 9;
+const SIGXCPU: i32 = 24;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shortage_of_memory_is_retried_and_an_exceeded_limit_waits_for_the_operator() {
+    let plan = Plan { settings: |settings| settings.publishers = vec![publisher().address()], ..Plan::of(1) };
+    let mut cluster = Cluster::prepare(&plan).await;
+    let was_killed = Arc::new(AtomicBool::new(false));
+    let killed = Arc::clone(&was_killed);
+    let programs = Scripted::default();
+    programs.install("/compiler", move |command: &Command| {
+        // The second argument is the CPU limit in seconds.
+        let signal = if command.args[1] == "1" { SIGXCPU } else { SIGKILL };
+        killed.store(signal == SIGKILL, Ordering::SeqCst);
+        Ok(Finished { ending: Ending::Signal(signal), output: Vec::new(), errors: Vec::new() })
+    });
+    let env = Env { processes: Arc::new(programs), ..cluster.env.clone() };
+    let options = HostOptions { cache_dir: Some(cluster.directory.path().join("compiled")), ..HostOptions::default() };
+    let working_host = Host::new(options.clone(), &env).unwrap();
+    let compiler = Compiler::Child { program: "/compiler".into(), args: Vec::new() };
+    cluster.plugins = PluginHost::Shared(Host::new(HostOptions { compiler, ..options }, &env).unwrap());
+    // The node's compiler always fails. A retry succeeds once the other host has filled the cache.
+    let end_shortage = async |bundle: &Bundle| {
+        until("the compiler is killed", || was_killed.load(Ordering::SeqCst)).await;
+        working_host.load(bundle.clone(), &Grants::all()).await.unwrap();
+    };
+
+    let first = version(0, 0);
+    tokio::join!(cluster.run(0, Logic::plugin(first.clone(), Grants::all())), end_shortage(&first));
+    cluster.leader().await;
+
+    let second = version(1, 0);
+    cluster.node(0).set_compile_limits(CompileLimits { cpu: Duration::from_secs(1), ..CompileLimits::default() });
+    deploy(&cluster, 0, &second).await;
+    let reason = || cluster.handle(0).status().bundles.waiting.remove(&second.digest());
+    until("the bundle waits", || reason().is_some_and(|why| why.contains("`compile-cpu-time`"))).await;
+
+    cluster.node(0).set_compile_limits(CompileLimits::default());
+    cluster.handle(0).approve_bundle(second.digest()).await.unwrap();
+    end_shortage(&second).await;
+    wait_active(&cluster, second.digest()).await;
+    cluster.end().await;
+}
