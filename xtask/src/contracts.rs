@@ -9,12 +9,13 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 13] = [
+const CONTRACTS: [&str; 14] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
     "host/eigenlayer/contracts",
     "host/sim/contracts",
+    "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
     "plugins/hello-world/contracts",
     "plugins/message-attestor/contracts",

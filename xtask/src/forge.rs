@@ -12,7 +12,8 @@ const LINTED: [&str; 4] =
     ["contracts/avs/AvsBase.sol", "contracts/interfaces/IAvsConsumer.sol", "contracts/test", "contracts/testing"];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
-const PROJECTS: [&str; 3] = [
+const PROJECTS: [&str; 4] = [
+    "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
     "plugins/templates/squares/rust/contracts",
     "plugins/templates/weather/rust/contracts",

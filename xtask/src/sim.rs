@@ -18,6 +18,10 @@ mod refresh;
 
 pub use planted::{check_patches, find as find_planted};
 
+/// The options that runs with slow calls do not support.
+const OTHER_THAN_SLOW: [&str; 9] =
+    ["versions", "scenario", "adversary", "outages", "changes", "batch", "source_chain", "fees", "nodes"];
+
 #[derive(Args, Clone, Default)]
 pub struct Options {
     /// Number of seeds
@@ -59,6 +63,12 @@ pub struct Options {
     /// Change releases, keys, members and settings while questions are open; the seed also chooses the features
     #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary", "outages", "batch", "source_chain", "fees", "nodes"])]
     changes: bool,
+    /// Play calls to a slow service, with faults, swaps and an adversary; the default scheme is ecdsa
+    #[arg(long, conflicts_with_all = OTHER_THAN_SLOW)]
+    slow: bool,
+    /// Run each scenario about slow calls once
+    #[arg(long, conflicts_with_all = OTHER_THAN_SLOW, conflicts_with = "slow")]
+    slow_scenarios: bool,
     /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -108,8 +118,12 @@ fn nodes(seed: u64) -> u64 {
 fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     let mut run = Command::new(program);
     run.arg("--seed").arg(seed.to_string());
-    let is_default_mode =
-        options.scenario.is_none() && !options.versions && !options.adversary && !options.outages && !options.changes;
+    let is_default_mode = options.scenario.is_none()
+        && !options.versions
+        && !options.adversary
+        && !options.outages
+        && !options.changes
+        && !options.slow;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
     // If there is an adversary, 1 of 4 operators is malicious, or 2 of 7 in every fifth seed.
@@ -141,12 +155,15 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     if options.changes {
         run.arg("--changes");
     }
+    if options.slow {
+        run.arg("--slow");
+    }
     if options.verbose {
         run.arg("--verbose");
     }
     if let Some(name) = &options.scenario {
         run.args(["--scenario", name]);
-        if BACKLOG_SCENARIOS.contains(&name.as_str()) {
+        if BACKLOG_SCENARIOS.contains(&name.as_str()) || name.ends_with("-1000-at-once") {
             run.args(["--limit", "3600"]);
         }
     }
@@ -197,6 +214,9 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
         return planted::command(workspace, options);
     }
     let program = build(workspace, &workspace.root, &OPTIMISED_BUILD_ARGS)?;
+    if options.slow_scenarios {
+        return check_slow_scenarios(&program, options);
+    }
     match options.seed {
         Some(seed) => workspace::run(&mut sim_command(&program, seed, options), &format!("seed {seed}")),
         None => check(&program, options.range(), options),
@@ -219,6 +239,29 @@ fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) ->
     failed.sort_unstable();
     ensure!(failed.is_empty(), "{} of {} seeds failed: {failed:?}", failed.len(), passed + failed.len());
     println!("sim: {passed} seeds passed");
+    Ok(())
+}
+
+/// Runs the scenarios about slow calls. Prints the summary of each one that passes, and the whole output of the others.
+fn check_slow_scenarios(program: &Path, options: &Options) -> Result<()> {
+    let listed = Command::new(program).arg("--list-slow").output().context("cannot start the simulator")?;
+    let names = String::from_utf8_lossy(&listed.stdout);
+    ensure!(listed.status.success() && !names.is_empty(), "the simulator lists no scenario about slow calls");
+    let runs = names.lines().map(|name| {
+        let options = Options { scenario: Some(name.to_owned()), ..options.clone() };
+        (name, sim_command(program, options.seed.unwrap_or(options.from), &options))
+    });
+    let mut failed = Vec::new();
+    run_all(runs, |name, result| {
+        if result.passed {
+            println!("{name}: {}", result.output.lines().next_back().unwrap_or_default());
+        } else {
+            println!("{name}:\n{}", result.output);
+            failed.push(name);
+        }
+        true
+    })?;
+    ensure!(failed.is_empty(), "these scenarios failed: {failed:?}");
     Ok(())
 }
 
@@ -248,6 +291,8 @@ const FIXED_ECDSA_SEEDS: u64 = 4;
 const NEW_ECDSA_SEEDS: u64 = 2;
 /// The seeds with batches, moving fees, changes or a source chain are fixed. They use ECDSA, which is faster.
 const FEATURE_SEEDS: u64 = 4;
+/// These cover both kinds of long call, the adversary and a swap.
+const SLOW_SEEDS: u64 = 3;
 
 /// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
 /// build would take longer than it saves on these seeds.
@@ -268,12 +313,15 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     check(&program, 0..FEATURE_SEEDS, &Options { batch: true, ..Options::ecdsa() })?;
     check(&program, 0..FEATURE_SEEDS, &Options { fees: true, ..Options::ecdsa() })?;
     check(&program, 0..FEATURE_SEEDS, &Options { changes: true, ..Options::ecdsa() })?;
-    check(&program, 0..FEATURE_SEEDS, &Options { source_chain: true, ..Options::ecdsa() })
+    check(&program, 0..FEATURE_SEEDS, &Options { source_chain: true, ..Options::ecdsa() })?;
+    println!("sim: ECDSA seeds 0 to {} with slow calls", SLOW_SEEDS - 1);
+    check(&program, 0..SLOW_SEEDS, &Options { slow: true, ..Options::ecdsa() })
 }
 
 /// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then, in
 /// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, 300 with both, 1,000 with moving fees (the last 400 of
-/// them with batches), and 1,000 with a source chain. Finally, 1,000 seeds with changes, and the large backlogs.
+/// them with batches), and 1,000 with a source chain. Finally, 1,000 seeds with changes, 300 with slow calls, the
+/// scenarios about slow calls, and the large backlogs.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
@@ -285,6 +333,8 @@ pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { from: 600, seeds: 400, fees: true, batch: true, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, source_chain: true, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, changes: true, ..Options::default() })?;
+    command(workspace, &Options { seeds: 300, slow: true, ..Options::ecdsa() })?;
+    command(workspace, &Options { slow_scenarios: true, ..Options::default() })?;
     BACKLOG_SCENARIOS.into_iter().try_for_each(|name| {
         command(workspace, &Options { seeds: 1, scenario: Some(name.to_owned()), ..Options::default() })
     })

@@ -16,7 +16,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
-const PAGES: [&str; 9] = [
+const PAGES: [&str; 10] = [
     "plugins/templates/incredible-squaring/rust/README.md",
     "plugins/templates/squares/README.md",
     "plugins/templates/incredible-squaring/typescript/README.md",
@@ -26,6 +26,7 @@ const PAGES: [&str; 9] = [
     "plugins/templates/weather/README.md",
     "docs/teams/write-a-plugin.md",
     "docs/teams/existing-code.md",
+    "plugins/classifier/README.md",
 ];
 
 /// Shell code for what a reader of the operator guides does besides running the commands: keeping a chain and nodes running in separate

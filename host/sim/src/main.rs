@@ -11,6 +11,7 @@
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `changes`: releases, keys, members and settings change while questions are open. `releases`: the logic for that.
+//! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
@@ -51,6 +52,8 @@ mod rotations;
 mod rounds;
 mod scenarios;
 mod settings;
+mod slow;
+mod slow_service;
 mod source_chain;
 mod source_faults;
 mod statements;
@@ -74,6 +77,7 @@ use cluster::limits::{FeeSettings, Limits};
 use cluster::{Attack, Cluster, Features, Kind};
 use questions::Style;
 use scenarios::{SCENARIOS, Scenario};
+use slow::Plan;
 use truth::Truth;
 
 const NEIGHBOUR_NEEDS_BLS: &str = "two AVSs share a signing key, which only BLS allows";
@@ -96,6 +100,8 @@ struct Options {
     outages: bool,
     /// The changes to play instead of random faults.
     row: Option<Row>,
+    /// The slow calls to play instead of random faults, and the arguments that select them.
+    slow: Option<(String, Plan)>,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// If set, the run only counts round trips, in this rotation mode.
@@ -107,7 +113,7 @@ struct Options {
     /// Whether the logic uses observations. It always does in every fifth seed, and in the scenarios about observations.
     observes: bool,
     /// What is slow about the last operator: its `link`, a link that loses messages (`loss`), or its `disk`.
-    slow: Option<String>,
+    slow_operator: Option<String>,
     /// Seconds of real time after which a run counts as hung.
     limit: u64,
     verbose: bool,
@@ -151,17 +157,19 @@ fn options() -> Option<Options> {
         adversary: false,
         outages: false,
         row: None,
+        slow: None,
         script: None,
         rounds: None,
         rotation: None,
         versions: None,
         observes: false,
-        slow: None,
+        slow_operator: None,
         limit: 900,
         verbose: false,
     };
     let mut scheme = None;
     let mut has_changes = false;
+    let mut has_slow_calls = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -176,6 +184,10 @@ fn options() -> Option<Options> {
             }
             "--scenario" => {
                 let name = arguments.next()?;
+                if let Some((_, plan)) = slow::scenarios().find(|(known, _)| *known == name) {
+                    options.slow = Some((format!("--scenario {name}"), plan));
+                    continue;
+                }
                 let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
                 let cases = cases.chain(fee_scenarios::CASES.iter().map(|case| case.name));
                 let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name));
@@ -190,6 +202,7 @@ fn options() -> Option<Options> {
             "--batch" => options.batch = true,
             "--adversary" => options.adversary = true,
             "--changes" => has_changes = true,
+            "--slow" => has_slow_calls = true,
             "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
             "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
@@ -200,7 +213,7 @@ fn options() -> Option<Options> {
             "--versions" => options.versions = Some(125),
             "--short-versions" => options.versions = Some(40),
             "--observe" => options.observes = true,
-            "--slow" => options.slow = Some(arguments.next()?),
+            "--slow-operator" => options.slow_operator = Some(arguments.next()?),
             "--limit" => options.limit = arguments.next()?.parse().ok()?,
             "--verbose" => options.verbose = true,
             _ => return None,
@@ -209,6 +222,12 @@ fn options() -> Option<Options> {
     options.scheme = if options.has_tables() { Scheme::Ecdsa } else { scheme.unwrap_or_default() };
     if has_changes {
         options.row = Some(Row::draw(options.seed, scheme));
+    }
+    if has_slow_calls {
+        options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));
+    }
+    if options.slow.is_some() {
+        options.scheme = scheme.unwrap_or(Scheme::Ecdsa);
     }
     options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
     Some(options).filter(|options| !(options.source_chain && options.batch))
@@ -295,8 +314,29 @@ async fn change(options: &Options, row: Row) -> String {
     format!("{row:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
+/// Simulates one cluster with slow calls. Returns what the run prints.
+async fn call_slowly(options: &Options, how: &str, plan: Plan) -> String {
+    let seed = options.seed;
+    let world = World::rough(seed);
+    let truth = Truth::default();
+    let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };
+    let name = format!("cargo xtask sim --seed {seed} {how}{scheme} --verbose\n  {plan:?}");
+    recorder::start(name, &world, &truth, false, options.verbose);
+    let fees = FeeSettings::with(Limits::daily(u64::MAX));
+    let features = Features { observes: false, batch: plan.manifest.batch, has_source_chain: false, fees };
+    let kind = Kind::Attacked(plan.cluster());
+    let cluster = Cluster::start(kind, options.scheme, features, seed, changes::OPERATORS, world.clone(), truth).await;
+    let summary = slow::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
+    format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+}
+
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
+    if let Some((how, plan)) = &options.slow {
+        return Box::pin(call_slowly(options, how, *plan)).await;
+    }
     if let Some(row) = options.row {
         return Box::pin(change(options, row)).await;
     }
@@ -328,7 +368,7 @@ async fn simulate(options: &Options) -> String {
     } else {
         (kind, nodes)
     };
-    if let Some(what) = &options.slow {
+    if let Some(what) = &options.slow_operator {
         world.slow_down(options.nodes, rounds::slowness(what));
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
@@ -360,9 +400,13 @@ async fn simulate(options: &Options) -> String {
 }
 
 fn main() -> ExitCode {
+    if std::env::args().any(|argument| argument == "--list-slow") {
+        slow::scenarios().for_each(|(name, _)| println!("{name}"));
+        return ExitCode::SUCCESS;
+    }
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

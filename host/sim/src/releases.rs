@@ -1,4 +1,4 @@
-//! The AVS's logic in a run with `--changes`: a series of releases for the contract `Questions`, some with a bug.
+//! The AVS's logic with `--changes` or `--slow`: a series of releases for the contract `Questions`, some with a bug.
 //!
 //! A question is identified by its number. The contract does not know the questions of slots and applications, so their
 //! transaction only logs a receipt: the question's number with the bit [`IGNORED`].
@@ -14,14 +14,15 @@ use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Numbering, Observer, Schedule, TaskSource, TaskSubmission};
 use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, EventFilter, NewTask, Observation, PeerResponse,
-    ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger,
-    TriggerPlan,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, DEFAULT_CALL_TIME, EventFilter, NewTask, Observation,
+    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
+    Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, TaskIndex, U256, keccak256};
 use parking_lot::Mutex;
 
 use crate::questions::{Asked, IGNORED, Request, Response, answerCall, askCall, asked, isAnsweredCall, key, value};
+use crate::slow_service::{Client, DEFAULT_CAPACITY, Input};
 
 /// Bugs and [`Hold`]s affect only the questions with this bit in their number.
 pub const AFFECTED: u64 = 1 << 56;
@@ -79,6 +80,8 @@ pub struct Release {
     pub timers: Vec<u64>,
     /// Whether the ledger keeps all tasks of the run. Only a retained slot or request can be reopened.
     pub are_tasks_retained: bool,
+    /// Replaces the run's time limit.
+    pub call_time: Option<Duration>,
 }
 
 /// An outside cause that keeps questions in a phase.
@@ -119,6 +122,8 @@ pub struct Plugin {
     pub contract: Address,
     pub chain: Arc<dyn Chain>,
     pub catalogue: Arc<Mutex<Catalogue>>,
+    /// Only with `--slow`.
+    pub client: Option<Client>,
 }
 
 pub const fn is_event(number: u64) -> bool {
@@ -177,6 +182,12 @@ impl Plugin {
         }
     }
 
+    async fn call_service(&self, request: &[u8], block: BlockRef, task: Option<TaskIndex>) -> Result<(), CallError> {
+        let Some(client) = &self.client else { return Ok(()) };
+        let input = Input { question: decode(request)?.number, bundle: self.digest, block: block.number, task };
+        client.call(input, self.call_time()).await
+    }
+
     fn responses(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         let request = decode(&task.request)?;
         let question = if self.bug(&request) == Some(Bug::WrongResponse) { !request.index } else { request.index };
@@ -232,7 +243,16 @@ impl Callbacks for Plugin {
         self.release.allows_rollback
     }
 
+    fn call_time(&self) -> Duration {
+        self.client.as_ref().map_or(DEFAULT_CALL_TIME, |client| self.release.call_time.unwrap_or(client.limits.time))
+    }
+
+    fn long_call_capacity(&self) -> usize {
+        self.client.as_ref().map_or(DEFAULT_CAPACITY, |client| client.limits.capacity)
+    }
+
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        self.call_service(&task.request, task.reference_block, Some(task.index)).await?;
         self.work(&task.request)?;
         self.responses(task)
     }
@@ -286,6 +306,7 @@ impl Callbacks for Plugin {
 #[async_trait]
 impl Observer for Plugin {
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.call_service(&question.request, question.reference_block, None).await?;
         self.work(&question.request).map(|()| Bytes::from_static(b"seen"))
     }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 /// How many log lines are kept for each operator.
 const MAX_KEPT_LINES: usize = 12;
+const MAX_TIMELINE_LINES: usize = 200;
 
 /// Exit code of a run that violated an invariant.
 const EXIT_VIOLATION: i32 = 1;
@@ -21,6 +22,7 @@ struct Run {
     world: World,
     /// The last log lines, by operator.
     lines: Mutex<BTreeMap<u64, VecDeque<String>>>,
+    timeline: Mutex<VecDeque<String>>,
 }
 
 static RUN: OnceLock<Run> = OnceLock::new();
@@ -35,6 +37,10 @@ pub fn fail(rule: &str, what: fmt::Arguments<'_>) -> ! {
                 println!("last lines of operator {operator}:");
                 lines.iter().for_each(|line| println!("  {line}"));
             }
+        }
+        if let Some(timeline) = run.timeline.try_lock().filter(|timeline| !timeline.is_empty()) {
+            println!("timeline:");
+            timeline.iter().for_each(|line| println!("  {line}"));
         }
         println!("FAILED after {age:.3?} of simulated time: {}\n  rule: {rule}\n  {what}", run.name);
     } else {
@@ -51,7 +57,18 @@ pub fn untested(what: &str) -> ! {
 
 /// Names the run. Returns false if one has already started.
 pub fn start(name: String, world: &World) -> bool {
-    RUN.set(Run { name, world: world.clone(), lines: Mutex::default() }).is_ok()
+    RUN.set(Run { name, world: world.clone(), lines: Mutex::default(), timeline: Mutex::default() }).is_ok()
+}
+
+/// Adds a line to the timeline in the report of a failure, and to the verbose log.
+pub fn note(what: fmt::Arguments<'_>) {
+    let Some(run) = RUN.get() else { return };
+    tracing::debug!("{what}");
+    let mut timeline = run.timeline.lock();
+    timeline.push_back(format!("{:.1?} {what}", run.world.age()));
+    if timeline.len() > MAX_TIMELINE_LINES {
+        timeline.pop_front();
+    }
 }
 
 /// Keeps an operator's log line for the report of a failure.

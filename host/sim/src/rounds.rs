@@ -21,7 +21,7 @@ const RULE: &str = "a quiet cluster answers";
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const TASKS: u32 = 5;
 
-/// Parses the argument of `--slow`, which applies to the last operator.
+/// Parses the argument of `--slow-operator`, which applies to the last operator.
 pub fn slowness(what: &str) -> Slowness {
     match what {
         "link" => Slowness { link: ONE_WAY_DELAY, ..Slowness::default() },

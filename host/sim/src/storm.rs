@@ -473,11 +473,15 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
             fail("nobody signs two answers", format_args!("operator {} has evidence: {evidence:?}", operator.number));
         }
     }
+    check_memory();
+    handle.read(|state| state.tasks.len())
+}
+
+pub fn check_memory() {
     let memory = peak_memory();
     if memory > MAX_MEMORY_KIB {
         fail("memory stays small", format_args!("the simulation took {memory} KiB"));
     }
-    handle.read(|state| state.tasks.len())
 }
 
 /// The peak resident memory of this process in KiB, or 0 if it is unknown.

@@ -138,7 +138,7 @@ fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
         ("loss", "of its last 16 replies were late"),
         ("disk", "slow: its disk needs 0."),
     ] {
-        let (passed, last) = run(&["--rounds", "--nodes", "4", "--slow", what]);
+        let (passed, last) = run(&["--rounds", "--nodes", "4", "--slow-operator", what]);
         let expected = [trouble, "transaction_rounds_4 3 rounds", "certificate_rounds_4 3 rounds"];
         assert!(
             passed && last.iter().zip(expected).all(|(line, expected)| line.contains(expected)),
@@ -754,4 +754,18 @@ fn questions_of_an_expired_table_are_answered_under_the_next_one() {
 #[test]
 fn nobody_signs_under_a_table_that_the_leader_has_chosen() {
     passes("table-chosen-by-leader");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_operator_calls_a_slow_service_once_despite_a_new_leader_and_attempt() {
+    passes("slow-task-new-attempt");
+    passes("slow-observe-new-attempt");
+}
+
+#[test]
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_seeds_with_slow_calls_are_deterministic() {
+    is_deterministic(&["--slow", "--seed", "1"]);
+    is_deterministic(&["--slow", "--seed", "2"]);
 }

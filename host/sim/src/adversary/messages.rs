@@ -91,6 +91,7 @@ impl Adversary {
             | RequestKind::BundlePart
             | RequestKind::Stance
             | RequestKind::Observe
+            | RequestKind::PollObservation
             | RequestKind::JoinStatement
             | RequestKind::Retry
             | RequestKind::RelayBatch => Value::Null,

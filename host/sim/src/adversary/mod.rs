@@ -178,6 +178,21 @@ pub async fn interfere(cluster: &Arc<Cluster>, dice: &Dice, member: u64) {
     adversary.attack(&tactic, sleep(tactic.length).map(|()| tactic.length)).await;
 }
 
+/// Makes `member` perform none of its duties until `end` returns. If it leads, it does not step down.
+pub async fn withhold(cluster: &Arc<Cluster>, dice: &Dice, member: u64, end: impl Future<Output = ()>) {
+    let adversary = Adversary::new(cluster, &Checker::passive(cluster, &[member]), dice, vec![member]);
+    let tactic = Tactic {
+        leads: false,
+        withholds: true,
+        commands: Vec::new(),
+        tricks: Vec::new(),
+        mishap: None,
+        pace: SLOW_INTERVAL,
+        length: Duration::ZERO,
+    };
+    adversary.attack(&tactic, end.map(|()| Duration::ZERO)).await;
+}
+
 impl Adversary {
     fn new(cluster: &Arc<Cluster>, checker: &Arc<Checker>, dice: &Dice, members: Vec<u64>) -> Arc<Self> {
         Arc::new(Self {

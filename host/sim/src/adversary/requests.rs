@@ -96,7 +96,7 @@ impl Adversary {
                 let changes = vec![QueueChange::Close { id: question, why: Closing::Rejected }];
                 tolerated(json!(QueueUpdate { releases: avs.read(|state| state.queue.releases), changes }))
             }
-            RequestKind::Observe => binary(frame::canonical(&ObservationRequest {
+            RequestKind::Observe | RequestKind::PollObservation => binary(frame::canonical(&ObservationRequest {
                 trigger: task.trigger.clone(),
                 request: hash.to_vec().into(),
                 reference_block: block,

@@ -91,6 +91,15 @@ impl Judge {
         signed.into_iter().flat_map(|signed| signed.by).collect::<BTreeSet<u64>>().len()
     }
 
+    /// Runs only the safety judge.
+    pub fn check_signatures(&self) {
+        self.signatures();
+    }
+
+    pub fn describe_signatures(&self, question: u64) -> String {
+        format!("{:?}", self.signatures().remove(&question).unwrap_or_default())
+    }
+
     /// All emitted signatures, keyed by question. This is also the safety judge: any two certificates share an honest
     /// signer, so two valid answers need an operator that has signed both.
     fn signatures(&self) -> BTreeMap<u64, Vec<Signed>> {

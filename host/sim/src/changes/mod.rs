@@ -37,7 +37,8 @@ use crate::report::{fail, untested};
 use crate::storm::{isolate, publish};
 use crate::{adversary, registry, settings};
 pub use cases::CASES;
-use judge::{Judge, QUORUM};
+pub use judge::Judge;
+use judge::QUORUM;
 pub use rows::Row;
 use rows::{Change, Fault, MIN_RETENTION, Phase};
 
@@ -51,7 +52,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(360);
 /// Endpoints keep the states of 128 blocks.
 const OUTAGE_LENGTH: Duration = Duration::from_secs(135);
-const MAX_QUESTIONS_PER_TRANSACTION: u32 = 200;
+pub const MAX_QUESTIONS_PER_TRANSACTION: u32 = 200;
 
 struct Run {
     cluster: Arc<Cluster>,
@@ -110,6 +111,24 @@ async fn within(limit: Duration, holds: impl Fn() -> bool) -> bool {
         sleep(BLOCK_INTERVAL / 4).await;
     }
     holds()
+}
+
+/// Publishes a release at the node of `team`, and waits until it has become active.
+pub async fn activate(cluster: &Cluster, team: &Operator, release: Release) {
+    let serial = u8::try_from(cluster.catalogue.lock().releases.len() + 1).unwrap_or(u8::MAX);
+    let digest = version(serial).digest();
+    tracing::info!("release {serial} is {digest}: {release:?}");
+    cluster.catalogue.lock().releases.insert(digest, release);
+    // It may be rolled back at once.
+    let was_active = || team.avs().read(|state| state.bundle == digest || state.former_bundles.contains(&digest));
+    let start = Instant::now();
+    while start.elapsed() < STEP_TIMEOUT {
+        publish(cluster, team, serial).await;
+        if within(RETRY_INTERVAL, was_active).await {
+            return;
+        }
+    }
+    fail("a published release becomes active", format_args!("{:?}", team.avs().status().bundles));
 }
 
 impl Run {
@@ -323,20 +342,7 @@ impl Run {
     }
 
     async fn activate(&self, release: Release) {
-        let serial = u8::try_from(self.cluster.catalogue.lock().releases.len() + 1).unwrap_or(u8::MAX);
-        let digest = version(serial).digest();
-        tracing::info!("release {serial} is {digest}: {release:?}");
-        self.cluster.catalogue.lock().releases.insert(digest, release);
-        // It may be rolled back at once.
-        let was_active = || self.read(|state| state.bundle == digest || state.former_bundles.contains(&digest));
-        let start = Instant::now();
-        while start.elapsed() < STEP_TIMEOUT {
-            publish(&self.cluster, self.operator(1), serial).await;
-            if within(RETRY_INTERVAL, was_active).await {
-                return;
-            }
-        }
-        fail("a published release becomes active", format_args!("{:?}", self.operator(1).avs().status().bundles));
+        activate(&self.cluster, self.operator(1), release).await;
     }
 
     async fn upgrade(&self) {

@@ -38,6 +38,7 @@ use crate::questions::{self, Digests, Style};
 use crate::registry;
 use crate::releases::{Catalogue, Manifest};
 use crate::report::{fail, untested};
+use crate::slow_service::{CallLimits, SlowService};
 use crate::source_chain::{self, Source};
 use crate::truth::Truth;
 pub use operating::observe;
@@ -126,6 +127,8 @@ pub struct Attack {
     pub deadline: Option<Duration>,
     /// If set, the AVS's logic is that of `releases`.
     pub manifest: Option<Manifest>,
+    /// If set, that logic calls the slow service.
+    pub call_limits: Option<CallLimits>,
     /// The limit of open tasks, if tasks are assigned.
     pub capacity: u32,
     /// Otherwise the number of confirmations is drawn from the seed.
@@ -157,6 +160,7 @@ impl Attack {
             retention: 1024,
             deadline: None,
             manifest: None,
+            call_limits: None,
             capacity: 8,
             waits_for_finality: false,
             has_tables: false,
@@ -220,6 +224,7 @@ pub struct Cluster {
     pub catalogue: Arc<Mutex<Catalogue>>,
     pub certificate_checker: Address,
     pub web_service: Arc<Mutex<questions::Service>>,
+    pub slow_service: Arc<Mutex<SlowService>>,
     observes: bool,
     pub batch: Option<BatchSettings>,
     pub settings: Settings,
@@ -452,6 +457,7 @@ impl Cluster {
             catalogue: Arc::default(),
             certificate_checker,
             web_service: Arc::default(),
+            slow_service: Arc::default(),
             observes,
             batch,
             settings,

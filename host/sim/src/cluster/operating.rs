@@ -28,6 +28,7 @@ use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
 use crate::releases::{Plugin, Release};
 use crate::report::{fail, untested};
+use crate::slow_service::{Client, Process};
 use crate::truth::{SETTINGS_DELAY, Truth};
 
 impl Cluster {
@@ -77,7 +78,7 @@ impl Cluster {
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None });
         let logic = match self.attack {
-            Some(Attack { manifest: Some(manifest), .. }) => {
+            Some(Attack { manifest: Some(manifest), call_limits, .. }) => {
                 let plugin = Plugin {
                     digest: oracle.digest,
                     release: Release::default(),
@@ -86,6 +87,13 @@ impl Cluster {
                     contract: self.service.service_manager,
                     chain: Arc::clone(&chain),
                     catalogue: Arc::clone(&self.catalogue),
+                    client: call_limits.map(|limits| Client {
+                        service: Arc::clone(&self.slow_service),
+                        process: Process { operator: operator.number, since: self.world.age() },
+                        limits,
+                        world: self.world.clone(),
+                        env: env.clone(),
+                    }),
                 };
                 let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()) });
                 Logic::NativeVersions { first: Arc::new(plugin), others }
