@@ -366,3 +366,23 @@ tests:
             exp_annotations:
               summary: "Blocks of x were skipped because their logs are pruned"
               description: "The log names the blocks. Users with unanswered questions there must ask again. Add an endpoint that serves old logs to `rpc`."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_long_calls_queued{avs="x",instance="a"}'
+        values: 0 5x35
+      - series: 'eigenshift_long_calls_limit_seconds{avs="x",instance="a"}'
+        values: 900x36
+      - series: 'eigenshift_questions_oldest_age_seconds{avs="x",instance="a"}'
+        values: 0+60x36
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: EigenShiftQuestionOld
+      - eval_time: 29m
+        alertname: EigenShiftLongCallsQueued
+      - eval_time: 35m
+        alertname: EigenShiftLongCallsQueued
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "Long calls of x have been queueing on a for 30 minutes"
+              description: "Questions arrive faster than this node answers them. Check the service that the plugin calls, the CPU and memory of the node, and `max-concurrent-calls`."

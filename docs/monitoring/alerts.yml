@@ -31,11 +31,19 @@ groups:
           summary: "Tasks of {{ $labels.avs }} expired or failed"
           description: "`eigenshift status` shows for each operator why it has no response."
       - alert: EigenShiftQuestionOld
-        expr: max by (avs) (eigenshift_questions_oldest_age_seconds) > 1800
+        expr: |
+          max by (avs) (eigenshift_questions_oldest_age_seconds) > 1800
+            unless max by (avs) (eigenshift_questions_oldest_age_seconds) <= 1800 + 2 * max by (avs) (eigenshift_long_calls_limit_seconds)
         for: 1m
         annotations:
           summary: "A question of {{ $labels.avs }} has been open for more than 30 minutes"
           description: "`eigenshift status` shows why. Usually operators are down, their accounts are out of funds, or the plugin reads old state and needs an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
+      - alert: EigenShiftLongCallsQueued
+        expr: eigenshift_long_calls_queued > 0
+        for: 30m
+        annotations:
+          summary: "Long calls of {{ $labels.avs }} have been queueing on {{ $labels.instance }} for 30 minutes"
+          description: "Questions arrive faster than this node answers them. Check the service that the plugin calls, the CPU and memory of the node, and `max-concurrent-calls`."
       - alert: EigenShiftQuestionsGivenUp
         expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow"}[15m])) > 0
         annotations:
