@@ -1,7 +1,7 @@
 //! What a node does when its compiler runs short of resources.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use eigenshift_env::Env;
@@ -12,6 +12,7 @@ use eigenshift_testing::cluster::rounds::{publisher, wait_active};
 use eigenshift_testing::cluster::versions::version;
 use eigenshift_testing::cluster::{Cluster, Plan, until};
 use eigenshift_types::Bundle;
+use parking_lot::Mutex;
 
 use crate::swap::deploy;
 
@@ -22,13 +23,18 @@ const SIGXCPU: i32 = 24;
 async fn a_shortage_of_memory_is_retried_and_an_exceeded_limit_waits_for_the_operator() {
     let plan = Plan { settings: |settings| settings.publishers = vec![publisher().address()], ..Plan::of(1) };
     let mut cluster = Cluster::prepare(&plan).await;
-    let was_killed = Arc::new(AtomicBool::new(false));
-    let killed = Arc::clone(&was_killed);
+    let is_compiling = Arc::new(AtomicBool::new(false));
+    let compiling = Arc::clone(&is_compiling);
+    let (kill, killed) = mpsc::channel::<()>();
+    let killed = Mutex::new(killed);
     let programs = Scripted::default();
     programs.install("/compiler", move |command: &Command| {
         // The second argument is the CPU limit in seconds.
         let signal = if command.args[1] == "1" { SIGXCPU } else { SIGKILL };
-        killed.store(signal == SIGKILL, Ordering::SeqCst);
+        if signal == SIGKILL {
+            compiling.store(true, Ordering::SeqCst);
+            killed.lock().recv().map_err(std::io::Error::other)?;
+        }
         Ok(Finished { ending: Ending::Signal(signal), output: Vec::new(), errors: Vec::new() })
     });
     let env = Env { processes: Arc::new(programs), ..cluster.env.clone() };
@@ -36,10 +42,12 @@ async fn a_shortage_of_memory_is_retried_and_an_exceeded_limit_waits_for_the_ope
     let working_host = Host::new(options.clone(), &env).unwrap();
     let compiler = Compiler::Child { program: "/compiler".into(), args: Vec::new() };
     cluster.plugins = PluginHost::Shared(Host::new(HostOptions { compiler, ..options }, &env).unwrap());
-    // The node's compiler always fails. A retry succeeds once the other host has filled the cache.
+    // The node's compiler always fails, but only after the other host has filled the cache. So the first retry
+    // succeeds, however slow the machine is.
     let end_shortage = async |bundle: &Bundle| {
-        until("the compiler is killed", || was_killed.load(Ordering::SeqCst)).await;
+        until("the compiler starts", || is_compiling.swap(false, Ordering::SeqCst)).await;
         working_host.load(bundle.clone(), &Grants::all()).await.unwrap();
+        kill.send(()).unwrap();
     };
 
     let first = version(0, 0);
