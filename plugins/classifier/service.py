@@ -9,7 +9,7 @@ DELAY_SECONDS = float(sys.argv[1]) if len(sys.argv) > 1 else 15
 
 
 class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
+    def do_POST(self) -> None:
         received = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         prompt = json.loads(received["messages"][-1]["content"])
         time.sleep(DELAY_SECONDS)

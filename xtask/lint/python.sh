@@ -27,6 +27,9 @@ for project in projects/*; do
         (cd "$project" && "$python" -c 'from eigenshift import build; build.world()')
     fi
 done
+# The classifier's mock is no plugin, so it only gets the static checks.
+mkdir -p projects/classifier/src
+cp "$root/plugins/classifier/service.py" projects/classifier/src
 (cd projects/plain && "$python" -m eigenshift.build types ../../types)
 "$lint_python/bin/ruff" check --no-cache --no-respect-gitignore --config "$settings/ruff.toml" sdk projects/*/src
 cp "$settings/pyrightconfig.json" .
