@@ -1,0 +1,168 @@
+//! Single questions as teams and operators look them up: rows of a search, and the whole story of one.
+
+use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, TaskIndex, schemas};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::causes::{Cause, Diagnosis};
+use crate::telemetry::answers::SignedAnswer;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum QuestionKind {
+    /// An event of the AVS's chain.
+    Event,
+    /// An event of a source chain, which also has its transaction.
+    SourceEvent,
+    /// A slot of a timer or schedule.
+    Slot,
+    /// A request of an administrator or an application.
+    Request,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum QuestionState {
+    Open,
+    /// The contract has an answer, or a result that stays off chain is certified.
+    Answered,
+    /// It has ended without an answer.
+    Closed,
+}
+
+/// A question, slot or request that the ledger retains.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuestionRow {
+    /// `BLOCK:LOG_INDEX` of an event. For a slot or request, the task's index.
+    pub id: String,
+    pub kind: QuestionKind,
+    /// The transaction that emitted the event.
+    #[schema(value_type = Option<schemas::Hex32>)]
+    pub tx: Option<B256>,
+    #[schema(value_type = Option<u32>)]
+    pub task: Option<TaskIndex>,
+    pub state: QuestionState,
+    /// Why it is closed, or that somebody else has answered it. The text may come from a plugin or another member.
+    pub ending: Option<String>,
+    /// Time since its block. None if the ledger has forgotten that.
+    pub age_seconds: Option<u64>,
+    /// Failed attempts. Once a question has ended, only those that this node remembers.
+    pub failed_attempts: u32,
+    /// The bundle of the latest attempt.
+    #[schema(value_type = Option<schemas::Hex32>)]
+    pub bundle: Option<B256>,
+    /// That bundle's name and version, if this node has loaded it.
+    pub version: Option<String>,
+    /// From the task's creation to its answer, if this node saw both.
+    pub latency_ms: Option<u64>,
+    /// The transaction that carries the answer. While the question is open, it may not be mined.
+    #[schema(value_type = Option<schemas::Hex32>)]
+    pub answer_tx: Option<B256>,
+    /// Set while the question is open.
+    pub diagnosis: Option<Diagnosis>,
+}
+
+/// Selects questions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct QuestionSearch {
+    /// The start of an id or a transaction's hash, a task's index, or a part of a cause, error or version. Case is
+    /// ignored, and so is anything after 128 bytes.
+    pub text: Option<String>,
+    #[param(inline)]
+    pub state: Option<QuestionState>,
+    #[param(inline)]
+    pub cause: Option<Cause>,
+    /// The number of matching rows to skip.
+    pub offset: Option<usize>,
+    /// The maximum number of rows: at most 100, which is the default.
+    pub limit: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuestionPage {
+    /// Newest first.
+    pub rows: Vec<QuestionRow>,
+    /// Number of matching rows on all pages.
+    pub total: usize,
+}
+
+/// An attempt that has ended, as this node saw it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AttemptRecord {
+    /// Counted from 1.
+    pub number: u32,
+    #[schema(value_type = schemas::Hex32)]
+    pub bundle: B256,
+    /// The bundle's name and version, if this node has loaded it.
+    pub version: Option<String>,
+    /// Its last aggregator.
+    #[schema(value_type = u64)]
+    pub aggregator: NodeId,
+    /// Unix time.
+    pub ended_at_ms: u64,
+    /// `finalized`, `done`, `answered`, `expired` or `failed`.
+    pub outcome: String,
+    pub is_certified: bool,
+    /// What went wrong on this node, or the aggregator's reason for a failure.
+    pub detail: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum OperatorState {
+    /// Its signature is in the certificate.
+    Certified,
+    /// It says that it has signed.
+    Signed,
+    /// It has no response, or none yet.
+    Missing,
+    /// Its node gave no report, or is not a member.
+    Unknown,
+}
+
+/// What one operator did with a question. Except for `certified`, this is its own word.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OperatorOutcome {
+    /// None if the operator has stake, but is not a member.
+    #[schema(value_type = Option<u64>)]
+    pub node: Option<NodeId>,
+    #[schema(value_type = schemas::Address)]
+    pub operator: Address,
+    /// Its share of the first quorum.
+    pub stake_percent: Option<u8>,
+    pub state: OperatorState,
+    /// None from nodes of release 0.3 and earlier.
+    pub cause: Option<Cause>,
+    /// Why it has no response, or why its response or transaction fails.
+    pub detail: Option<String>,
+    /// Withheld while an attempt runs.
+    pub responses: Vec<SignedAnswer>,
+}
+
+/// Everything that a node knows about one question.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Story {
+    pub question: QuestionRow,
+    pub reference_block: Option<BlockRef>,
+    /// The task's request, if there is a task.
+    #[schema(value_type = Option<schemas::Hex>)]
+    pub request: Option<Bytes>,
+    /// Whether an attempt is in progress. It is not in `attempts`.
+    pub is_running: bool,
+    /// Oldest first: the first attempt and the latest seven that have ended since this node started.
+    pub attempts: Vec<AttemptRecord>,
+    pub operators: Vec<OperatorOutcome>,
+    pub certificates: Vec<Certificate>,
+}
+
+/// The questions that have one name. A transaction may ask several.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Explanation {
+    /// The story of the first open question, or else of the first question. None if the ledger has no such question:
+    /// the cluster has not read the event yet, the plugin ignores it, or it ended too long ago.
+    pub story: Option<Story>,
+    /// Up to 100 further questions of the same transaction.
+    pub others: Vec<QuestionRow>,
+}
