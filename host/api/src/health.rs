@@ -135,7 +135,7 @@ impl HealthChecker {
                     return cached.clone();
                 }
                 let warnings = avs.warnings();
-                let problems = avs.problems().await;
+                let (problems, ()) = join(avs.problems(), avs.refresh_diagnosis()).await;
                 let fresh_until = clock.monotonic() + if problems.is_empty() { HEALTHY_TTL } else { UNHEALTHY_TTL };
                 return AvsHealth { phase: Phase::Running, problems, warnings, fresh_until };
             }

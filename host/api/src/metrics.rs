@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use eigenshift_engine::counters::Counter;
-use eigenshift_engine::status::{AvsStatus, Cause};
+use eigenshift_engine::status::{AvsStatus, Cause, Party};
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
 use eigenshift_types::Amount;
@@ -183,13 +183,16 @@ impl Collector for NodeMetrics {
         for (name, help, read) in FLOAT_GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
         }
-        let blocked = statuses.iter().flat_map(|([avs], status)| {
-            Cause::ALL.map(|cause| {
-                let found = status.questions.blocked.iter().find(|blocked| blocked.cause == cause);
-                ([avs.clone(), ("cause", cause.name().to_owned())], found.map_or(0, |blocked| blocked.count as u64))
+        let stuck = statuses.iter().flat_map(|([avs], status)| {
+            // One series always exists, so that dashboards have a line.
+            let mut counts = BTreeMap::from([((Cause::Unknown, Party::OtherOperators), 0)]);
+            let incidents = status.questions.groups.iter().filter(|group| group.diagnosis.cause.is_incident());
+            counts.extend(incidents.map(|group| ((group.diagnosis.cause, group.diagnosis.party), group.count as u64)));
+            counts.into_iter().map(|((cause, party), count)| {
+                ([avs.clone(), ("cause", cause.name().to_owned()), ("party", party.name().to_owned())], count)
             })
         });
-        gauge(encoder, "questions_blocked", "Open questions that may need a person, by cause", blocked)?;
+        gauge(encoder, "questions_stuck", "Open questions for which somebody must act, by cause and party", stuck)?;
         // Unlike its series in `events`, this one starts at 0, so an alert sees the first loss.
         let losses = handles
             .iter()

@@ -12,16 +12,20 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
+use eigenshift_engine::avs::questions::Lookup;
 use eigenshift_engine::avs::statement::ProvenJoin;
 use eigenshift_engine::counters::Counter;
 use eigenshift_engine::evidence::Evidence;
-use eigenshift_engine::status::{AvsStatus, FilterStatus, ObservationStatus, Questions, TaskStatus};
+use eigenshift_engine::status::{
+    AvsStatus, Explanation, FilterStatus, History, ObservationStatus, QuestionPage, QuestionSearch, Questions, Range,
+    TaskStatus,
+};
 use eigenshift_engine::{Ack, Rejection};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
 use http::header;
 use serde::Deserialize;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -81,19 +85,24 @@ struct Routes {
 fn all_routes() -> Routes {
     Routes {
         health: health::routes(),
-        reports: OpenApiRouter::new().routes(routes!(status)).routes(routes!(metrics_text)),
+        reports: OpenApiRouter::new()
+            .routes(routes!(status))
+            .routes(routes!(open_questions))
+            .routes(routes!(search_questions))
+            .routes(routes!(metrics_text)),
         queries: OpenApiRouter::new()
             .routes(routes!(document))
             .routes(routes!(list))
             .routes(routes!(tasks))
             .routes(routes!(task))
             .routes(routes!(observations))
-            .routes(routes!(open_questions))
+            .routes(routes!(history))
             .routes(routes!(event_filters))
             .routes(routes!(certificates))
             .routes(routes!(evidence)),
         others: page::routes::<Public>()
             .routes(routes!(answers))
+            .routes(routes!(explain))
             .routes(routes!(challenge))
             .routes(routes!(join))
             .routes(routes!(join_with_statement))
@@ -149,15 +158,19 @@ async fn document() -> Json<&'static OpenApi> {
 /// tasks.
 async fn throttle(State(public): State<Public>, request: Request, next: Next) -> Response {
     let query_lock = public.query_lock.lock_owned().await;
-    let clock = &public.env.clock;
-    let since = clock.monotonic();
+    let since = public.env.clock.monotonic();
     let reply = next.run(request).await;
-    let idle = clock.sleep(clock.monotonic().saturating_sub(since));
-    public.env.spawn(async move {
-        idle.await;
-        drop(query_lock);
-    });
+    idle(&public.env, since, query_lock);
     reply
+}
+
+/// Holds a lock for as long again as it has been held `since`.
+fn idle(env: &Env, since: Duration, lock: OwnedMutexGuard<()>) {
+    let sleep = env.clock.sleep(env.clock.monotonic().saturating_sub(since));
+    env.spawn(async move {
+        sleep.await;
+        drop(lock);
+    });
 }
 
 /// Runs a health check and attaches the report to the request.
@@ -200,6 +213,81 @@ async fn status(State(public): State<Public>, avs: AvsPath) -> ApiResult<AvsStat
 )]
 async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult<Questions> {
     Ok(Json(public.avss.get(&avs?)?.questions()))
+}
+
+/// Searches the open questions, slots and requests, and the ended ones that the ledger retains.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/questions/search",
+    operation_id = "searchQuestions",
+    params(QuestionSearch),
+    responses((status = 200, description = "One page, newest first.", body = QuestionPage))
+)]
+async fn search_questions(
+    State(public): State<Public>,
+    avs: AvsPath,
+    search: Result<Query<QuestionSearch>, QueryRejection>,
+) -> ApiResult<QuestionPage> {
+    Ok(Json(public.avss.get(&avs?)?.search_questions(&search?.0)))
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ExplainQuery {
+    /// The hash of the transaction that asked or answered, `BLOCK:LOG_INDEX` of the event, or a task's index.
+    #[param(pattern = "^(0x[0-9a-fA-F]{64}|[0-9]{1,19}:[0-9]{1,9}|[0-9]{1,9})$")]
+    question: String,
+}
+
+/// Tells the story of a question: its diagnosis, its attempts, and each operator's outcome.
+///
+/// The node asks all members, for one client at a time.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/questions/explain",
+    operation_id = "explainQuestion",
+    params(ExplainQuery),
+    responses((status = 200, description = "The story, if the ledger has the question.", body = Explanation))
+)]
+async fn explain(
+    State(public): State<Public>,
+    avs: AvsPath,
+    query: Result<Query<ExplainQuery>, QueryRejection>,
+) -> ApiResult<Explanation> {
+    let avs = public.avss.get(&avs?)?;
+    let lookup =
+        query?.question.parse::<Lookup>().map_err(|error| ApiError::malformed(format!("question: {error}")))?;
+    let peer_query_guard = Arc::clone(&public.peer_query_lock).lock_owned().await;
+    let since = public.env.clock.monotonic();
+    let explanation = avs.explain(lookup).await;
+    idle(&public.env, since, peer_query_guard);
+    Ok(Json(explanation))
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct HistoryQuery {
+    /// How far back the history reaches. Default: `1h`.
+    #[param(inline)]
+    range: Option<Range>,
+}
+
+/// Returns answers, latency and backlog over time, and the activations. A node keeps them in memory.
+#[utoipa::path(
+    get,
+    path = "/v1/avs/{avs}/history",
+    operation_id = "getHistory",
+    params(HistoryQuery),
+    responses((status = 200, description = "At most 96 points.", body = History))
+)]
+async fn history(
+    State(public): State<Public>,
+    avs: AvsPath,
+    query: Result<Query<HistoryQuery>, QueryRejection>,
+) -> ApiResult<History> {
+    Ok(Json(public.avss.get(&avs?)?.history(query?.range.unwrap_or_default())))
 }
 
 /// Lists the contract events that a bundle subscribes to.

@@ -1,8 +1,11 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
-pub(crate) mod blockers;
+pub(crate) mod diagnosis;
+pub(crate) mod headline;
 mod questions;
 mod rollout;
+pub(crate) mod stakes;
+mod stories;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,15 +27,21 @@ use utoipa::ToSchema;
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
+pub use crate::telemetry::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
 use crate::telemetry::counters::outcome_name;
+pub use crate::telemetry::history::{Activation, History, HistoryPoint, Range};
 use crate::telemetry::times::{TaskTimes, millis};
-pub use blockers::{BlockedStatus, Cause, NeededOperator};
 pub use eigenshift_ledger::apply::bundles::ReadyStake;
 pub use questions::{
     ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions, QuestionsStatus,
     SweepStatus, WaitingTrigger, archive_advice,
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
+pub use stakes::NeededOperator;
+pub use stories::{
+    AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
+    QuestionSearch, QuestionState, Story,
+};
 
 /// Names of earlier releases. These types now derive their own schemas.
 #[doc(hidden)]
@@ -207,6 +216,10 @@ pub struct TaskStatus {
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
     pub times: Option<TaskTimes>,
+    /// The bundle that runs the task's latest attempt. Nodes of release 0.3 and earlier do not report this.
+    #[serde(default)]
+    #[schema(value_type = Option<schemas::Hex32>)]
+    pub bundle: Option<B256>,
 }
 
 impl TaskStatus {
@@ -237,6 +250,7 @@ impl TaskStatus {
                 _ => None,
             },
             times: None,
+            bundle: Some(task.spec.bundle_digest),
         }
     }
 }

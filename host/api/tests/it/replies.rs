@@ -59,6 +59,7 @@ fn task(phase: &str, outcome: Value) -> Value {
         "signed": 3,
         "signers": [address()],
         "event_tx": null,
+        "bundle": hash(),
         "times": { "age_ms": 9, "certified_ms": 3, "sent_ms": 5, "ended_ms": null },
     })
 }
@@ -138,15 +139,20 @@ fn bundles() -> Value {
 }
 
 fn questions() -> Value {
+    let diagnosis = json!({
+        "cause": "locked-answer", "party": "this-operator", "title": "what", "detail": "why", "next_step": "how",
+        "nodes": [1], "is_confirmed": true,
+    });
     let question = json!({
         "id": "9:0", "tx": hash(), "task": 3, "age_seconds": 70, "attempts": 1, "is_running": false, "reason": "why",
-        "abandoned_by": [1], "cause": "locked-answer", "remedy": "how",
+        "abandoned_by": [1], "diagnosis": diagnosis,
     });
     json!({
         "open": 3, "waiting": 1, "backlog": 2, "oldest_age_seconds": 70, "reason": "why", "deadline_ms": 60_000,
         "unreadable_block": 9, "oldest": [question], "sweep": { "floor": 1, "next": 5, "cursor": 9 },
         "is_intake_paused": false, "has_pruned_logs": false, "ignored_events": 4, "declined": 1, "waiting_triggers": 2,
-        "blocked": [{ "cause": "locked-answer", "count": 1, "oldest": "9:0", "remedy": "how" }],
+        "headline": { "progress": "degraded", "text": "what", "stuck": 1, "last_answer_seconds_ago": 3 },
+        "groups": [{ "diagnosis": diagnosis, "count": 1, "oldest": "9:0", "oldest_age_seconds": 70 }],
         "needed_operators": [{ "operator": address(), "questions": 3, "indispensable": 1 }],
     })
 }

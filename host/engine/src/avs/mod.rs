@@ -10,12 +10,14 @@
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
 //! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
 //!   chain yet).
+//! - `diagnosis`: collects the evidence for why a question is held up. `stories`: searches and explains questions.
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
 mod applications;
+mod diagnosis;
 mod host;
 pub mod join;
 mod join_limits;
@@ -27,6 +29,7 @@ mod serve;
 mod source_chains;
 mod start;
 pub mod statement;
+mod stories;
 pub mod succession;
 mod tables;
 pub mod unlock;
@@ -89,6 +92,10 @@ pub struct AvsHandle {
     evidence: Arc<EvidenceStore>,
     answers: Arc<Answers>,
     times: Arc<Times>,
+    /// The members' latest reports about the questions that are held up.
+    round: Arc<Mutex<Arc<diagnosis::Round>>>,
+    /// Held while the members are asked for them.
+    round_lock: Arc<tokio::sync::Mutex<()>>,
     joins: Arc<Joins>,
     ballot: Arc<Ballot>,
     observing: Arc<ObservationService>,
@@ -104,7 +111,7 @@ pub struct AvsHandle {
 
 eigenshift_env::thread_safe!(
     AvsHandle: ctx, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence, answers,
-    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span,
+    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock,
 );
 
 impl AvsHandle {

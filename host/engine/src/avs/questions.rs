@@ -1,32 +1,33 @@
 //! The status of open questions, and the operator's commands to retry or abandon them. A question is a contract event that becomes a task.
 //! After a failed attempt it is *waiting*: the leader retries it after a backoff.
 
-use std::collections::BTreeMap;
+use std::str::FromStr;
 
-use eigenshift_ledger::queue::{Closed, Closing, QuestionId, Waiting, short_reason};
-use eigenshift_ledger::{Command, Phase, State, TriggerId, majority};
-use eigenshift_types::TaskIndex;
+use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
+use eigenshift_ledger::{Command, State, TriggerId, majority};
+use eigenshift_types::B256;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
-use super::unlock::{BlockedQuestion, UnlockScope};
+use super::diagnosis::{Examiner, Groups, Open};
 use crate::peers::messages;
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::status::blockers::{Stakes, of_reason};
+use crate::status::diagnosis::Verdict;
+use crate::status::headline::{Situation, headline};
+use crate::status::stakes::needed_operators;
 use crate::status::{
-    BlockedStatus, Cause, ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions,
+    Cause, ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions,
     QuestionsStatus, SweepStatus, WaitingTrigger,
 };
 use crate::tasks::create::TriggerError;
-use crate::tasks::create::admission::{lacks_funds, lacks_stake};
 use crate::telemetry::counters::Counter;
 
 /// Maximum number of questions in [`QuestionsStatus::oldest`].
 const MAX_LISTED: usize = 10;
 /// Maximum length of [`Questions::open`], and of its other lists. Clients read replies of up to 4 MiB.
-const MAX_OPEN: usize = 2048;
+const MAX_OPEN: usize = 1024;
 const MAX_OTHERS: usize = 256;
 /// Each vote to abandon a question is a log entry.
 const MAX_VOTES_PER_CALL: usize = 256;
@@ -42,6 +43,33 @@ pub enum QuestionName {
     Event(u64, u32),
 }
 
+/// Identifies the questions to explain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    Question(QuestionName),
+    /// The hash of the transaction that asked.
+    Transaction(B256),
+}
+
+/// The text names no question.
+#[derive(Debug, thiserror::Error)]
+#[error("write a transaction's hash, an event like 21000000:3, or a task's index like 7")]
+pub struct InvalidLookup;
+
+impl FromStr for Lookup {
+    type Err = InvalidLookup;
+
+    fn from_str(text: &str) -> Result<Self, InvalidLookup> {
+        let text = text.trim();
+        let event = || {
+            let (block, index) = text.split_once(':')?;
+            Some(QuestionName::Event(block.parse().ok()?, index.parse().ok()?))
+        };
+        let question = text.parse().ok().map(QuestionName::Task).or_else(event).map(Self::Question);
+        question.or_else(|| text.to_lowercase().parse().ok().map(Self::Transaction)).ok_or(InvalidLookup)
+    }
+}
+
 fn find_waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError> {
     let found = state.queue.waiting.iter().find(|(id, waiting)| match name {
         QuestionName::Task(index) => waiting.task == Some(index),
@@ -55,21 +83,6 @@ fn find_waiting(state: &State, name: QuestionName) -> Result<QuestionId, Request
     found.map(|(id, _)| *id).ok_or_else(|| RequestCode::UnknownQuestion.error(why))
 }
 
-/// The questions whose first attempt is running, described like waiting ones.
-fn first_attempts(state: &State) -> Vec<(QuestionId, Waiting)> {
-    let questions = state.unsettled_tasks().filter_map(|task| {
-        let id = QuestionId::of_task(task).filter(|id| !state.queue.waiting.contains_key(id))?;
-        let reason = match task.phase {
-            Phase::Open if task.certificates.is_empty() => "its task waits for signatures",
-            Phase::Open => "its result waits for a transaction",
-            _ => "its transaction waits for confirmation",
-        };
-        let time = task.spec.reference_time;
-        Some((id, Waiting { time, task: Some(task.spec.index), reason: reason.to_owned(), ..Waiting::default() }))
-    });
-    questions.collect()
-}
-
 /// A request's idempotency key is not public.
 fn trigger_name(trigger: &TriggerId) -> String {
     match trigger {
@@ -78,87 +91,46 @@ fn trigger_name(trigger: &TriggerId) -> String {
     }
 }
 
+fn reason_of(verdict: &Verdict) -> String {
+    let detail = &verdict.fault.detail;
+    short_reason(if detail.is_empty() { verdict.fault.cause.title() } else { detail })
+}
+
 /// One pass over the open questions. It counts all of them, and lists only the first.
 #[derive(Default)]
 struct Survey {
+    /// Events only.
     total: usize,
     open: Vec<QuestionStatus>,
     triggers: Vec<WaitingTrigger>,
-    blocked: BTreeMap<Cause, BlockedStatus>,
 }
 
 impl Survey {
-    /// `guarded` is what this node's guard refuses. `obstacle` says why this node could not start an attempt.
-    fn of<'a>(
-        state: &'a State,
-        stakes: &Stakes<'a>,
-        guarded: &[BlockedQuestion],
-        obstacle: impl Fn(&QuestionId) -> Option<String>,
-        now: u64,
-        limit: usize,
-    ) -> Self {
-        let guarded: BTreeMap<TaskIndex, _> = guarded.iter().map(|blocked| (blocked.task, blocked)).collect();
-        let of_task = |index: TaskIndex| {
-            if let Some(remedy) = stakes.departed(state.tasks.get(&index)?) {
-                return Some((Cause::DepartedStake, remedy));
-            }
-            let blocked = *guarded.get(&index)?;
-            let cause = match blocked.scope {
-                Some(UnlockScope::From(_)) => Cause::LockedAnswer,
-                Some(UnlockScope::Table(_)) => Cause::DepartedStake,
-                Some(UnlockScope::LostGuard) => Cause::LostGuard,
-                None => of_reason(&blocked.reason).map_or(Cause::Other, |(cause, _)| cause),
-            };
-            Some((cause, blocked.remedy.as_str()))
-        };
-        let first = first_attempts(state);
-        let mut all: Vec<_> =
-            state.queue.waiting.iter().chain(first.iter().map(|entry| (&entry.0, &entry.1))).collect();
-        all.sort_by_key(|(id, _)| *id);
-        let mut survey = Self { total: all.len(), ..Self::default() };
-        for (id, waiting) in all {
-            let is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
-            let obstacle = obstacle(id).filter(|_| !is_running);
-            let reason = obstacle.as_deref().unwrap_or(&waiting.reason);
-            let blocker = waiting.task.and_then(of_task).or_else(|| of_reason(reason).filter(|_| !is_running));
-            survey.count(blocker, || id.to_string());
-            if survey.open.len() < limit {
-                let refusal = waiting.task.and_then(|task| guarded.get(&task));
-                survey.open.push(QuestionStatus {
-                    id: id.to_string(),
-                    tx: id.tx,
-                    task: waiting.task,
-                    age_seconds: now.saturating_sub(waiting.time),
-                    attempts: waiting.attempts,
-                    is_running,
-                    reason: short_reason(refusal.map_or(reason, |refusal| refusal.reason.as_str())),
-                    abandoned_by: waiting.abandoned_by.iter().copied().collect(),
-                    cause: blocker.map(|(cause, _)| cause),
-                    remedy: blocker.map(|(_, remedy)| remedy.to_owned()),
+    fn add(&mut self, open: &Open<'_>, verdict: &Verdict, age_seconds: u64, limit: usize) {
+        self.total += usize::from(open.id.is_some());
+        match open.id {
+            Some(id) if self.open.len() < limit => self.open.push(QuestionStatus {
+                id: id.to_string(),
+                tx: id.tx,
+                task: open.index(),
+                age_seconds,
+                attempts: open.attempts(),
+                is_running: open.is_running(),
+                reason: reason_of(verdict),
+                abandoned_by: open.waiting.iter().flat_map(|waiting| &waiting.abandoned_by).copied().collect(),
+                diagnosis: Some(verdict.describe()),
+            }),
+            None if open.waiting.is_some() && self.triggers.len() < limit.min(MAX_OTHERS) => {
+                self.triggers.push(WaitingTrigger {
+                    name: trigger_name(&open.trigger),
+                    task: open.index(),
+                    attempts: open.attempts(),
+                    reason: reason_of(verdict),
+                    diagnosis: Some(verdict.describe()),
                 });
             }
+            _ => {}
         }
-        for (trigger, waiting) in &state.queue.durable.retries {
-            let blocker = waiting.task.and_then(of_task);
-            survey.count(blocker, || format!("task {}", waiting.task.unwrap_or_default()));
-            if survey.triggers.len() < limit.min(MAX_OTHERS) {
-                survey.triggers.push(WaitingTrigger {
-                    name: trigger_name(trigger),
-                    task: waiting.task,
-                    attempts: waiting.attempts,
-                    reason: waiting.reason.clone(),
-                    cause: blocker.map(|(cause, _)| cause),
-                    remedy: blocker.map(|(_, remedy)| remedy.to_owned()),
-                });
-            }
-        }
-        survey
-    }
-
-    fn count(&mut self, blocker: Option<(Cause, &str)>, name: impl FnOnce() -> String) {
-        let Some((cause, remedy)) = blocker else { return };
-        let new = || BlockedStatus { cause, count: 0, oldest: name(), remedy: remedy.to_owned() };
-        self.blocked.entry(cause).or_insert_with(new).count += 1;
     }
 }
 
@@ -172,20 +144,16 @@ fn sweep_status(state: &State) -> Option<SweepStatus> {
     })
 }
 
-/// Describes a cause that blocks all questions (too few funds or too little stake), if the ledger shows one.
-fn common_blocker(state: &State) -> Option<String> {
-    let up = state.members.values().filter(|member| !member.down).map(|member| member.operator());
-    lacks_funds(state).or_else(|| lacks_stake(state, state.sets.get(&state.latest_set?)?, &up.collect()))
-}
-
 impl AvsHandle {
     /// The timestamp that a block would have now.
-    fn chain_time(&self) -> u64 {
+    pub(super) fn chain_time(&self) -> u64 {
         let age = self.health.own.lock().head_age(self.ctx.now());
         self.ctx.chain.heads().borrow().timestamp.saturating_add(age.as_secs())
     }
 
-    pub(super) fn questions_status(&self) -> QuestionsStatus {
+    /// The open questions in summary, with the diagnosis as of the last [`AvsHandle::refresh_diagnosis`].
+    #[must_use]
+    pub fn questions_status(&self) -> QuestionsStatus {
         self.survey_questions(MAX_LISTED).0
     }
 
@@ -193,16 +161,38 @@ impl AvsHandle {
         let now = self.chain_time();
         let unreadable_block = self.queue.unreadable_block();
         let has_pruned_logs = self.queue.pruned_logs_warning().is_some();
-        let guarded = self.blocked_questions();
+        let local = self.local_state(None);
+        let is_halted = self.replica.halted().borrow().is_some();
+        let [last_answer_seconds_ago, last_loss_seconds_ago] = self.ctx.history.latest(self.ctx.env.clock.unix_ms());
         let counts = self.ctx.counters.all().into_iter();
         let ignored = counts.filter(|((event, _), _)| *event == Counter::EventIgnored.name());
         let ignored_events: u64 = ignored.map(|(_, count)| count).sum();
         self.read(|state| {
             let (backlog, asked_at) = self.backlog.size(state);
-            let stakes = Stakes::of(state, backlog);
-            let survey = Survey::of(state, &stakes, &guarded, |id| self.queue.obstacle(id), now, limit);
-            let queued = asked_at
-                .map(|asked_at| (now.saturating_sub(asked_at), "it waits on chain for task capacity".to_owned()));
+            let mut examiner = Examiner::new(self, state, &local);
+            let mut survey = Survey::default();
+            let mut groups = Groups::default();
+            for open in Open::all(state, self.ctx.service.chain_id) {
+                let verdict = examiner.verdict(&open);
+                let age_seconds = now.saturating_sub(open.time);
+                groups.add(&verdict, 1, age_seconds, || Some(open.name()));
+                survey.add(&open, &verdict, age_seconds, limit);
+            }
+            let outage = examiner.outage();
+            let queued = asked_at.filter(|_| backlog > 0).map(|asked_at| {
+                let why = if state.is_intake_paused() {
+                    "too many questions wait, so new ones stay on chain"
+                } else {
+                    "it waits on chain for task capacity"
+                };
+                let verdict = outage.clone().unwrap_or_else(|| Verdict::plain(Cause::Queued, why));
+                groups.add(&verdict, backlog, now.saturating_sub(asked_at), || None);
+                (now.saturating_sub(asked_at), reason_of(&verdict))
+            });
+            let groups = groups.sorted();
+            let outage = outage.map(|outage| outage.fault.cause);
+            let situation =
+                Situation { groups: &groups, is_halted, outage, last_answer_seconds_ago, last_loss_seconds_ago };
             let first = survey.open.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let durable = &state.queue.durable;
             let (running, queued) = self.ctx.long_calls.counts();
@@ -213,7 +203,7 @@ impl AvsHandle {
                 waiting: state.queue.waiting.len(),
                 backlog,
                 oldest_age_seconds: first.as_ref().map(|(age, _)| *age),
-                reason: first.map(|(_, reason)| common_blocker(state).unwrap_or(reason)),
+                reason: first.map(|(_, reason)| reason),
                 oldest: survey.open.iter().take(MAX_LISTED).cloned().collect(),
                 deadline_ms: state.deadline_ms(),
                 unreadable_block,
@@ -224,8 +214,9 @@ impl AvsHandle {
                 declined: durable.declined.values().filter(|declined| declined.why == Closing::Rejected).count()
                     + durable.rejected_marks.len(),
                 waiting_triggers: durable.retries.len(),
-                blocked: survey.blocked.values().cloned().collect(),
-                needed_operators: stakes.needed.into_values().collect(),
+                headline: Some(headline(&situation)),
+                groups,
+                needed_operators: needed_operators(state, backlog),
                 long_calls: (long_calls != LongCallsStatus::default()).then_some(long_calls),
             };
             (status, survey)
@@ -235,7 +226,7 @@ impl AvsHandle {
     /// The oldest questions that have a task or wait for a retry, and the newest that were closed without a result.
     #[must_use]
     pub fn questions(&self) -> Questions {
-        let (summary, Survey { total, open, triggers, .. }) = self.survey_questions(MAX_OPEN);
+        let (summary, Survey { total, open, triggers }) = self.survey_questions(MAX_OPEN);
         let closed = |&Closed { id, task, why }: &Closed| ClosedQuestion { id: id.to_string(), tx: id.tx, task, why };
         self.read(|state| {
             let durable = &state.queue.durable;
@@ -314,28 +305,5 @@ impl AvsHandle {
             let needed = majority(state.voters.len());
             state.queue.waiting.get(&id).map_or(0, |waiting| needed.saturating_sub(waiting.abandoned_by.len()))
         }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use eigenshift_ledger::queue::Position;
-    use eigenshift_types::B256;
-
-    use super::*;
-
-    #[test]
-    fn a_full_queue_gets_a_bounded_list_and_its_unlisted_blockers_are_named() {
-        let mut state = State::default();
-        for block in 0..16_000 {
-            let id = QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
-            let reason = if block < 15_000 { "\"".repeat(256) } else { "index-taken: 7".to_owned() };
-            state.queue.waiting.insert(id, Waiting { reason, ..Waiting::default() });
-        }
-        let survey = Survey::of(&state, &Stakes::of(&state, 0), &[], |_| None, 0, MAX_OPEN);
-        assert_eq!((survey.total, survey.open.len()), (16_000, MAX_OPEN));
-        assert!(serde_json::to_vec(&survey.open).unwrap().len() < 2 << 20);
-        let blocked = &survey.blocked[&Cause::IndexTaken];
-        assert_eq!((blocked.count, blocked.oldest.as_str()), (1000, "15000:0"));
     }
 }

@@ -78,6 +78,7 @@ impl AvsHandle {
             Incoming::ReadsSource(source, reply) => reply(&self.reads_source(source)),
             Incoming::Time((), reply) => reply(&self.ctx.env.clock.unix_ms()),
             Incoming::ResponseRecord(task, reply) => reply(&self.own_response_record(task)),
+            Incoming::Findings(asked, reply) => reply(&self.own_reports(&asked)?),
             Incoming::BundlePart(part, reply) => reply(&fetch::serve(self.bundles.store.as_deref(), part).await?),
             Incoming::Applied((), reply) => reply(&self.read(|state| state.applied)),
             Incoming::Reaches(node, reply) => {

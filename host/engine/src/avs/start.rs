@@ -65,6 +65,8 @@ use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
+use crate::telemetry::findings::Findings;
+use crate::telemetry::history::Recorder;
 use crate::util::cache::Cache;
 use crate::util::json_file::JsonFile;
 
@@ -196,6 +198,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         fee_hold: Mutex::default(),
         events: EventFinder::default(),
         refusals: Refusals::default(),
+        findings: Findings::default(),
+        history: Recorder::default(),
         application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
         slow: SlowWork::default(),
@@ -255,6 +259,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         evidence: evidence.clone(),
         answers: answers.clone(),
         times: Arc::default(),
+        round: Arc::default(),
+        round_lock: Arc::default(),
         joins: Arc::new(Joins::new(ctx.clone(), host.http.clone())),
         ballot: Arc::new(ballot),
         observing: observing.clone(),
@@ -301,6 +307,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         certifier: Arc::new(certifier),
         submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), batcher, new_certificates, answers }),
         times: handle.times.clone(),
+        backlog: backlog.clone(),
         reorgs: reorg_signal.clone(),
     });
 

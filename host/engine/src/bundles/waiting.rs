@@ -6,6 +6,8 @@ use eigenshift_types::B256;
 
 use super::trust::Signature;
 use crate::logic::versions::Asks;
+use crate::telemetry::causes::Cause;
+use crate::telemetry::findings::Fault;
 
 /// Why a bundle waits. At least one field is set.
 #[derive(Clone, Debug)]
@@ -17,6 +19,11 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
+    pub fn fault(&self) -> Fault {
+        let cause = if self.missing.is_some() { Cause::MissingConfiguration } else { Cause::Unapproved };
+        Fault::new(cause, &self.reason())
+    }
+
     /// The reason that other members see.
     pub fn reason(&self) -> String {
         let approval = self.asks.as_ref().map(|_| "its operator has not approved the bundle");

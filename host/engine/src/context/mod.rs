@@ -40,6 +40,8 @@ use crate::logic::versions::LoadedVersions;
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::signing::guard::Guard;
 use crate::telemetry::counters::{Counter, Counters};
+use crate::telemetry::findings::Findings;
+use crate::telemetry::history::Recorder;
 use crate::util::since::Since;
 
 /// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
@@ -149,6 +151,8 @@ pub(crate) struct AvsContext {
     pub fee_hold: Mutex<FeeHold>,
     pub events: EventFinder,
     pub refusals: Refusals,
+    pub findings: Findings,
+    pub history: Recorder,
     pub application_tasks: ApplicationTasks,
     pub counters: Counters,
     pub stop: CancellationToken,
@@ -157,7 +161,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow,
+    long_calls, slow, findings, history,
 );
 
 impl AvsContext {

@@ -12,6 +12,7 @@ use super::policy::{Blocked, Decision};
 use super::shortage::{Demand, REFUSAL_LIFETIME, RecentCalls};
 use super::spending::{PaymentError, PendingStatus, Spending, SpendingStatus};
 use crate::context::AvsContext;
+use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
 
 /// Maximum age of the cached balance, while the account is idle and has funds.
@@ -29,6 +30,20 @@ pub(crate) enum Unpaid {
     Payment(PaymentError),
     #[error("{code}: {0}", code = .0.code())]
     Blocked(Blocked),
+}
+
+impl Unpaid {
+    pub const fn cause(&self) -> Cause {
+        match self {
+            Self::Payment(PaymentError::NoFunds { .. }) => Cause::NoFunds,
+            Self::Payment(PaymentError::FeeLimit { .. }) | Self::Blocked(Blocked::Irreplaceable(_)) => Cause::HighFees,
+            Self::Payment(PaymentError::DayLimit { .. }) => Cause::SpendingLimit,
+            Self::Payment(PaymentError::Endpoint(_) | PaymentError::Signer(_) | PaymentError::NotAllowed(_)) => {
+                Cause::CannotSend
+            }
+            Self::Blocked(Blocked::Foreign(_) | Blocked::NotMined(_)) => Cause::BlockedNonce,
+        }
+    }
 }
 
 /// A transaction that this node has declined.

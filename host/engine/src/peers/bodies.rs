@@ -8,6 +8,14 @@ use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin,
 use serde::{Deserialize, Serialize};
 
 use crate::logic::observed::SignedObservation;
+use crate::telemetry::findings::{NodeReport, Report};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reports {
+    pub node: NodeReport,
+    /// In the order of the request.
+    pub questions: Vec<Report>,
+}
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TaskRequest {

@@ -13,7 +13,7 @@ use eigenshift_types::{B256, NodeId, NodeSignature, ResponseEnvelope, SignedJoin
 
 use super::bodies::{
     Ack, Admission, BatchEntry, BatchReply, Joined, ObservationProgress, Part, PartRequest, ProvenJoin, RelayedBatch,
-    SettingsApproval, Standing, TaskRequest, Triggered,
+    Reports, SettingsApproval, Standing, TaskRequest, Triggered,
 };
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
@@ -142,6 +142,9 @@ requests! {
         timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks whether and how a member's operator responded to a task.
     ResponseRecord = "answer": Json(TaskIndex) -> Json(Answer), timeout REPORT_TIMEOUT;
+    /// Asks what holds a member up on some questions, each with the number of its event's block. Not supported up to
+    /// release 0.3.
+    Findings = "findings": Json(Vec<(TriggerId, u64)>) -> Json(Reports), timeout PING_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks a member to sign a batch of responses that its operator has already signed. Requires ledger version 4.
     SignBatch = "sign-batch": Json(Vec<BatchEntry>) -> Json(BatchReply), max_bytes MAX_RESPONSE_BYTES;
     /// Like `SignBatch`, from a learner through a voter to an outbound-only member. Not supported up to release 0.3.

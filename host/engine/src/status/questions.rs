@@ -5,7 +5,8 @@ use eigenshift_types::{B256, NodeId, TaskIndex, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::blockers::{BlockedStatus, Cause, NeededOperator};
+use super::stakes::NeededOperator;
+use crate::telemetry::causes::{Diagnosis, DiagnosisGroup, Headline};
 
 /// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -24,16 +25,14 @@ pub struct QuestionStatus {
     pub attempts: u32,
     /// Whether an attempt is in progress.
     pub is_running: bool,
-    /// Why it has no result yet. The text may come from another member.
+    /// The error that holds it up, or else what it waits for. The text may come from another member.
     pub reason: String,
     /// Voters whose operators want to abandon it.
     #[schema(value_type = Vec<u64>)]
     pub abandoned_by: Vec<NodeId>,
-    /// Set if further attempts alone may not help.
+    /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
-    pub cause: Option<Cause>,
-    #[serde(default)]
-    pub remedy: Option<String>,
+    pub diagnosis: Option<Diagnosis>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -67,8 +66,7 @@ pub struct WaitingTrigger {
     pub task: Option<TaskIndex>,
     pub attempts: u32,
     pub reason: String,
-    pub cause: Option<Cause>,
-    pub remedy: Option<String>,
+    pub diagnosis: Option<Diagnosis>,
 }
 
 /// A slot or request that gets no further attempt.
@@ -92,7 +90,7 @@ pub struct SweepStatus {
 /// The lists of questions are sorted oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Questions {
-    /// The 2,048 oldest open questions.
+    /// The 1,024 oldest open questions. A search pages through all.
     pub open: Vec<QuestionStatus>,
     /// The last 256 questions that were closed without a result from this cluster.
     pub closed: Vec<ClosedQuestion>,
@@ -150,9 +148,12 @@ pub struct QuestionsStatus {
     /// Number of slots and requests with a failed attempt.
     #[serde(default)]
     pub waiting_triggers: usize,
-    /// The questions, slots and requests that may need a person, by cause. A node knows only its own signing guard.
+    /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
-    pub blocked: Vec<BlockedStatus>,
+    pub headline: Option<Headline>,
+    /// All open questions, slots and requests, by cause and party: those that need somebody first, then the largest.
+    #[serde(default)]
+    pub groups: Vec<DiagnosisGroup>,
     #[serde(default)]
     pub needed_operators: Vec<NeededOperator>,
     /// Absent unless the active bundle is slow, or long calls of an earlier one remain.

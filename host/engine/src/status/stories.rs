@@ -4,8 +4,8 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, Task
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::causes::{Cause, Diagnosis};
 use crate::telemetry::answers::SignedAnswer;
+use crate::telemetry::causes::{Cause, Diagnosis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -146,6 +146,8 @@ pub struct OperatorOutcome {
 pub struct Story {
     pub question: QuestionRow,
     pub reference_block: Option<BlockRef>,
+    /// That block's timestamp, if the ledger has it.
+    pub reference_time: Option<u64>,
     /// The task's request, if there is a task.
     #[schema(value_type = Option<schemas::Hex>)]
     pub request: Option<Bytes>,

@@ -6,8 +6,11 @@ use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
 use crate::status::Signers;
+use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::{Counter, Counters, outcome_name};
+use crate::telemetry::findings::EndedAttempt;
+use crate::telemetry::history::Sample;
 use crate::telemetry::times::Times;
 
 /// An ended task, as this node's operator sees it.
@@ -88,21 +91,57 @@ impl EndedTask {
     }
 }
 
+/// Adds an attempt that has ended to its question's story, and to the history.
+fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, sample: &mut Sample) {
+    let Phase::Closed(outcome) = &task.phase else { return };
+    let waiting = state.queue.waiting_for(task);
+    let attempt = EndedAttempt {
+        number: waiting.map_or(0, |waiting| waiting.attempts),
+        bundle: task.spec.bundle_digest,
+        aggregator: task.aggregator,
+        ended_at_ms: ctx.env.clock.unix_ms(),
+        outcome: outcome_name(outcome),
+        is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
+        cause: None,
+    };
+    ctx.findings.attempt_ended(&task.trigger, attempt);
+    let is_answered = matches!(outcome, Outcome::Finalized { .. } | Outcome::Done) || outcome.is_answered_elsewhere();
+    let latency_ms = times.of(task.spec.index, ctx.now()).and_then(|times| times.ended_ms).filter(|_| is_answered);
+    if is_answered {
+        sample.latencies_ms.push(latency_ms);
+    } else {
+        sample.failures += 1;
+        // An event's closing says whether it is a loss.
+        let has_closing = QuestionId::of_task(task).is_some() && state.rules().has_question_queue();
+        sample.has_loss |= waiting.is_none() && !has_closing;
+    }
+    if waiting.is_none() {
+        ctx.findings.question_ended(&task.trigger, latency_ms);
+    }
+}
+
 /// The values of the ledger's counters up to which outcomes have been reported.
 pub(crate) struct Outcomes {
     ends: u64,
     closings: u64,
     retry_closings: u64,
+    activations: u64,
 }
 
 impl Outcomes {
     /// Starts from `state`: only tasks that end later are reported.
     pub const fn after(state: &State) -> Self {
-        Self { ends: state.ends, closings: state.queue.closings, retry_closings: state.queue.durable.retry_closings }
+        Self {
+            ends: state.ends,
+            closings: state.queue.closings,
+            retry_closings: state.queue.durable.retry_closings,
+            activations: state.activations,
+        }
     }
 
     /// Reports the tasks and questions that have ended since the last call.
-    pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
+    pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times, backlog: &Backlog) {
+        let mut sample = Sample::default();
         let (ended, closed, retries): (Vec<EndedTask>, Vec<Closed>, Vec<_>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
@@ -120,16 +159,23 @@ impl Outcomes {
                     })
             };
             let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
+            let ended = ended.inspect(|task| record_attempt(ctx, state, task, times, &mut sample));
             let ended: Vec<_> = ended.filter_map(|task| EndedTask::of(state, task, own)).collect();
+            sample.backlog = backlog.open(state);
+            sample.activated = (self.activations != before.activations).then_some(state.bundle);
             (ended, closed.collect(), retries.collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
+        sample.has_loss |= !retries.is_empty() || closed.iter().any(|closed| closed.why.leaves_unanswered());
+        ctx.history.record(ctx.env.clock.unix_ms(), &sample);
         for (trigger, task, why) in retries.into_iter().rev() {
+            ctx.findings.question_ended(&trigger, None);
             let kind = if trigger.application_key().is_some() { "request" } else { "slot" };
             ctx.counters.add(Counter::TriggerGivenUp, kind);
             tracing::warn!(task, "{kind} given up: {}", why.for_trigger());
         }
         for Closed { id, task, why } in closed.into_iter().rev() {
+            ctx.findings.question_ended(&id.trigger(ctx.service.chain_id), None);
             ctx.counters.add(Counter::Question, why.name());
             if why.leaves_unanswered() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");

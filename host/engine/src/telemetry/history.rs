@@ -93,6 +93,8 @@ pub(crate) struct Sample {
     /// One for each answer. None if this node did not see the task's creation.
     pub latencies_ms: Vec<Option<u64>>,
     pub failures: u32,
+    /// Whether a question, slot or request has ended for good without an answer.
+    pub has_loss: bool,
     pub backlog: usize,
     pub activated: Option<B256>,
 }
@@ -111,6 +113,8 @@ struct Series {
     /// For each of [`Range::ALL`], the steps that had a sample. At most one of them is out of range.
     steps: [VecDeque<Step>; 3],
     activations: VecDeque<(u64, B256)>,
+    last_answer_ms: Option<u64>,
+    last_loss_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -119,6 +123,12 @@ pub(crate) struct Recorder(Mutex<Series>);
 impl Recorder {
     pub fn record(&self, now_ms: u64, sample: &Sample) {
         let mut series = self.0.lock();
+        if !sample.latencies_ms.is_empty() {
+            series.last_answer_ms = Some(now_ms);
+        }
+        if sample.has_loss {
+            series.last_loss_ms = Some(now_ms);
+        }
         if let Some(bundle) = sample.activated {
             series.activations.truncate(MAX_ACTIVATIONS - 1);
             series.activations.push_front((now_ms, bundle));
@@ -129,7 +139,10 @@ impl Recorder {
             while steps.pop_back_if(|step| step.point.at_ms > at_ms).is_some() {}
             if steps.back().is_none_or(|step| step.point.at_ms < at_ms) {
                 let backlog = steps.back().map_or(0, |step| step.last_backlog);
-                steps.push_back(Step { point: HistoryPoint { at_ms, backlog, ..HistoryPoint::default() }, ..Step::default() });
+                steps.push_back(Step {
+                    point: HistoryPoint { at_ms, backlog, ..HistoryPoint::default() },
+                    ..Step::default()
+                });
             }
             while steps.get(1).is_some_and(|step| step.point.at_ms <= range.first_step(now_ms)) {
                 steps.pop_front();
@@ -138,6 +151,12 @@ impl Recorder {
                 step.add(sample);
             }
         }
+    }
+
+    /// How many seconds ago the last answer and the last loss were.
+    pub fn latest(&self, now_ms: u64) -> [Option<u64>; 2] {
+        let series = self.0.lock();
+        [series.last_answer_ms, series.last_loss_ms].map(|at_ms| Some(now_ms.saturating_sub(at_ms?) / 1000))
     }
 
     pub fn history(&self, range: Range, now_ms: u64, version: impl Fn(B256) -> Option<String>) -> History {
@@ -189,7 +208,10 @@ mod tests {
         let recorder = Recorder::default();
         recorder.record(START_MS, &Sample { backlog: 9, ..Sample::default() });
         let latencies_ms = vec![Some(10), None, Some(30)];
-        recorder.record(START_MS + 1, &Sample { latencies_ms, failures: 1, backlog: 6, activated: Some(B256::ZERO) });
+        recorder.record(
+            START_MS + 1,
+            &Sample { latencies_ms, backlog: 6, activated: Some(B256::ZERO), ..Sample::default() },
+        );
         let history = recorder.history(Range::Minutes, START_MS + 10_000, |_| None);
         let rows: Vec<_> = history.points.iter().map(|at| (at.answers, at.latency_ms, at.backlog)).collect();
         assert_eq!(rows, [(3, Some(20), 9), (0, None, 6), (0, None, 6)]);

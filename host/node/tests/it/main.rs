@@ -33,6 +33,7 @@ mod health;
 mod hosting;
 mod http;
 mod idle;
+mod incidents;
 mod join_authorizations;
 mod joins;
 mod listener_attacks;

@@ -153,7 +153,10 @@ async fn assert_repeated_index_is_refused(cluster: &Cluster, contract: Address) 
     let tx = emit(cluster, &[contract]).await[0];
     let is_listed = || {
         let listed = cluster.handle(0).questions();
-        listed.open.iter().any(|open| open.tx == tx && open.cause == Some(Cause::IndexTaken))
+        listed
+            .open
+            .iter()
+            .any(|open| open.tx == tx && open.diagnosis.as_ref().is_some_and(|it| it.cause == Cause::IndexTaken))
     };
     until("the second question is listed as index-taken", is_listed).await;
 }

@@ -68,6 +68,10 @@ impl Adversary {
                 "is_unlocked": manner & 32 != 0,
                 "has_failed": manner & 64 != 0,
             }),
+            RequestKind::Findings => {
+                let report = json!({ "response": ["panic", "\u{1b}[2J"], "submission": ["revert", "<b>"] });
+                json!({ "node": { "sender": ["sunspots", ""] }, "questions": vec![report; 200] })
+            }
             RequestKind::Cause => json!(Trigger::Request(manner.to_be_bytes().into())),
             RequestKind::SignBatch => batches::reply(&self.cluster, avs, body, manner / 8).unwrap_or_default(),
             RequestKind::ApproveJoin

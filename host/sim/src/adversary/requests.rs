@@ -108,6 +108,7 @@ impl Adversary {
                 binary(frame::canonical(&self.envelope(avs, operator, task, &response)?))
             }
             RequestKind::ResponseRecord => tolerated(json!(index)),
+            RequestKind::Findings => refused(json!(vec![(&task.trigger, u64::MAX); 129])),
             RequestKind::SignBatch => tolerated(entries),
             RequestKind::RelayBatch => refused(json!({
                 "aggregator": task.aggregator,

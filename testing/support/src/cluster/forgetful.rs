@@ -32,6 +32,12 @@ struct Hidden {
     lag: u64,
     /// The operator's account is empty.
     poor: bool,
+    /// The operator's `max-fee-per-gas`, in wei.
+    fee_limit: Option<u128>,
+    /// Another program's transaction has the account's next nonce, and is never mined.
+    has_foreign_transaction: bool,
+    /// The endpoint has the state of only this many recent blocks.
+    kept_states: Option<u64>,
     /// The endpoint refuses to estimate, or to send.
     refuses: Option<Refuses>,
     /// Hides the receipts of these transactions.
@@ -135,6 +141,18 @@ impl Sight {
         self.0.lock().lag = blocks;
     }
 
+    pub fn limit_fee(&self, wei: u128) {
+        self.0.lock().fee_limit = Some(wei);
+    }
+
+    pub fn block_nonce(&self) {
+        self.0.lock().has_foreign_transaction = true;
+    }
+
+    pub fn prune(&self, kept_states: u64) {
+        self.0.lock().kept_states = Some(kept_states);
+    }
+
     pub fn impoverish(&self, poor: bool) {
         self.0.lock().poor = poor;
     }
@@ -222,6 +240,13 @@ impl Chain for Forgetful {
 
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
         let at = self.sight.block_to_read(at, &data);
+        let kept_states = self.sight.0.lock().kept_states;
+        if let Some(kept) = kept_states
+            && let Some(header) = self.chain.header_by_hash(at).await?
+            && header.block.number + kept < self.chain.heads().borrow().block.number
+        {
+            return Err(Error::Refused { code: -32_000, message: "missing trie node".to_owned() });
+        }
         self.chain.call(to, data, at).await
     }
 
@@ -280,7 +305,7 @@ impl Chain for Forgetful {
     }
 
     fn max_fee_per_gas(&self) -> Option<u128> {
-        self.chain.max_fee_per_gas()
+        self.sight.0.lock().fee_limit.or_else(|| self.chain.max_fee_per_gas())
     }
 
     async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error> {
@@ -298,7 +323,8 @@ impl Chain for Forgetful {
     }
 
     async fn pending_count(&self, account: Address) -> Result<u64, Error> {
-        self.chain.pending_count(account).await
+        let count = self.chain.pending_count(account).await?;
+        Ok(count + u64::from(self.sight.0.lock().has_foreign_transaction))
     }
 
     fn endpoints(&self) -> Vec<EndpointStatus> {

@@ -67,6 +67,8 @@ pub struct Probe {
     /// Whether the logic panics when the node asks for its timers.
     panics: watch::Sender<bool>,
     timer_looks: watch::Sender<u32>,
+    /// What every task fails with.
+    task_error: watch::Sender<Option<CallError>>,
 }
 
 impl Probe {
@@ -90,6 +92,7 @@ impl Probe {
             may_decide: watch::Sender::new(true),
             panics: watch::Sender::new(false),
             timer_looks: watch::Sender::new(0),
+            task_error: watch::Sender::new(None),
         }
     }
 
@@ -141,6 +144,10 @@ impl Probe {
 
     pub fn hesitating(self) -> Self {
         Self { hesitates: true, ..self }
+    }
+
+    pub fn fail_tasks(&self, error: Option<CallError>) {
+        self.task_error.send_replace(error);
     }
 
     pub fn cheat(&self) {
@@ -228,6 +235,9 @@ impl Callbacks for Probe {
             .wait_for(|may| *may)
             .await
             .map_err(|error| CallError::Internal(error.to_string()))?;
+        if let Some(error) = self.task_error.borrow().clone() {
+            return Err(error);
+        }
         let order: &[u8] = if self.obeys { &task.request } else { &[] };
         match order {
             order::PANIC => panic!("a callback that panics, as the test asked"),

@@ -22,6 +22,7 @@ use eigenshift_types::{
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
 use crate::logic::observed::{ObservationRequest, SignedObservation};
+use crate::peers::bodies::Reports;
 use crate::peers::bodies::{
     Admission, BatchEntry, BatchReply, ObservationProgress, Part, PartRequest, RelayedBatch, Standing, TaskRequest,
 };
@@ -32,6 +33,8 @@ use crate::settings::{Proposal, SettingsApproval};
 use crate::tasks::aggregate::collect::{Ack, Rejection};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::answers::{Answer, SignedAnswer};
+use crate::telemetry::causes::Cause;
+use crate::telemetry::findings::{Fault, NodeReport, Report};
 
 /// Declares the request that the consensus crate serves itself. Its constants are private to that crate.
 pub(super) const CONSENSUS_SOURCE: &str = "host/consensus/src/group/transfer.rs";
@@ -196,6 +199,18 @@ fn responses(lines: &mut Lines) {
         Answer::Unknown { why: reason() },
     ];
     lines.exchange::<messages::ResponseRecord>(&[TASK], &records);
+
+    let fault = |cause| Some(Fault::new(cause, &reason()));
+    let report = Report {
+        signed_ms: Some(250),
+        fingerprint: Some(DIGEST),
+        response: fault(Cause::Panic),
+        creation: fault(Cause::Endpoint),
+        submission: fault(Cause::Revert),
+    };
+    let node = NodeReport { bundle: fault(Cause::Unapproved), sender: fault(Cause::HighFees) };
+    let asked = Vec::from(trigger_ids().map(|trigger| (trigger, BLOCK.number)));
+    lines.exchange::<messages::Findings>(&[asked], &[Reports { node, questions: vec![report, Report::default()] }]);
 
     let batch = vec![
         BatchEntry { task: TASK_ID, digests: vec![DIGEST] },

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
+use eigenshift_ledger::TriggerId;
+use eigenshift_types::B256;
 use eigenshift_types::logic::{CallError, TransactionError};
+
+use crate::status::diagnosis::cause_in;
+use crate::telemetry::causes::Cause;
+use crate::telemetry::findings::{Fault, Findings, Step};
 
 /// Why a trigger created no task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +81,24 @@ impl TriggerError {
             Self::Plugin(error) => error.is_transient(),
             Self::Invalid(_) | Self::Reverted(_) | Self::Transaction(_) => false,
         }
+    }
+
+    /// Records for the diagnosis why an attempt of `bundle` could not start, or that it has started.
+    pub(crate) fn record(error: Option<&Self>, findings: &Findings, trigger: &TriggerId, bundle: B256) {
+        let Some(error) = error else { return findings.succeeded(trigger, Step::Creation) };
+        let text = error.to_string();
+        let cause = match error {
+            Self::NotLeader | Self::NoRoom(_) | Self::Observing => return,
+            Self::Plugin(error) => Cause::of_call(error),
+            Self::Chain(_) => Cause::Endpoint,
+            Self::NotObserved(_) => Cause::PluginError,
+            Self::Reverted(_) => Cause::Revert,
+            Self::Transaction(error) if error.is_operator_policy() => Cause::CannotSend,
+            Self::Transaction(_) => Cause::InvalidOutput,
+            Self::Invalid(_) => cause_in(&text).unwrap_or(Cause::InvalidOutput),
+            Self::NotNow(_) | Self::NoOperators(_) => cause_in(&text).unwrap_or(Cause::Unknown),
+        };
+        findings.failed(trigger, bundle, Step::Creation, Fault::new(cause, &text));
     }
 
     pub(crate) fn not_now(error: impl std::fmt::Display) -> Self {

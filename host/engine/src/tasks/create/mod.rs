@@ -230,7 +230,17 @@ impl TaskCreator {
     /// Creates a task for a trigger, waiting up to `timeout` for capacity.
     pub async fn create(&self, firing: Firing, timeout: Duration) -> Result<Triggered, TriggerError> {
         let block = firing.block;
+        // Only an event stays open if it gets no task.
+        let event = matches!(firing.id, TriggerId::Event { .. }).then(|| firing.id.clone());
         let created = self.try_create(firing, timeout).await;
+        if let Some(id) = event {
+            TriggerError::record(
+                created.as_ref().err(),
+                &self.ctx.findings,
+                &id,
+                self.ctx.ledger.read(|state| state.bundle),
+            );
+        }
         // A non-archive endpoint has no state for older blocks.
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
         if block.is_none_or(|block| block.number >= oldest) {

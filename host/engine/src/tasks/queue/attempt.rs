@@ -35,10 +35,13 @@ pub(crate) async fn start(queue: &Arc<Queue>, creator: &TaskCreator, id: TaskId)
     let ctx = &queue.ctx;
     let known = ctx.ledger.read(|state| {
         let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-        Some((task.trigger.clone(), task.spec.reference_block, state.activations))
+        Some((task.trigger.clone(), task.spec.reference_block, task.spec.bundle_digest, state.activations))
     });
-    let (trigger, block, activations) = known.ok_or_else(|| TriggerError::not_now("the task no longer waits"))?;
-    match creator.next_attempt(&trigger, block).await {
+    let (trigger, block, bundle, activations) =
+        known.ok_or_else(|| TriggerError::not_now("the task no longer waits"))?;
+    let started = creator.next_attempt(&trigger, block).await;
+    TriggerError::record(started.as_ref().err(), &ctx.findings, &trigger, bundle);
+    match started {
         Ok(_) => drop(queue.obstacles.lock().pop(&trigger)),
         Err(error @ (TriggerError::NoRoom(_) | TriggerError::NotLeader | TriggerError::Observing)) => {
             return Err(error);
@@ -46,9 +49,7 @@ pub(crate) async fn start(queue: &Arc<Queue>, creator: &TaskCreator, id: TaskId)
         Err(error) => {
             let before = queue.obstacles.get(&trigger).filter(|known| known.activations == activations);
             let count = before.map_or(1, |known| known.count.saturating_add(1));
-            queue
-                .obstacles
-                .put(trigger, Obstacle { activations, count, reason: super::public_reason(&error.to_string()) });
+            queue.obstacles.put(trigger, Obstacle { activations, count });
             if count < MAX_OBSTACLES {
                 return Err(error);
             }
@@ -59,12 +60,11 @@ pub(crate) async fn start(queue: &Arc<Queue>, creator: &TaskCreator, id: TaskId)
     Ok(())
 }
 
-/// Why the last `count` attempts since an activation could not get their terms. A successful one clears it.
+/// The last `count` attempts since an activation could not get their terms. A successful one clears it.
 #[derive(Clone)]
 pub(super) struct Obstacle {
     activations: u64,
     count: u32,
-    pub reason: String,
 }
 
 /// The latest poll about each open task that may have stalled, with the time at which it began.

@@ -148,6 +148,7 @@ impl Queue {
         let bundle = ctx
             .ledger
             .read(|state| if state.rules().has_durable_questions() { task.spec.bundle_digest } else { state.bundle });
+        ctx.findings.called(&task.trigger, task.spec.bundle_digest, error);
         // An overloaded node has not tried yet.
         ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
     }
@@ -155,11 +156,6 @@ impl Queue {
     /// Whether the active bundle rejects a trigger as invalid on this node.
     pub fn rejects(&self, trigger: &TriggerId) -> bool {
         closing::refusal(&self.ctx, trigger) == Some(Refusal::Invalid)
-    }
-
-    /// Why this node, as the leader, could not give a question's last attempt its terms.
-    pub fn obstacle(&self, id: &QuestionId) -> Option<String> {
-        self.obstacles.get(&id.trigger(self.ctx.service.chain_id)).map(|obstacle| obstacle.reason)
     }
 
     /// Whether the active bundle's failure on a question is likely to recur.

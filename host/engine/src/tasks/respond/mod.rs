@@ -23,7 +23,7 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::{Address, B256, NodeId};
+use eigenshift_types::{Address, B256, NodeId, keccak256};
 use tokio::sync::watch;
 
 use crate::bundles::Bundles;
@@ -43,7 +43,9 @@ use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
+use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
+use crate::telemetry::findings::{Fault, Step};
 use crate::util::cache::Cache;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
@@ -121,6 +123,8 @@ impl Responder {
         };
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
+        let fingerprint = keccak256(signed.iter().map(|response| response.digest.0).collect::<Vec<_>>().as_flattened());
+        ctx.findings.signed(&task.trigger, task.spec.bundle_digest, fingerprint, ctx.now());
         self.audit.signed(&task);
         let deliveries = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
         futures::future::join_all(deliveries).await;
@@ -174,7 +178,8 @@ impl Responder {
         if is_past_deadline(ctx, task) {
             return Err(NoResponse::never("the question's deadline has passed"));
         }
-        if is_answered(logic, &ctx.task(&task.spec), head.block).await.map_err(call_failed)? {
+        let note = |error: &CallError| ctx.findings.called(&task.trigger, task.spec.bundle_digest, Some(error));
+        if is_answered(logic, &ctx.task(&task.spec), head.block).await.inspect_err(note).map_err(call_failed)? {
             self.queue.suspect(id);
             return Err(NoResponse::Answered);
         }
@@ -188,6 +193,12 @@ impl Responder {
         let bundle = task.spec.bundle_digest;
         let refused = |state: &State| state.bundle_reports.get(&bundle)?.refused.get(&ctx.identity.node).cloned();
         let wait = self.bundles.waiting.lock().get(bundle);
+        let cause = match why {
+            NoResponse::NotLoaded => wait.as_ref().map_or(Cause::Unapproved, |wait| wait.fault().cause),
+            NoResponse::UnknownBlock(_) | NoResponse::Later(..) => Cause::Endpoint,
+            NoResponse::Answered => Cause::Confirming,
+            NoResponse::Unconfirmed(_) | NoResponse::Invalid(_) | NoResponse::Final(_) => Cause::TaskRefused,
+        };
         let (text, should_warn) = match why {
             NoResponse::NotLoaded if wait.as_ref().is_some_and(|wait| wait.asks.is_some()) => {
                 (format!("its operator has not approved the task's bundle: `eigenshift plugin approve {bundle}`"), true)
@@ -205,6 +216,7 @@ impl Responder {
         let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
         ctx.counters.add(Counter::NoAnswer, if is_final { "given-up" } else { "will-retry" });
         self.answers.missing(index, &text);
+        ctx.findings.failed(&task.trigger, bundle, Step::Check, Fault::new(cause, &text));
         if should_warn {
             tracing::warn!(task = index, "no response: {text}");
         } else {

@@ -23,7 +23,8 @@ use tokio::sync::watch;
 use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
 use crate::logic::catch_panic;
-use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
+use crate::outbox::spending::PaymentError;
+use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, Unpaid};
 use crate::peers::approvals;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::certificates::proofs::certificates;
@@ -36,8 +37,10 @@ use crate::tasks::submit::submission::{
     next, step_after_offer, step_after_revert,
 };
 use crate::telemetry::answers::Answers;
+use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
+use crate::telemetry::findings::{self, Fault};
 
 /// Whether another attempt follows if this one ends without a result.
 pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
@@ -134,6 +137,9 @@ impl Submission<'_> {
             }
             let next = self.run_steps(&task).await;
             failures.record(&self.ctx.counters, self.ctx.now(), &next);
+            if let Err(SubmitError::Step(StepError::Plugin(error))) = &next {
+                self.note_fault(&task, Cause::of_call(error), error);
+            }
             let has_trapped =
                 matches!(&next, Err(SubmitError::Step(StepError::Plugin(error))) if error.blame() == Blame::Plugin);
             if std::mem::take(&mut self.is_stuck) || has_trapped {
@@ -160,6 +166,12 @@ impl Submission<'_> {
                 () = self.ctx.env.clock.sleep(delay) => {}
             }
         }
+    }
+
+    /// Records why the answer is not sent, for the diagnosis.
+    fn note_fault(&self, task: &Task, cause: Cause, why: impl ToString) {
+        let fault = Fault::new(cause, &why.to_string());
+        self.ctx.findings.failed(&task.trigger, task.spec.bundle_digest, findings::Step::Submission, fault);
     }
 
     /// Ends an attempt that a former bundle cannot submit. The next one keeps its certificates and intents.
@@ -319,10 +331,16 @@ impl Submission<'_> {
                     Decision::Submit
                 }
                 Err(error) if error.is_operator_policy() => return Err(SubmitError::Policy(error)),
-                Err(error) => Decision::Forbidden(format!("{}: {error}", error.code())),
+                Err(error) => {
+                    self.note_fault(task, Cause::InvalidOutput, &error);
+                    Decision::Forbidden(format!("{}: {error}", error.code()))
+                }
             },
             SubmissionDecision::NotYet => Decision::NotYet,
-            SubmissionDecision::Fail(reason) => Decision::Fail(reason),
+            SubmissionDecision::Fail(reason) => {
+                self.note_fault(task, Cause::Rejected, &reason);
+                Decision::Fail(reason)
+            }
         })
     }
 
@@ -342,6 +360,7 @@ impl Submission<'_> {
             Ok(_) => {
                 self.state.reverted_since = None;
                 self.answers.submitted(index, None);
+                self.ctx.findings.succeeded(&task.trigger, findings::Step::Submission);
                 Ok(Step::Wait(WakeUp::Block))
             }
             Err(error) if is_batch && !error.is_transient() => {
@@ -358,12 +377,21 @@ impl Submission<'_> {
                 // already submitted the result.
                 if task.phase == Phase::Open {
                     self.answers.submitted(index, Some(&format!("the contract refuses the result: {why}")));
+                    self.note_fault(task, Cause::Revert, &why);
                 }
                 // By the second revert, the rules have checked that the contract has no answer.
                 self.is_stuck = task.phase == Phase::Open && self.state.reverted_since.is_some();
                 Ok(step_after_revert(task, &self.local_view(task), &mut self.state, &why))
             }
             Err(error) => {
+                let unpaid = match &error {
+                    IntentError::Payment(why) => Some(why.clone()),
+                    IntentError::Chain(error) => PaymentError::of(error),
+                    IntentError::Ledger(_) | IntentError::TooMuchGas(_) => None,
+                };
+                if let Some(why) = unpaid.map(Unpaid::Payment) {
+                    self.note_fault(task, why.cause(), &why);
+                }
                 if error.is_unaffordable() {
                     self.answers.submitted(index, Some(&format!("it cannot pay for the transaction: {error}")));
                 }

@@ -31,6 +31,7 @@ pub(super) fn record(
     value: Result<Bytes, CallError>,
 ) -> Result<Bytes, RequestError> {
     ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
+    ctx.findings.called(&query.trigger, query.bundle, value.as_ref().err());
     ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), ctx.now());
     value.inspect_err(|error| ctx.suspect_observe(query, error)).map_err(|error| match error {
         CallError::Busy => RequestError::not_now(error),

@@ -36,6 +36,7 @@ const MAX_COUNTED_BLOCKS: usize = 65_536;
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// Maximum number of accusations for one event. After that, assume that no leader can create its task.
 const MAX_ROUNDS: u32 = 3;
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
 struct WatchedQuestion {
@@ -56,6 +57,8 @@ pub(crate) struct Backlog {
     audit: Arc<Audit>,
     /// Keyed by [`Event::chain_id`]. An entry lives as long as its loop.
     chains: Mutex<BTreeMap<Option<u64>, Weak<ChainBacklog>>>,
+    /// When [`Backlog::open`] last found questions on chain (monotonic), and how many.
+    counted: Mutex<Option<(Duration, usize)>>,
 }
 
 /// The backlog of one chain.
@@ -90,7 +93,7 @@ struct ScanState {
 
 impl Backlog {
     pub fn new(audit: Arc<Audit>) -> Self {
-        Self { audit, chains: Mutex::default() }
+        Self { audit, chains: Mutex::default(), counted: Mutex::default() }
     }
 
     /// The approximate number of questions that the ledger does not know yet, and the timestamp of the oldest.
@@ -98,6 +101,17 @@ impl Backlog {
         let chains: Vec<_> = self.chains.lock().values().filter_map(Weak::upgrade).collect();
         let sizes: Vec<_> = chains.iter().map(|chain| chain.size(state)).collect();
         (sizes.iter().map(|(count, _)| count).sum(), sizes.iter().filter_map(|(_, oldest)| *oldest).min())
+    }
+
+    /// The number of open questions, slots and requests, for the history. It is called for each ledger entry, so a
+    /// backlog on chain is counted only once a second.
+    pub fn open(&self, state: &State) -> usize {
+        let now = self.audit.ctx.now();
+        let recent = self.counted.lock().filter(|(at, _)| now < *at + COUNT_INTERVAL);
+        let (at, on_chain) = recent.unwrap_or_else(|| (now, self.size(state).0));
+        *self.counted.lock() = (on_chain > 0).then_some((at, on_chain));
+        let first_attempts = state.unsettled_tasks().filter(|task| state.queue.waiting_for(task).is_none());
+        on_chain + first_attempts.count() + state.queue.waiting.len() + state.queue.durable.retries.len()
     }
 
     /// The block of a chain's oldest event that a leader may have withheld. When this node becomes the leader, it scans from there.

@@ -131,7 +131,7 @@ causes! {
         "read the node's log for the task, and run `eigenshift doctor`";
     OperatorsDown = "operators-down", Operators, "too many operators are down",
         "start their nodes, and check that the others reach them";
-    NoLeader = "no-leader", Operators, "the cluster has no leader",
+    NoLeader = "no-leader", Operators, "the cluster has no working leader",
         "a majority of the voters must run and reach each other: check with `eigenshift doctor`";
     Undelivered = "undelivered", Operators, "responses do not reach the aggregator, or it refuses them",
         "check the connections with `eigenshift doctor`";
@@ -139,7 +139,7 @@ causes! {
         "wait for lower fees, or raise `max-fee-per-gas`";
     NoFunds = "no-funds", Operators, "the sender account lacks funds", "send ether to the sender account";
     SpendingLimit = "spending-limit", Operators, "the daily spending limit is reached",
-        "wait until midnight (UTC), or raise `max-spend-per-day`";
+        "wait until midnight (UTC), or raise `max-spending-per-day`";
     BlockedNonce = "blocked-nonce", Operators, "a pending transaction blocks the sender account",
         "replace or cancel the transaction with that nonce, and use the account for nothing else";
     CannotSend = "cannot-send", Operators, "operators cannot send the transaction",
@@ -159,6 +159,11 @@ impl Cause {
     #[must_use]
     pub const fn is_incident(self) -> bool {
         !matches!(self.owner(), Owner::Nobody)
+    }
+
+    /// Whether the same input has this effect on every node.
+    pub(crate) const fn is_deterministic(self) -> bool {
+        matches!(self, Self::Panic | Self::ResourceLimit | Self::InvalidOutput)
     }
 
     pub(crate) const fn of_call(error: &CallError) -> Self {

@@ -1,0 +1,408 @@
+//! Collects what [`diagnose`] needs: the ledger's open questions, this node's findings, and the members' reports.
+//!
+//! Members are asked only while somebody looks at this node and a question is held up, so a healthy cluster pays nothing.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::command::HealthIssue;
+use eigenshift_ledger::queue::{QuestionId, Waiting};
+use eigenshift_ledger::{Member, Phase, State, Task, TriggerId, majority};
+use eigenshift_types::{Address, B256, NodeId, Quorums, TaskIndex};
+use futures::future::join_all;
+
+use super::AvsHandle;
+use crate::context::fees::nobody_can_pay;
+use crate::peers::bodies::Reports;
+use crate::peers::{self, messages};
+use crate::rpc::requests::RequestError;
+use crate::signing::guard::blocked::Blocker;
+use crate::status::diagnosis::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
+use crate::tasks::create::RECENT_STATE_BLOCKS;
+use crate::telemetry::answers::Answer;
+use crate::telemetry::causes::{Cause, DiagnosisGroup, Party};
+use crate::telemetry::findings::{Fault, NodeReport, Report};
+
+/// A first attempt gets this long before its failures count.
+const FRESH_PERIOD: Duration = Duration::from_secs(2);
+/// Maximum number of questions in one request for reports.
+const MAX_REPORTS: usize = 128;
+/// In a large cluster, fewer questions are asked about, so that one round has at most this many reports.
+const MAX_ROUND_REPORTS: usize = 8192;
+/// Minimum time between two rounds of requests.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// Older reports are ignored.
+const ROUND_LIFETIME: Duration = Duration::from_secs(20);
+
+/// The other members' replies to one round of requests.
+#[derive(Default)]
+pub(super) struct Round {
+    /// When it began (monotonic). None before the first round.
+    at: Option<Duration>,
+    /// The reports describe the bundles of this value of [`State::activations`].
+    activations: u64,
+    nodes: BTreeMap<NodeId, NodeReport>,
+    pub questions: BTreeMap<TriggerId, BTreeMap<NodeId, Report>>,
+}
+
+/// A question, slot or request that the ledger lists as unanswered.
+pub(super) struct Open<'a> {
+    pub trigger: TriggerId,
+    /// None for a slot or request.
+    pub id: Option<QuestionId>,
+    pub task: Option<&'a Task>,
+    /// None during the first attempt.
+    pub waiting: Option<&'a Waiting>,
+    /// The timestamp of its block.
+    pub time: u64,
+}
+
+impl<'a> Open<'a> {
+    /// All of them, oldest first.
+    pub fn all(state: &'a State, chain_id: u64) -> Vec<Self> {
+        let waiting = |trigger, id, waiting: &'a Waiting| {
+            let task = waiting.task.and_then(|index| state.tasks.get(&index));
+            Self { trigger, id, task, waiting: Some(waiting), time: waiting.time }
+        };
+        let events = state.queue.waiting.iter().map(|(id, known)| waiting(id.trigger(chain_id), Some(*id), known));
+        let others = state.queue.durable.retries.iter().map(|(trigger, known)| waiting(trigger.clone(), None, known));
+        let is_first = |task: &&Task| match QuestionId::of_task(task) {
+            Some(id) => !state.queue.waiting.contains_key(&id),
+            None => !state.queue.durable.retries.contains_key(&task.trigger),
+        };
+        let first = state.unsettled_tasks().filter(is_first).map(|task| Self {
+            trigger: task.trigger.clone(),
+            id: QuestionId::of_task(task),
+            task: Some(task),
+            waiting: None,
+            time: task.spec.reference_time,
+        });
+        let mut all: Vec<Self> = events.chain(others).chain(first).collect();
+        all.sort_by_key(|open| (open.time, open.id.map(|id| id.position)));
+        all
+    }
+
+    /// `BLOCK:LOG_INDEX`, or the task's index. A request's idempotency key is not public.
+    pub fn name(&self) -> String {
+        self.id.map_or_else(|| self.index().unwrap_or_default().to_string(), |id| id.to_string())
+    }
+
+    /// How a request to another member names it: an event needs its block's number, too.
+    pub fn subject(&self) -> (TriggerId, u64) {
+        (self.trigger.clone(), self.id.map_or(0, |id| id.position.block))
+    }
+
+    pub fn index(&self) -> Option<TaskIndex> {
+        self.task.map(|task| task.spec.index)
+    }
+
+    pub fn attempts(&self) -> u32 {
+        self.waiting.map_or(0, |waiting| waiting.attempts)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.task.is_some_and(Task::is_unsettled)
+    }
+
+    fn stage(&self) -> Stage {
+        let Some(task) = self.task else { return Stage::Creation };
+        let aggregator = task.aggregator;
+        if task.phase == Phase::Submitting || task.disputed {
+            Stage::Sent { aggregator }
+        } else if task.certificates.len() >= task.spec.keys_expected as usize {
+            Stage::Certified { aggregator }
+        } else {
+            Stage::Signing
+        }
+    }
+}
+
+/// What this node knows outside the ledger. Some of it cannot be read during a ledger read.
+pub(super) struct LocalState {
+    report: NodeReport,
+    round: Arc<Round>,
+    /// Set if the endpoints lack old state: the questions before this block need it.
+    pruned_before: Option<u64>,
+}
+
+/// An operator set's digest, and the numbers and thresholds of the quorums.
+type Terms<'a> = (B256, &'a [u8], &'a [u8]);
+
+/// Diagnoses the questions of one ledger state.
+pub(super) struct Examiner<'a> {
+    avs: &'a AvsHandle,
+    state: &'a State,
+    local: &'a LocalState,
+    circumstances: Circumstances,
+    /// The questions that this node's signing guard holds up.
+    guarded: BTreeMap<TaskIndex, Blocker>,
+    rosters: BTreeMap<Terms<'a>, Roster<'a>>,
+}
+
+fn sender_fault(state: &State, issue: HealthIssue) -> Option<Fault> {
+    let is_exact = issue == HealthIssue::NoFunds && state.rules().has_detailed_health_issues();
+    let cause = if is_exact { Cause::NoFunds } else { Cause::CannotSend };
+    issue.prevents_payment().then(|| Fault::new(cause, issue.describe(state.version())))
+}
+
+impl<'a> Examiner<'a> {
+    pub fn new(avs: &'a AvsHandle, state: &'a State, local: &'a LocalState) -> Self {
+        let own = avs.ctx.identity.node;
+        let has_majority = avs.health.contacts.reached(own, &state.voters) >= majority(state.voters.len());
+        let has_leader = has_majority && avs.ctx.group.leadership().borrow().leader.is_some();
+        let circumstances =
+            Circumstances { own, has_leader, senders: BTreeMap::new(), nobody_can_pay: nobody_can_pay(state) };
+        let guarded = avs.ctx.guard.blocked.list(state).into_iter();
+        let guarded = guarded.map(|(task, blocker)| (task.spec.index, blocker)).collect();
+        let mut examiner = Self { avs, state, local, circumstances, guarded, rosters: BTreeMap::new() };
+        let senders = state.members.iter().filter(|(_, member)| !member.down).filter_map(|(node, member)| {
+            let reported = examiner.node_report(*node).and_then(|report| report.sender.clone());
+            Some((*node, reported.or_else(|| sender_fault(state, *member.obstacles.get(node)?))?))
+        });
+        examiner.circumstances.senders = senders.collect();
+        examiner
+    }
+
+    fn node_report(&self, node: NodeId) -> Option<&'a NodeReport> {
+        if node == self.circumstances.own { Some(&self.local.report) } else { self.local.round.nodes.get(&node) }
+    }
+
+    /// Why a member responds to no question.
+    fn outage_of(&self, node: NodeId, member: &Member) -> Option<Fault> {
+        let is_other = node != self.circumstances.own;
+        if is_other && (member.down || !self.avs.health.contacts.is_responsive(node)) {
+            return Some(Fault::new(Cause::OperatorsDown, ""));
+        }
+        if let Some(fault) = self.node_report(node).and_then(|report| report.bundle.clone()) {
+            return Some(fault);
+        }
+        let issue = *member.obstacles.get(&node)?;
+        let description = issue.describe(self.state.version());
+        match issue {
+            HealthIssue::NoBundle => {
+                let reports = self.state.bundle_reports.get(&self.state.bundle);
+                let why = reports.and_then(|reports| reports.waiting.get(&node).or(reports.refused.get(&node)));
+                Some(Fault::new(Cause::Unapproved, why.map_or(description, String::as_str)))
+            }
+            HealthIssue::ChainSilent | HealthIssue::ChainBehind => Some(Fault::new(Cause::Endpoint, description)),
+            _ => None,
+        }
+    }
+
+    /// The latest operator set stands in for a question without a task, or whose set the ledger has dropped.
+    fn terms_of(&self, task: Option<&'a Task>) -> Option<(B256, &'a Quorums)> {
+        let state = self.state;
+        let own = task.map(|task| (task.spec.set_digest, &task.spec.quorums));
+        own.filter(|(set, _)| state.sets.contains_key(set))
+            .or_else(|| Some((state.latest_set?, &state.settings.as_ref()?.quorums)))
+    }
+
+    /// Builds the roster of a task once, and returns its key.
+    fn prepare_roster(&mut self, task: Option<&'a Task>) -> Option<Terms<'a>> {
+        let (digest, quorums) = self.terms_of(task)?;
+        let terms = (digest, quorums.numbers.as_slice(), quorums.thresholds.as_slice());
+        if !self.rosters.contains_key(&terms) {
+            let set = self.state.sets.get(&digest)?;
+            let members: BTreeMap<Address, _> =
+                self.state.members.iter().map(|(node, member)| (member.operator(), (*node, member))).collect();
+            let seats = set.operators.iter().map(|record| {
+                let member = members.get(&record.address);
+                let outage = member.and_then(|(node, member)| self.outage_of(*node, member));
+                let stake = record.stakes.first().zip(set.quorums.first());
+                let stake_percent = stake.map(|(stake, quorum)| stake.percent_of(quorum.total_stake));
+                Seat { record, stake_percent, node: member.map(|(node, _)| *node), outage }
+            });
+            let roster = Roster::new(self.circumstances.own, set, quorums, seats.collect());
+            self.rosters.insert(terms, roster);
+        }
+        Some(terms)
+    }
+
+    /// The operators of a task, or else those of the next one.
+    pub fn roster(&mut self, task: Option<&'a Task>) -> Option<&Roster<'a>> {
+        let terms = self.prepare_roster(task)?;
+        self.rosters.get(&terms)
+    }
+
+    /// What would hold up any new question.
+    pub fn outage(&mut self) -> Option<Verdict> {
+        let terms = self.prepare_roster(None);
+        self.circumstances.outage(terms.and_then(|terms| self.rosters.get(&terms)))
+    }
+
+    pub fn blocker(&self, open: &Open<'_>) -> Option<Blocker> {
+        self.guarded.get(&open.index()?).copied()
+    }
+
+    pub fn own_report(&self, open: &Open<'_>) -> Report {
+        let ctx = &self.avs.ctx;
+        let bundle = open.task.map_or(self.state.bundle, |task| task.spec.bundle_digest);
+        let mut report = ctx.findings.report(&open.trigger, bundle, ctx.now());
+        if let Some(task) = open.task.filter(|task| task.is_live() && open.stage() == Stage::Signing)
+            && let Answer::Signed { refused: Some(why), .. } = self.avs.answers.get(task.spec.index)
+        {
+            report.response = Some(Fault::new(Cause::Undelivered, &why));
+        }
+        if let Some(blocker) = self.blocker(open) {
+            report.response = Some(match blocker {
+                Blocker::OtherAnswer(bundle) | Blocker::OldAnswer(bundle) => {
+                    Fault::new(Cause::LockedAnswer, &format!("{blocker}; that bundle is {bundle}"))
+                }
+                Blocker::LostGuard => Fault::new(Cause::LostGuard, &blocker.to_string()),
+                Blocker::IndexTaken => Fault::new(Cause::IndexTaken, &blocker.to_string()),
+            });
+        }
+        // A plugin may pass a failed read on as its own error.
+        let block = open.id.map(|id| id.position.block).or(open.task.map(|task| task.spec.reference_block.number));
+        if block.zip(self.local.pruned_before).is_some_and(|(block, recent)| block < recent) {
+            let faults = [&mut report.response, &mut report.creation, &mut report.submission].into_iter().flatten();
+            for fault in faults.filter(|fault| matches!(fault.cause, Cause::Endpoint | Cause::PluginError)) {
+                fault.cause = Cause::PrunedState;
+            }
+        }
+        report
+    }
+
+    fn pace(&self, open: &Open<'_>) -> Pace {
+        let ctx = &self.avs.ctx;
+        let Some(task) = open.task else { return Pace::Waiting };
+        if !task.is_unsettled() {
+            return if task.spec.bundle_digest == self.state.bundle { Pace::Waiting } else { Pace::Superseded };
+        }
+        let age = ctx.age(task.id());
+        // Long calls may queue for any time, and a certified answer may wait for its batch.
+        let is_slow = !ctx.extra_time(task.spec.bundle_digest).is_zero();
+        let is_overdue = age >= ctx.timeouts.idle_after && open.stage() == Stage::Signing;
+        let keeps_failing = open.attempts() > 1 && age >= FRESH_PERIOD;
+        if open.attempts() == 0 && age < FRESH_PERIOD {
+            Pace::Fresh
+        } else if !is_slow && (is_overdue || keeps_failing) {
+            Pace::Late
+        } else {
+            Pace::Running
+        }
+    }
+
+    pub fn verdict(&mut self, open: &Open<'a>) -> Verdict {
+        let terms = self.prepare_roster(open.task);
+        let unlock = self.blocker(open).map(|blocker| blocker.remedy(self.state.bundle));
+        let nobody = BTreeMap::new();
+        let case = Case {
+            stage: open.stage(),
+            pace: self.pace(open),
+            roster: terms.and_then(|terms| self.rosters.get(&terms)),
+            own: &self.own_report(open),
+            unlock: unlock.as_deref(),
+            others: self.local.round.questions.get(&open.trigger).unwrap_or(&nobody),
+            reason: open.waiting.map_or("", |waiting| &waiting.reason),
+        };
+        diagnose(&self.circumstances, &case)
+    }
+}
+
+/// Counts questions by cause and party. They must be added oldest first.
+#[derive(Default)]
+pub(super) struct Groups(BTreeMap<(Cause, Party), DiagnosisGroup>);
+
+impl Groups {
+    pub fn add(&mut self, verdict: &Verdict, count: usize, age_seconds: u64, name: impl FnOnce() -> Option<String>) {
+        let new = || DiagnosisGroup { diagnosis: verdict.describe(), count: 0, oldest: name(), oldest_age_seconds: 0 };
+        let group = self.0.entry((verdict.fault.cause, verdict.party)).or_insert_with(new);
+        group.count += count;
+        group.oldest_age_seconds = group.oldest_age_seconds.max(age_seconds);
+    }
+
+    /// Incidents first, largest first.
+    pub fn sorted(self) -> Vec<DiagnosisGroup> {
+        let mut groups: Vec<_> = self.0.into_values().collect();
+        groups.sort_by_key(|group| Reverse((group.diagnosis.cause.is_incident(), group.count)));
+        groups
+    }
+}
+
+impl AvsHandle {
+    /// Do not call it during a ledger read.
+    pub(super) fn local_state(&self, round: Option<Arc<Round>>) -> LocalState {
+        let ctx = &self.ctx;
+        let (active, activations) = self.read(|state| (state.bundle, state.activations));
+        let wait = self.bundles.waiting.lock().get(active).filter(|_| ctx.versions.get(active).is_none());
+        let sender = self.funds.unpaid().map(|why| Fault::new(why.cause(), &why.to_string()));
+        let is_current = |round: &Arc<Round>| {
+            round.activations == activations && round.at.is_some_and(|at| ctx.now() < at + ROUND_LIFETIME)
+        };
+        let head = ctx.chain.heads().borrow().block.number;
+        LocalState {
+            report: NodeReport { bundle: wait.map(|wait| wait.fault()), sender },
+            round: round.or_else(|| Some(self.round.lock().clone()).filter(is_current)).unwrap_or_default(),
+            pruned_before: self.queue.unreadable_block().map(|_| head.saturating_sub(RECENT_STATE_BLOCKS)),
+        }
+    }
+
+    /// Serves another member's request for this node's findings.
+    pub(super) fn own_reports(&self, asked: &[(TriggerId, u64)]) -> Result<Reports, RequestError> {
+        if asked.len() > MAX_REPORTS {
+            return Err(RequestError::not_now(format_args!("ask about at most {MAX_REPORTS} questions at once")));
+        }
+        let local = self.local_state(Some(Arc::default()));
+        let questions = self.read(|state| {
+            let examiner = Examiner::new(self, state, &local);
+            let running: BTreeMap<_, _> = state.unsettled_tasks().map(|task| (&task.trigger, task)).collect();
+            let report = |(trigger, block): &(TriggerId, u64)| {
+                let id = QuestionId::of_trigger(trigger, *block);
+                let waiting = id.map_or(state.queue.durable.retries.get(trigger), |id| state.queue.waiting.get(&id));
+                let task = running.get(trigger).copied().or_else(|| state.tasks.get(&waiting?.task?));
+                examiner.own_report(&Open { trigger: trigger.clone(), id, task, waiting, time: 0 })
+            };
+            asked.iter().map(report).collect()
+        });
+        Ok(Reports { node: local.report, questions })
+    }
+
+    /// Asks the members that are up. Those of release 0.3 and earlier do not know the request.
+    pub(super) async fn ask_members(&self, asked: Vec<(TriggerId, u64)>) -> Round {
+        let ctx = &self.ctx;
+        let (members, activations): (Vec<NodeId>, u64) = self.read(|state| {
+            let up = state.members.iter().filter(|(node, member)| **node != ctx.identity.node && !member.down);
+            (up.map(|(node, _)| *node).collect(), state.activations)
+        });
+        let mut round = Round { at: Some(ctx.now()), activations, ..Round::default() };
+        let replies = join_all(members.iter().map(|node| peers::ask::<messages::Findings>(&ctx.group, *node, &asked)));
+        for (node, reply) in members.iter().zip(replies.await) {
+            let Ok(reply) = reply else { continue };
+            round.nodes.insert(*node, reply.node);
+            for ((trigger, _), report) in asked.iter().zip(reply.questions) {
+                round.questions.entry(trigger.clone()).or_default().insert(*node, report);
+            }
+        }
+        round
+    }
+
+    /// Asks the members about the oldest and the newest questions that are held up, for the diagnoses in
+    /// [`AvsHandle::status`]. Takes up to a second, and does nothing if it ran in the last two.
+    #[eigenshift_env::boxed]
+    pub async fn refresh_diagnosis(&self) {
+        let _only_one = self.round_lock.lock().await;
+        if self.round.lock().at.is_some_and(|at| self.ctx.now() < at + ROUND_INTERVAL) {
+            return;
+        }
+        let local = self.local_state(None);
+        let asked = self.read(|state| {
+            let mut examiner = Examiner::new(self, state, &local);
+            let mut held_up = Open::all(state, self.ctx.service.chain_id);
+            held_up.retain(|open| !matches!(examiner.pace(open), Pace::Fresh | Pace::Superseded));
+            let half = (MAX_ROUND_REPORTS / state.members.len().max(1)).clamp(2, MAX_REPORTS) / 2;
+            if held_up.len() > 2 * half {
+                held_up.drain(half..held_up.len() - half);
+            }
+            let asked: Vec<_> = held_up.iter().map(Open::subject).collect();
+            (!asked.is_empty() || examiner.outage().is_some()).then_some(asked)
+        });
+        let round = match asked {
+            Some(asked) => self.ask_members(asked).await,
+            None => Round::default(),
+        };
+        *self.round.lock() = Arc::new(round);
+    }
+}

@@ -1,0 +1,92 @@
+//! Says in one sentence whether an AVS answers its questions. Does no I/O.
+
+use crate::telemetry::causes::{Cause, DiagnosisGroup, Headline, Progress};
+
+/// For this many seconds, an answer or a loss describes the present.
+const RECENT_SECONDS: u64 = 300;
+
+#[derive(Default)]
+pub(crate) struct Situation<'a> {
+    /// Incidents first, largest first.
+    pub groups: &'a [DiagnosisGroup],
+    pub is_halted: bool,
+    /// What would hold up any new question.
+    pub outage: Option<Cause>,
+    pub last_answer_seconds_ago: Option<u64>,
+    /// When a question, slot or request last ended for good without an answer.
+    pub last_loss_seconds_ago: Option<u64>,
+}
+
+pub(crate) fn headline(situation: &Situation<'_>) -> Headline {
+    let Situation { groups, is_halted, outage, last_answer_seconds_ago, last_loss_seconds_ago } = *situation;
+    let incidents = || groups.iter().filter(|group| group.diagnosis.cause.is_incident());
+    let stuck: usize = incidents().map(|group| group.count).sum();
+    let recent = |seconds_ago: Option<u64>| seconds_ago.filter(|seconds| *seconds < RECENT_SECONDS);
+    let answered = recent(last_answer_seconds_ago);
+    let lost = recent(last_loss_seconds_ago);
+    let (progress, text) = if is_halted {
+        (Progress::Stalled, "This node has stopped, so its view is out of date.".to_owned())
+    } else if let Some(main) = incidents().next() {
+        let count = if stuck == 1 { "1 question is stuck".to_owned() } else { format!("{stuck} questions are stuck") };
+        let reason = if main.count == stuck { ":" } else { "; the main cause:" };
+        let title = &main.diagnosis.title;
+        let oldest = incidents().map(|group| group.oldest_age_seconds).max();
+        if outage.is_none() && answered.is_some() && answered < oldest {
+            (Progress::Degraded, format!("Some questions are being answered, but {count}{reason} {title}."))
+        } else {
+            (Progress::Stalled, format!("Questions are not being answered. {count}{reason} {title}."))
+        }
+    } else if let Some(cause) = outage {
+        (Progress::Stalled, format!("New questions cannot be answered: {}.", cause.title()))
+    } else if lost.is_some() && answered.is_none() {
+        (Progress::Stalled, "The latest questions were closed without an answer.".to_owned())
+    } else if lost.is_some() {
+        (Progress::Degraded, "Questions are being answered, but some were closed without an answer.".to_owned())
+    } else if answered.is_some() {
+        (Progress::Answering, "Questions are being answered.".to_owned())
+    } else if groups.is_empty() {
+        (Progress::Idle, "No question is open.".to_owned())
+    } else {
+        (Progress::Answering, "The operators are working on the open questions.".to_owned())
+    };
+    Headline { progress, text, stuck, last_answer_seconds_ago }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::diagnosis::Verdict;
+
+    fn group(cause: Cause, count: usize) -> DiagnosisGroup {
+        DiagnosisGroup {
+            diagnosis: Verdict::plain(cause, "<b>").describe(),
+            count,
+            oldest: None,
+            oldest_age_seconds: 60,
+        }
+    }
+
+    #[test]
+    fn stuck_questions_decide_the_headline_and_only_a_later_answer_softens_it() {
+        let groups = [group(Cause::Panic, 10), group(Cause::InProgress, 50)];
+        let of = |last_answer_seconds_ago| {
+            headline(&Situation { groups: &groups, last_answer_seconds_ago, ..Situation::default() })
+        };
+        assert_eq!(of(None).text, "Questions are not being answered. 10 questions are stuck: the plugin panics.");
+        let progress = [None, Some(90), Some(5)].map(|answered| of(answered).progress);
+        assert_eq!(progress, [Progress::Stalled, Progress::Stalled, Progress::Degraded]);
+    }
+
+    #[test]
+    fn an_outage_or_a_recent_loss_shows_although_nothing_is_open() {
+        let of = |outage, last_answer_seconds_ago, last_loss_seconds_ago| {
+            headline(&Situation { outage, last_answer_seconds_ago, last_loss_seconds_ago, ..Situation::default() })
+                .progress
+        };
+        assert_eq!(of(None, None, None), Progress::Idle);
+        assert_eq!(of(None, Some(1), Some(RECENT_SECONDS)), Progress::Answering);
+        assert_eq!(of(None, Some(1), Some(9)), Progress::Degraded);
+        assert_eq!(of(None, None, Some(9)), Progress::Stalled);
+        assert_eq!(of(Some(Cause::OperatorsDown), Some(1), None), Progress::Stalled);
+    }
+}
