@@ -9,6 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
@@ -26,6 +27,8 @@ use super::enclosing_avs;
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 /// Number of files to keep. The oldest is deleted first.
 const MAX_FILES: usize = 32;
+/// On a full disk every record fails, so failures are logged at most this often.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
     metadata.target() == "eigenshift::audit"
@@ -37,6 +40,26 @@ pub(crate) struct Trail {
     max_file_bytes: u64,
     /// The file being appended to. `None` before the first record is written, and after a failed write.
     newest: Mutex<Option<CurrentFile>>,
+    losses: Mutex<Losses>,
+}
+
+/// The records that could not be written.
+#[derive(Default)]
+struct Losses {
+    count: u64,
+    reported_at: Option<Instant>,
+}
+
+impl Losses {
+    /// Counts a lost record. Returns the number of all lost records if a report is due.
+    fn add(&mut self, now: Instant) -> Option<u64> {
+        self.count += 1;
+        if self.reported_at.is_some_and(|at| now.duration_since(at) < REPORT_INTERVAL) {
+            return None;
+        }
+        self.reported_at = Some(now);
+        Some(self.count)
+    }
 }
 
 struct CurrentFile {
@@ -46,7 +69,7 @@ struct CurrentFile {
 
 impl Trail {
     pub(crate) fn new(folder: PathBuf) -> Self {
-        Self { folder, max_file_bytes: MAX_FILE_BYTES, newest: Mutex::new(None) }
+        Self { folder, max_file_bytes: MAX_FILE_BYTES, newest: Mutex::new(None), losses: Mutex::default() }
     }
 
     /// Returns the files, oldest first. Their names are zero-padded numbers.
@@ -132,7 +155,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Trail {
         let _ = SystemTime.format_time(&mut Writer::new(&mut time));
         fields.0.insert("time".to_owned(), time.into());
         if let Err(error) = self.append(&format!("{}\n", Value::Object(fields.0))) {
-            tracing::error!("cannot write to the audit trail: {}: {error}", self.folder.display());
+            let Some(lost) = self.losses.lock().add(Instant::now()) else { return };
+            tracing::error!(lost, "cannot write to the audit trail: {}: {error}", self.folder.display());
         }
     }
 }
@@ -169,6 +193,14 @@ mod tests {
         trail().append("next\n").unwrap();
         let files = trail().files().unwrap();
         assert_eq!(fs::read_to_string(&files[0]).unwrap(), "whole\nto\nnext\n");
+    }
+
+    #[test]
+    fn lost_records_are_reported_once_a_minute() {
+        let start = Instant::now();
+        let mut losses = Losses::default();
+        let reports = [0, 1, 59, 60, 61].map(|seconds| losses.add(start + Duration::from_secs(seconds)));
+        assert_eq!(reports, [Some(1), None, None, Some(4), None]);
     }
 
     #[test]
