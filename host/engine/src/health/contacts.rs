@@ -24,7 +24,7 @@ pub(crate) struct Latency {
 }
 
 struct Contact {
-    /// When the member last replied, or, if it has never replied, when it was first polled (monotonic).
+    /// When the member last replied, or, if it does not reply, when it first missed a poll (monotonic).
     since: Duration,
     /// Whether it replied to the last poll.
     is_responsive: bool,
@@ -47,8 +47,11 @@ impl Contacts {
             let contact = contacts.entry(*node).or_insert(new);
             // The first reply also includes the connection setup time.
             let was_responsive = std::mem::replace(&mut contact.is_responsive, latency.is_some());
+            // Polls may be far apart, so the member may have been up until just before the one that it missed.
+            if was_responsive || latency.is_some() {
+                contact.since = now;
+            }
             let Some(Latency { round_trip, disk }) = *latency else { continue };
-            contact.since = now;
             contact.disk = disk;
             if was_responsive {
                 contact.round_trips.truncate(MAX_SAMPLES - 1);
@@ -83,7 +86,7 @@ impl Contacts {
             .then(|| format!("slow: {late} of its last {} replies were late", round_trips.len()))
     }
 
-    /// Time since a member's last reply. None if it was never polled.
+    /// Time since a member's last reply, or since the first poll that it missed. None if it was never polled.
     pub fn silence(&self, node: NodeId, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.0.lock().get(&node)?.since))
     }
@@ -103,6 +106,16 @@ mod tests {
             contacts.note(&[(dead, None), (live, Some(latency(1, 1)))].into(), Duration::from_secs(now));
         }
         assert_eq!((silence(dead, 75), silence(live, 75)), (Some(65), Some(5)));
+    }
+
+    #[test]
+    fn the_time_in_which_nobody_polled_a_member_is_not_silence() {
+        let contacts = Contacts::default();
+        let node = NodeId(1);
+        for (now, reply) in [(0, Some(latency(1, 1))), (60, None), (65, None)] {
+            contacts.note(&[(node, reply)].into(), Duration::from_secs(now));
+        }
+        assert_eq!(contacts.silence(node, Duration::from_secs(66)), Some(Duration::from_secs(6)));
     }
 
     fn latency(round_trip: u64, disk: u64) -> Latency {
