@@ -143,3 +143,21 @@ impl Target {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_env::Env;
+    use eigenshift_env::proxy::Proxies;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_rejected_call_is_reported_only_briefly() {
+        // The test sends no request.
+        let url: RpcUrl = "http://127.0.0.1:1".parse().unwrap();
+        let target = Target::new(url.client(&Env::real(), "", &Proxies::default()).unwrap(), url);
+        target.record_rejection("eth_call", Duration::ZERO, &"missing trie node");
+        let is_reported = [9, 10].map(|seconds| target.status(Duration::from_secs(seconds)).trouble().is_some());
+        assert_eq!(is_reported, [true, false]);
+    }
+}
