@@ -71,6 +71,15 @@ pub struct RequestTotals {
     pub time: Duration,
 }
 
+/// JSON-RPC requests as a provider counts them: one for each endpoint that a request was sent to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestCounts {
+    /// The requests of one AVS and its plugin.
+    pub own: u64,
+    /// The requests that serve all AVSs of a connection: polls, headers, combined event scans, tips and probes.
+    pub shared: u64,
+}
+
 /// The health of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -197,6 +206,12 @@ pub trait Chain: Send + Sync + 'static {
     /// Returns the endpoint's request statistics, which chains with the same endpoint share. Zero without an endpoint.
     fn request_totals(&self) -> RequestTotals {
         RequestTotals::default()
+    }
+
+    /// Returns the requests since the last call. Among the chains of one connection, only the first caller gets a shared
+    /// request, so the sum counts each request once.
+    fn take_requests(&self) -> RequestCounts {
+        RequestCounts::default()
     }
 
     /// Returns the health of each endpoint, in configuration order.

@@ -50,7 +50,8 @@ pub mod wallet;
 pub mod web3signer;
 
 pub use chain::{
-    Chain, EndpointStatus, Header, LogFilter, Receipt, RequestTotals, SignedTransaction, TransactionRequest,
+    Chain, EndpointStatus, Header, LogFilter, Receipt, RequestCounts, RequestTotals, SignedTransaction,
+    TransactionRequest,
 };
 #[cfg(feature = "embedded")]
 pub use embedded::{EmbeddedChain, EmbeddedOptions};

@@ -125,7 +125,7 @@ impl EthereumChain {
     }
 
     async fn merged_header(&self, at: BlockId, key: HeaderKey, ttl: Duration) -> Result<Option<Header>, Error> {
-        let chain = self.clone();
+        let chain = self.for_shared_read();
         let read = async move { chain.fetch_header(at).await }.boxed();
         self.merge(&self.connection.header_reads, key, ttl, read).await
     }

@@ -53,6 +53,8 @@ pub(super) struct Failover {
     chain_id: OnceLock<u64>,
     /// The number of the connection's head.
     height: AtomicU64,
+    /// Requests that belong to no single AVS, and that nobody has taken yet.
+    pub shared_requests: AtomicU64,
     doubt: Doubt,
     max_bytes: usize,
     timeout: Duration,
@@ -70,6 +72,7 @@ impl Failover {
             current: AtomicUsize::new(0),
             chain_id: OnceLock::new(),
             height: AtomicU64::new(0),
+            shared_requests: AtomicU64::new(0),
             doubt: Doubt::default(),
             max_bytes: options.max_response_bytes,
             timeout: options.request_timeout,
@@ -157,8 +160,9 @@ impl Failover {
     }
 
     /// Tries the endpoints in turn until one gives a [final](ReplyQuality::Final) reply, or else returns the best reply. A plugin's request
-    /// may be slow or rejected through its own fault, so it never marks an endpoint as unhealthy.
-    pub async fn request(&self, packet: &RequestPacket, is_plugin: bool) -> Reply {
+    /// may be slow or rejected through its own fault, so it never marks an endpoint as unhealthy. Each attempt is counted in
+    /// `sent`.
+    pub async fn request(&self, packet: &RequestPacket, is_plugin: bool, sent: &AtomicU64) -> Reply {
         let method = packet.method_names().next().unwrap_or_default();
         let started_at = self.now();
         let mut untried: Vec<(usize, &Target)> = self.targets.iter().enumerate().collect();
@@ -179,7 +183,7 @@ impl Failover {
                 let timeout = if has_reply { self.timeout_share() } else { left.max(self.timeout_share()) };
                 in_flight.insert(index, (target, self.now()));
                 attempts.push(async move {
-                    (index, self.with_timeout(timeout, self.send_and_disambiguate(target, packet)).await)
+                    (index, self.with_timeout(timeout, self.send_and_disambiguate(target, packet, sent)).await)
                 });
             }
             let ended = match untried.len() {
@@ -229,7 +233,7 @@ impl Failover {
 
     async fn fetch_head(&self, target: &Target) -> Result<Head, TransportError> {
         let request = single_request("eth_getBlockByNumber", json!(["latest", false]))?;
-        let reply = Ok(self.send_with_chain_check(target, &request).await?);
+        let reply = Ok(self.send_with_chain_check(target, &request, &self.shared_requests).await?);
         let head = || {
             let block: Value = serde_json::from_str(result_of(&reply)?).ok()?;
             let field = |name| serde_json::from_value::<U64>(block.get(name)?.clone()).ok().map(|value| value.to());
@@ -243,12 +247,12 @@ impl Failover {
 
     /// Sends a request. If the reply has an ambiguous error code, also sends a probe (see [`control_request`]). If the probe succeeds, the
     /// original request is at fault and not the endpoint, so the code is replaced with [`INVALID_INPUT`].
-    async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket) -> Reply {
+    async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
         self.check_retention(target, packet).await?;
-        let mut reply = self.send_with_chain_check(target, packet).await;
+        let mut reply = self.send_with_chain_check(target, packet, sent).await;
         if error_of(&reply).is_some_and(|error| AMBIGUOUS.contains(&error.code))
             && let Some(control) = control_request(packet)
-            && result_of(&self.send(target, &control).await).is_some()
+            && result_of(&self.send(target, &control, sent).await).is_some()
             && let Ok(ResponsePacket::Single(response)) = &mut reply
             && let ResponsePayload::Failure(error) = &mut response.payload
         {
@@ -268,9 +272,10 @@ impl Failover {
         Err(RpcError::ErrorResp(ErrorPayload { code: PRUNED_HISTORY, message, data: None }))
     }
 
-    async fn send_with_chain_check(&self, target: &Target, packet: &RequestPacket) -> Reply {
+    async fn send_with_chain_check(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
         if let Some(expected) = self.chain_id.get().filter(|_| !target.is_chain_id_verified.load(Ordering::Relaxed)) {
-            let reply = Ok(self.send(target, &single_request("eth_chainId", json!([]))?).await?);
+            let reply =
+                Ok(self.send(target, &single_request("eth_chainId", json!([]))?, &self.shared_requests).await?);
             let Some(found) = result_of(&reply) else {
                 // The endpoint has not seen the request, so its error must not be reported as a rejection of the transaction.
                 let is_send = packet.method_names().any(|method| method == SEND);
@@ -285,13 +290,14 @@ impl Failover {
             }
             target.is_chain_id_verified.store(true, Ordering::Relaxed);
         }
-        self.send(target, packet).await
+        self.send(target, packet, sent).await
     }
 
-    async fn send(&self, target: &Target, packet: &RequestPacket) -> Reply {
+    async fn send(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
         let json = serde_json::to_vec(packet).map_err(RpcError::ser_err)?;
         let request = target.url.request("", Some(json)).map_err(custom)?;
         let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE_SIZE_FACTOR } else { 1 });
+        sent.fetch_add(packet.len() as u64, Ordering::Relaxed);
         let response = target.client.send(request, max).await.map_err(|error| custom(error.into()))?;
         let status = response.status();
         // With these status codes, the same request can succeed later. Ignore the body: it can hold a JSON-RPC error
@@ -321,7 +327,8 @@ struct Direct<'a> {
 impl Direct<'_> {
     async fn request(&self, method: &'static str, params: Value) -> Result<Value, TransportError> {
         let request = single_request(method, params)?;
-        let reply: Reply = Ok(self.failover.send_with_chain_check(self.target, &request).await?);
+        let reply: Reply =
+            Ok(self.failover.send_with_chain_check(self.target, &request, &self.failover.shared_requests).await?);
         match error_of(&reply) {
             Some(error) => Err(RpcError::ErrorResp(error.clone())),
             None => Ok(result_of(&reply).and_then(|json| serde_json::from_str::<Value>(json).ok()).unwrap_or_default()),

@@ -11,8 +11,8 @@ use eigenshift_types::{BlockRef, EventLog};
 use tokio::sync::watch;
 
 use crate::{
-    Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, Receipt, RequestTotals, SignedTransaction, Signer,
-    TransactionRequest,
+    Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, Receipt, RequestCounts, RequestTotals,
+    SignedTransaction, Signer, TransactionRequest,
 };
 
 const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -206,6 +206,10 @@ impl Chain for LazyChain {
 
     fn request_totals(&self) -> RequestTotals {
         self.connected().map(|chain| chain.request_totals()).unwrap_or_default()
+    }
+
+    fn take_requests(&self) -> RequestCounts {
+        self.connected().map(|chain| chain.take_requests()).unwrap_or_default()
     }
 
     fn endpoints(&self) -> Vec<EndpointStatus> {

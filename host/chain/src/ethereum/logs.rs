@@ -46,7 +46,7 @@ impl EthereumChain {
         let query = connection.scans.lock().plan(filter, head, connection.clock.monotonic())?;
         let key = (connection.stamp().version, query.clone());
         let max = connection.options.max_logs.min(MAX_COMBINED_LOGS);
-        let chain = self.clone();
+        let chain = self.for_shared_read();
         let read = async move { chain.fetch_logs(query, max).await.map(Arc::new) }.boxed();
         let logs = self.merge(&connection.scan_reads, key, SCAN_TTL, read).await;
         if logs.is_err() {

@@ -61,7 +61,7 @@ pub use self::url::RpcUrl;
 use crate::chain::READER;
 use crate::fees::{Bid, GasPrice};
 use crate::{
-    Chain, EndpointStatus, Error, Header, LogFilter, Receipt, RequestTotals, SignedTransaction, Signer,
+    Chain, EndpointStatus, Error, Header, LogFilter, Receipt, RequestCounts, RequestTotals, SignedTransaction, Signer,
     TransactionRequest,
 };
 use eigenshift_types::{BlockRef, EventLog};
@@ -125,6 +125,8 @@ impl Default for EthereumOptions {
 #[derive(Clone)]
 pub struct EthereumChain {
     connection: Arc<Connection>,
+    /// Counts the requests of this handle and its clones.
+    transport: BoundedHttp,
     provider: RootProvider<Ethereum>,
     /// Each plugin has its own, so that its queries cannot shorten the node's ranges.
     spans: Arc<Spans>,
@@ -133,7 +135,7 @@ pub struct EthereumChain {
     is_plugin: bool,
 }
 
-eigenshift_env::thread_safe!(EthereumChain: connection, provider, spans, max_fee_per_gas, is_plugin);
+eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, max_fee_per_gas, is_plugin);
 
 /// A call at a block.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -148,6 +150,8 @@ struct Call {
 struct Connection {
     /// The transport for the node's own requests, as opposed to those of plugins.
     transport: BoundedHttp,
+    /// Its requests count as shared.
+    provider: RootProvider<Ethereum>,
     chain_id: u64,
     options: EthereumOptions,
     clock: Arc<dyn Clock>,
@@ -192,6 +196,7 @@ impl EthereumChain {
         let poll_now = Arc::new(Notify::new());
         let connection = Arc::new(Connection {
             transport,
+            provider,
             chain_id,
             clock: Arc::clone(&env.clock),
             view: Mutex::new(View::new(head, env.clock.monotonic().saturating_add(interval))),
@@ -217,13 +222,21 @@ impl EthereumChain {
 
     /// Returns a handle for the node's own requests.
     fn handle(connection: &Arc<Connection>, max_fee_per_gas: u128) -> Self {
+        let transport = connection.transport.for_avs();
         Self {
             connection: Arc::clone(connection),
-            provider: RootProvider::new(RpcClient::new(connection.transport.clone(), false)),
+            provider: RootProvider::new(RpcClient::new(transport.clone(), false)),
+            transport,
             spans: Arc::clone(&connection.spans),
             max_fee_per_gas,
             is_plugin: false,
         }
+    }
+
+    /// Returns a handle for a read whose result serves all AVSs of the connection, so that none is charged for it.
+    fn for_shared_read(&self) -> Self {
+        let provider = if self.is_plugin { &self.provider } else { &self.connection.provider };
+        Self { provider: provider.clone(), ..self.clone() }
     }
 
     /// Shares a read among the node's callers. A plugin's read waits in that plugin's queue, so nobody may join it.
@@ -472,7 +485,7 @@ impl Chain for EthereumChain {
 
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
         Some(Arc::new(Self {
-            provider: RootProvider::new(RpcClient::new(self.connection.transport.for_plugin(), false)),
+            provider: RootProvider::new(RpcClient::new(self.transport.for_plugin(), false)),
             spans: Arc::new(Spans::new(self.connection.options.max_log_range)),
             is_plugin: true,
             ..self.clone()
@@ -485,6 +498,10 @@ impl Chain for EthereumChain {
 
     fn request_totals(&self) -> RequestTotals {
         self.connection.transport.totals()
+    }
+
+    fn take_requests(&self) -> RequestCounts {
+        self.transport.take_requests()
     }
 
     fn endpoints(&self) -> Vec<EndpointStatus> {

@@ -60,7 +60,7 @@ impl EthereumChain {
         let base_fee = head
             .base_fee
             .ok_or_else(|| Error::malformed("the newest block has no base fee, so the chain lacks EIP-1559"))?;
-        let provider = self.provider.clone();
+        let provider = self.for_shared_read().provider;
         let read = async move {
             match provider.get_max_priority_fee_per_gas().await.map_err(request_error) {
                 Err(Error::Refused { code: METHOD_NOT_FOUND, .. }) => Ok(DEFAULT_TIP),

@@ -14,7 +14,7 @@ use super::failover::Failover;
 use super::permits::{Permits, Share};
 use super::replies::{Reply, custom};
 use super::{EthereumOptions, RpcUrl};
-use crate::{Error, RequestTotals};
+use crate::{Error, RequestCounts, RequestTotals};
 
 /// Clones share the limits and the count of requests.
 #[derive(Clone)]
@@ -23,6 +23,8 @@ pub(super) struct BoundedHttp {
     /// The plugin's share of the request permits. `None` for the node's own requests.
     share: Option<Share>,
     meter: Arc<Meter>,
+    /// One AVS's requests that nobody has taken yet. `None` if the requests are shared.
+    own_requests: Option<Arc<AtomicU64>>,
 }
 
 /// Counts requests.
@@ -49,7 +51,7 @@ impl BoundedHttp {
             env: env.clone(),
             permits: Permits::new(options.max_in_flight),
         };
-        Ok(Self { inner: Arc::new(inner), share: None, meter: Arc::default() })
+        Ok(Self { inner: Arc::new(inner), share: None, meter: Arc::default(), own_requests: None })
     }
 
     pub(super) fn failover(&self) -> &Failover {
@@ -66,6 +68,18 @@ impl BoundedHttp {
         Self { share: Some(Share::default()), ..self.clone() }
     }
 
+    /// Returns a transport whose requests are attributed to one AVS.
+    pub(super) fn for_avs(&self) -> Self {
+        Self { own_requests: Some(Arc::default()), ..self.clone() }
+    }
+
+    pub(super) fn take_requests(&self) -> RequestCounts {
+        RequestCounts {
+            own: self.own_requests.as_ref().map_or(0, |own| own.swap(0, Ordering::Relaxed)),
+            shared: self.inner.failover.shared_requests.swap(0, Ordering::Relaxed),
+        }
+    }
+
     pub(super) fn totals(&self) -> RequestTotals {
         let Meter { requests, failures, micros } = self.meter.as_ref();
         RequestTotals {
@@ -77,11 +91,11 @@ impl BoundedHttp {
 }
 
 impl Inner {
-    async fn request(&self, packet: &RequestPacket, share: Option<Share>) -> Reply {
+    async fn request(&self, packet: &RequestPacket, share: Option<Share>, own_requests: Option<&AtomicU64>) -> Reply {
         let is_plugin = share.is_some();
         let permit = self.env.timeout(self.timeout, self.permits.take(share)).await;
         let _permit = permit.ok_or_else(|| custom(Error::Timeout { what: "waiting for a request permit" }))?;
-        self.failover.request(packet, is_plugin).await
+        self.failover.request(packet, is_plugin, own_requests.unwrap_or(&self.failover.shared_requests)).await
     }
 }
 
@@ -99,9 +113,10 @@ impl Service<RequestPacket> for BoundedHttp {
         let inner = Arc::clone(&self.inner);
         let share = self.share.clone();
         let meter = Arc::clone(&self.meter);
+        let own_requests = self.own_requests.clone();
         Box::pin(async move {
             let began = inner.env.clock.monotonic();
-            let reply = inner.request(&packet, share).await;
+            let reply = inner.request(&packet, share, own_requests.as_deref()).await;
             let took = inner.env.clock.monotonic().saturating_sub(began);
             meter.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
             if reply.is_err() {

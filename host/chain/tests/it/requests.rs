@@ -191,3 +191,25 @@ async fn while_geth_indexes_a_refused_transaction_is_judged_by_its_nonce_and_the
         assert_eq!(chain(idle(), script).await.send(&transaction()).await, expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_request_is_counted_once_for_its_avs_or_as_shared() {
+    let received = Arc::new(AtomicU8::new(0));
+    let counter = Arc::clone(&received);
+    let script = move |method: &str, _: &Value| {
+        counter.fetch_add(1, Ordering::SeqCst);
+        healthy(method)
+    };
+    let url = at(&format!("http://{}", serve(None, script).await));
+    let env = Env::real();
+    let endpoints = Endpoints::default();
+    let busy = endpoints.connect(&url, idle(), &env).await.unwrap();
+    let quiet = endpoints.connect(&url, idle(), &env).await.unwrap();
+    busy.balance(Address::repeat_byte(1)).await.unwrap();
+    busy.for_plugin().unwrap().balance(Address::repeat_byte(2)).await.unwrap();
+
+    let [first, second] = [&quiet, &busy].map(|chain| chain.take_requests());
+    assert_eq!((first.own, second.own, second.shared), (0, 2, 0));
+    assert_eq!(first.shared + second.own, u64::from(received.load(Ordering::SeqCst)));
+    assert_eq!(busy.take_requests().own, 0);
+}

@@ -309,6 +309,10 @@ impl Chain for Forgetful {
         self.sight.0.lock().dead_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    fn take_requests(&self) -> eigenshift_chain::RequestCounts {
+        self.chain.take_requests()
+    }
+
     fn heads(&self) -> watch::Receiver<Header> {
         let mut real = self.chain.heads();
         if self.sight.0.lock().lag == 0 {
