@@ -11,11 +11,13 @@
 //! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
 //!   chain yet).
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
+//! - `costs`: the figures for the operator's overview of all AVSs.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
 mod applications;
+mod costs;
 mod host;
 pub mod join;
 mod join_limits;

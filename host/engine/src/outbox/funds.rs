@@ -246,6 +246,10 @@ impl Funds {
             .then(|| format!("an answer is unusually expensive: {}", Unpaid::Payment(why)))
     }
 
+    pub fn gas_paid(&self) -> Amount {
+        self.spending.gas_paid()
+    }
+
     pub fn status(&self) -> SpendingStatus {
         let pending = self.decision().map(|decision| PendingStatus {
             count: decision.end.max(decision.seen.pending).saturating_sub(decision.seen.mined),

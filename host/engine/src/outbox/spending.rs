@@ -155,6 +155,9 @@ struct DailySpending {
     number: u64,
     /// Total cost of the settled transactions.
     paid: Amount,
+    /// The fees in all receipts so far. It is stored with `open`, so that a crash neither loses nor repeats a fee.
+    #[serde(default)]
+    gas_paid: Amount,
     /// The account to which the nonces belong.
     #[serde(default)]
     account: Option<Address>,
@@ -216,6 +219,7 @@ impl DailySpending {
     fn pay(&mut self, nonce: u64, fee: U256) {
         if let Some(open) = self.open.remove(&nonce) {
             self.paid.0 = self.paid.0.saturating_add(fee).saturating_add(open.value.0);
+            self.gas_paid.0 = self.gas_paid.0.saturating_add(fee);
         }
     }
 
@@ -260,6 +264,10 @@ impl Spending {
     /// Today's spending, with each transaction that awaits a receipt counted at its maximum cost.
     pub fn spent(&self) -> Amount {
         self.today().spent()
+    }
+
+    pub fn gas_paid(&self) -> Amount {
+        self.day.lock().gas_paid
     }
 
     /// The most that a transaction with this nonce, or a new one, may cost now.
@@ -353,6 +361,17 @@ mod tests {
         assert_eq!(fits, [true, true, false, false]);
         day.start_day(1);
         assert_eq!(day.spent(), wei(70));
+    }
+
+    #[test]
+    fn gas_paid_counts_each_receipt_once_and_outlasts_the_day() {
+        let mut day = DailySpending::default();
+        day.add(&SignedTransaction { value: wei(5).0, ..signed(7, 100) }, wei(1000)).unwrap();
+        assert_eq!(day.gas_paid, wei(0));
+        day.pay(7, wei(30).0);
+        day.pay(7, wei(30).0);
+        day.start_day(1);
+        assert_eq!(day.gas_paid, wei(30));
     }
 
     #[test]

@@ -1,0 +1,31 @@
+//! The figures for the operator's overview of all AVSs. None of them needs a request.
+
+use eigenshift_types::Amount;
+
+use super::AvsHandle;
+use crate::outbox::spending::SpendingStatus;
+
+impl AvsHandle {
+    /// The fees in the receipts of this node's transactions for the AVS, including cancellations, reverts and a rollup's
+    /// L1 data fee. It excludes the ether that transactions transfer, and survives restarts.
+    #[must_use]
+    pub fn gas_paid(&self) -> Amount {
+        self.funds.gas_paid()
+    }
+
+    /// The sender account, with its balance as last read.
+    #[must_use]
+    pub fn spending(&self) -> SpendingStatus {
+        self.funds.status()
+    }
+
+    /// Number of plugin versions and settings proposals that await this operator's approval.
+    #[must_use]
+    pub fn pending_approvals(&self) -> usize {
+        let own = self.ctx.identity.node;
+        let bundles = self.bundles.waiting.lock().collect(|wait| wait.asks.clone()).len();
+        let settings =
+            self.read(|state| if state.voters.contains(&own) { self.ballot.proposed(state) } else { Vec::new() });
+        bundles + settings.iter().filter(|proposal| !proposal.approved_by.contains(&own)).count()
+    }
+}
