@@ -2,7 +2,12 @@
 
 mod cgroup;
 
+use std::path::Path;
+
 pub use self::cgroup::{cgroup_headroom, cgroup_limit};
+use crate::Disk;
+
+const MAX_STATUS_BYTES: u64 = 64 * 1024;
 
 /// Allocations of at least this size use `mmap` instead of the heap. This is glibc's initial threshold.
 #[cfg(target_env = "gnu")]
@@ -29,6 +34,16 @@ pub fn trim_heap() {
     #[allow(unsafe_code, reason = "the call touches only memory that nobody uses")]
     // The result only says whether any memory was released.
     let _ = unsafe { libc::malloc_trim(0) };
+}
+
+/// Returns this process's resident memory in bytes, or `None` if the system does not report it. Blocks.
+#[must_use]
+pub fn resident_bytes(disk: &dyn Disk) -> Option<u64> {
+    let status = disk.read(Path::new("/proc/self/status"), MAX_STATUS_BYTES).ok()??;
+    let status = String::from_utf8_lossy(&status);
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
+    kibibytes.checked_mul(1024)
 }
 
 // Names of earlier releases.

@@ -111,6 +111,11 @@ impl Threads for OsThreads {
         Duration::try_from(time).unwrap_or_default()
     }
 
+    fn process_cpu_time(&self) -> Duration {
+        let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        Duration::try_from(time).unwrap_or_default()
+    }
+
     fn cores(&self) -> usize {
         std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
     }

@@ -48,6 +48,11 @@ pub trait Threads: Send + Sync {
         Duration::ZERO
     }
 
+    /// Returns the CPU time that all threads of this process have used, or zero if it is not measured.
+    fn process_cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Number of threads that can compute at the same time.
     fn cores(&self) -> usize;
 
