@@ -1,8 +1,11 @@
 //! The admin listener: it creates tasks, transfers leadership (or the aggregator's role) to the next operator, and manages members,
 //! settings, plugin bundles and AVSs.
 //!
-//! It listens on loopback only, and every request needs the node's admin token.
+//! It listens on loopback only, and every request needs the node's admin token, except those for the page's static files.
 
+mod checks;
+mod metrics;
+mod overview;
 mod questions;
 
 use std::net::SocketAddr;
@@ -30,11 +33,13 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use zeroize::Zeroizing;
 
+use self::checks::Checks;
+pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::openapi::{complete, require_admin_token};
-use crate::{ApiError, Avss, Logs, body, schemas};
+use crate::{ApiError, Avss, Logs, body, page, schemas};
 
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
 const MAX_TASK_BYTES: usize = 520 * 1024;
@@ -53,6 +58,9 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest time that a task request waits for certificates.
 const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
+
+/// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
+const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];
 
 /// The admin token. It cannot be printed.
 #[derive(Clone)]
@@ -83,6 +91,7 @@ pub(crate) struct Admin {
     pub(crate) logs: Logs,
     pub(crate) hosting: Arc<dyn Hosting>,
     token: Token,
+    checks: Checks,
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
@@ -188,6 +197,8 @@ fn all_routes() -> OpenApiRouter<Admin> {
         .routes(routes!(create_task))
         .routes(routes!(replacements))
         .merge(questions::routes())
+        .merge(overview::routes())
+        .merge(metrics::routes())
         .routes(routes!(rotate))
         .routes(routes!(remove_member))
         .routes(routes!(deploy))
@@ -200,11 +211,14 @@ fn all_routes() -> OpenApiRouter<Admin> {
 
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
-    let admin = Admin { env, avss, logs, hosting, token };
+    let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default() };
+    // A browser cannot send the token when it loads the page.
+    let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
     Router::<Admin>::from(all_routes())
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(admin.clone(), authorize))
+        .merge(page_files)
         .with_state(admin)
 }
 
@@ -235,7 +249,9 @@ async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> 
             let path = request.uri().path().to_owned();
             let response = next.run(request).await;
             let status = response.status().as_u16();
-            tracing::info!(target: "eigenshift::audit", event = "admin-call", %method, path, status);
+            if !UNAUDITED_PATHS.contains(&path.as_str()) {
+                tracing::info!(target: "eigenshift::audit", event = "admin-call", %method, path, status);
+            }
             response
         }
         _ => ApiError::from(ListenerError::Unauthorized).into_response(),

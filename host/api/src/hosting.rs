@@ -19,6 +19,7 @@ use utoipa_axum::routes;
 
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
+use crate::costs::Costs;
 use crate::error::{ApiResult, ErrorBody};
 use crate::logs::Page;
 use crate::{ApiError, body, schemas};
@@ -70,6 +71,16 @@ pub trait Hosting: Send + Sync + 'static {
 
     /// Returns an error if the AVS's plugin definitely cannot decode a task's request.
     async fn refusal(&self, _avs: &AvsHandle, _request: &Bytes) -> Option<ApiError> {
+        None
+    }
+
+    /// Returns the current costs of the node and its AVSs, without waiting for the network.
+    async fn costs(&self) -> Costs {
+        Costs::default()
+    }
+
+    /// Returns the URL of the node's public listener, if others can reach it.
+    fn public_url(&self) -> Option<String> {
         None
     }
 }

@@ -7,6 +7,7 @@
 //! - `page`: the status page at `/`.
 //! - [`admin`]: creating tasks, rotating the leader or aggregator, and managing plugin bundles; only on loopback, with a token.
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
+//! - [`costs`]: what each AVS costs, for the admin listener's overview and metrics.
 //! - [`applications`]: requesting tasks and following results, with an API key.
 //! - `openapi`: what the OpenAPI documents share; [`schemas`]: the schemas that cannot be derived.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
@@ -26,6 +27,7 @@ pub mod admin;
 pub mod applications;
 pub mod avss;
 pub mod body;
+pub mod costs;
 pub mod error;
 pub mod health;
 pub mod hosting;

@@ -35,7 +35,7 @@ pub(crate) fn text(avss: &Avss, report: &HealthReport, now: Duration) -> String 
 }
 
 /// A per-AVS metric: name, help text and accessor.
-type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
+pub(crate) type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
 const GAUGES: [Metric<AvsStatus, u64>; 19] = [
     ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| {
@@ -138,7 +138,7 @@ const PLUGIN_TIMES: [Metric<UsageTotals, f64>; 2] = [
     ("plugin_around_cpu_seconds", "CPU time between plugin calls", |totals| totals.cpu_around.as_secs_f64()),
 ];
 
-fn ether(amount: Amount) -> f64 {
+pub(crate) fn ether(amount: Amount) -> f64 {
     f64::from(amount.0) / 1e18
 }
 
@@ -273,7 +273,7 @@ impl Collector for NodeMetrics {
 }
 
 /// A metric's labels.
-type Labels<const N: usize> = [(&'static str, String); N];
+pub(crate) type Labels<const N: usize> = [(&'static str, String); N];
 
 /// Encodes the gauges of the source chains.
 fn source_chains(
@@ -315,7 +315,7 @@ fn steps(encoder: &mut DescriptorEncoder<'_>, handles: &[AvsHandle]) -> fmt::Res
     Ok(())
 }
 
-fn gauge<const N: usize, V: EncodeGaugeValue>(
+pub(crate) fn gauge<const N: usize, V: EncodeGaugeValue>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
@@ -328,7 +328,7 @@ fn gauge<const N: usize, V: EncodeGaugeValue>(
     Ok(())
 }
 
-fn counter<const N: usize, V: EncodeCounterValue>(
+pub(crate) fn counter<const N: usize, V: EncodeCounterValue>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,

@@ -9,6 +9,7 @@
 
 mod connections;
 mod openapi;
+mod overview;
 mod replies;
 
 use std::io;
