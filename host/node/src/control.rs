@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use eigenshift_api::ApiError;
+use eigenshift_api::costs::Costs;
 use eigenshift_api::hosting::{Hosting, RecoverRequest, Recovering};
 use eigenshift_types::AvsId;
 
@@ -103,6 +104,16 @@ impl Hosting for Control {
         let (node, source) = self.source(avs).await?;
         let name = avs.clone();
         Ok(node.recover(avs, request, Box::pin(async move { source.setup(&name).await })).await?)
+    }
+
+    async fn costs(&self) -> Costs {
+        let Some(node) = self.0.upgrade() else { return Costs::default() };
+        node.totals.costs().await
+    }
+
+    fn public_url(&self) -> Option<String> {
+        let node = self.0.upgrade()?;
+        (!node.urls.is_outbound_only()).then(|| node.urls.http.clone())
     }
 
     #[cfg(feature = "wasm")]

@@ -238,6 +238,7 @@ impl Inner {
         slots.remove(avs);
         self.avss.remove(avs);
         self.options.logs.close(avs);
+        self.totals.forget(avs);
     }
 
     /// Returns the slot of a paused or failed AVS, locked for one operation.
@@ -428,6 +429,7 @@ impl Inner {
             if let (None, Some(store)) = (bundles.keyvalue(), &provided.options.keyvalue) {
                 node.watch_keyvalue(&slot.avs, store, ended);
             }
+            node.totals.add_chains(&slot.avs, provided.source_chains.values().cloned().collect());
             bundles.provide(provided.grants, provided.options, provided.source_chains);
             handle.configuration_changed(provided.publishers, provided.first_bundle);
             tracing::info!("reread the plugin's configuration");
@@ -491,6 +493,7 @@ impl Inner {
             if let Some(running) = slot.running.lock().take() {
                 running.resources.kill();
             }
+            self.totals.end_run(&slot.avs);
             self.avss.remove(&slot.avs);
         }
     }

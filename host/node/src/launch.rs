@@ -145,6 +145,8 @@ impl Start {
             #[cfg(feature = "wasm")]
             plugin_limits,
         } = setup;
+        let chains: Vec<_> = source_chains.values().chain(&options.source).chain([&options.chain]).cloned().collect();
+        self.node.totals.add_chains(&options.service.avs, chains);
         #[cfg(not(feature = "wasm"))]
         drop(source_chains);
         let node = &*self.node;
@@ -287,6 +289,7 @@ impl Start {
         };
         let handle = eigenshift_engine::avs::start(&node.env, engine).await?;
         resources.handle = Some(handle.clone());
+        node.totals.add_handle(&handle);
         // The signing guard exists now. The next start must find it.
         let record = Record { guarded: true, start: None, ..record };
         node.write_record(&record.service.avs, &record).await?;
@@ -519,6 +522,7 @@ impl Inner {
         if let Some(handle) = resources.handle {
             handle.shutdown().await;
         }
+        self.totals.end_run(avs);
         if let Some(group) = resources.group {
             group.shutdown().await;
         }

@@ -76,6 +76,7 @@
 //! - [`identity`]: a node's persistent identity and memberships.
 //! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
 //!   requests that a plugin cannot decode. `load_failure` decides whether a version that does not load waits or is refused.
+//! - `totals`: what each AVS has cost, across restarts.
 //! - [`applications`]: the listener through which applications request tasks.
 //! - [`native`]: native Rust callbacks instead of a plugin.
 //! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
@@ -120,6 +121,7 @@ mod recovery;
 mod requests;
 mod setup;
 pub mod statement;
+mod totals;
 mod used_ids;
 
 pub use control::Source;

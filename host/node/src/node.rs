@@ -35,6 +35,7 @@ use crate::launch::BUNDLES;
 use crate::local::OperatorKeys;
 #[cfg(feature = "wasm")]
 use crate::plugins::{Approval, PluginHost, PluginOptions, Plugins};
+use crate::totals::Totals;
 
 /// When a node stores a snapshot of an AVS's ledger (the Raft state machine) and deletes older log entries.
 #[derive(Clone, Copy, Debug)]
@@ -226,11 +227,12 @@ pub(crate) struct Inner {
     pub bls_pool: Pool,
     pub io_pool: Pool,
     pub avss: Avss,
+    pub totals: Arc<Totals>,
     pub slots: Mutex<BTreeMap<AvsId, Arc<Slot>>>,
     /// Provides the options of AVSs that are added or resumed by name.
     pub source: OnceLock<Arc<dyn Source>>,
     pub stop: CancellationToken,
-    /// The accept loops of the HTTP listeners. They end when the listeners are closed.
+    /// The accept loops of the HTTP listeners, and the loop that saves the totals. They end after `stop`.
     pub listener_tasks: Mutex<Vec<JoinHandle<()>>>,
     /// None once the node has stopped.
     pub open: Mutex<Option<OpenStore>>,
@@ -240,7 +242,7 @@ pub(crate) struct Inner {
 
 eigenshift_env::thread_safe!(
     Inner: env, options, urls, key, transport, plugins if feature = "wasm", services, bls_pool, io_pool, avss, slots,
-    source, stop, listener_tasks, open, admin, fatal,
+    totals, source, stop, listener_tasks, open, admin, fatal,
 );
 
 /// The Raft store and the lock of the data directory. Only one node can hold them at a time.
@@ -302,6 +304,7 @@ impl Node {
         #[cfg(feature = "wasm")]
         let plugins = Plugins::start(&env, &options.plugins, &directory)?;
         let services = HostServices::new(&env);
+        let totals = Arc::new(Totals::open(&env, io_pool.clone(), &directory, admin.is_some()));
         let fatal = Arc::new(watch::Sender::new(None));
         watch_store(&env, &store, &fatal, &stop);
         // Start serving only once nothing can fail, so that an error leaves the port free.
@@ -318,6 +321,7 @@ impl Node {
             bls_pool,
             io_pool,
             avss,
+            totals,
             slots: Mutex::default(),
             listener_tasks: Mutex::new(listener_tasks),
             source: OnceLock::new(),
@@ -332,7 +336,8 @@ impl Node {
             let router =
                 admin::router(inner.env.clone(), inner.avss.clone(), inner.options.logs.clone(), control, token);
             let serving = inner.env.spawn(serve::serve(inner.env.clone(), listener, router, inner.stop.clone()));
-            inner.listener_tasks.lock().push(serving);
+            let saving = inner.env.spawn(Arc::clone(&inner.totals).save_periodically(inner.stop.clone()));
+            inner.listener_tasks.lock().extend([serving, saving]);
         }
         Ok(Self(inner))
     }
@@ -396,6 +401,7 @@ impl Node {
         join_all(listener_tasks).await;
         let open = self.0.open.lock().take();
         if let Some(OpenStore { store, _lock }) = open {
+            self.0.totals.save().await;
             store.close().await;
         }
     }

@@ -49,7 +49,7 @@ async fn unknown_paths_methods_and_names_are_refused_with_codes() {
         (&public, "GET", own("tasks?limit=x"), 400, "malformed"),
         (&public, "GET", own("tasks?colour=red"), 400, "malformed"),
         (&admin, "GET", own("replacements/0x12"), 400, "malformed"),
-        (&admin, "GET", "/".into(), 404, "unknown-path"),
+        (&admin, "GET", "/page".into(), 404, "unknown-path"),
         (&admin, "GET", own("rotate"), 405, "wrong-method"),
         (&admin, "POST", "/v1/avs/nobody/rotate".into(), 404, "unknown-avs"),
     ];

@@ -35,7 +35,7 @@ pub async fn text(env: &Env, base: &str, path: &str) -> String {
     exchange(env, base, "GET", path, &[], b"").await.1
 }
 
-async fn exchange(
+pub async fn exchange(
     env: &Env,
     base: &str,
     method: &str,

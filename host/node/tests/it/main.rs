@@ -19,6 +19,7 @@ mod byzantine_leader;
 mod chains;
 mod clocks;
 mod compilation;
+mod costs;
 mod crashes;
 mod directory;
 mod disputes;
