@@ -6,11 +6,12 @@ use clap::{Args, Subcommand};
 use eigenshift_api::logs::Page;
 use eigenshift_env::Env;
 use eigenshift_node::{AvsEntry, Phase};
+use eigenshift_service::join::one_line;
 use eigenshift_types::AvsId;
 
 use crate::client::{AdminClient, NodeArgs};
 use crate::leaving::{self, Step};
-use crate::{CliError, join};
+use crate::{CliError, join, overview};
 
 #[derive(Subcommand, Debug)]
 pub enum AvsCommand {
@@ -19,7 +20,7 @@ pub enum AvsCommand {
     Join(Box<join::JoinArgs>),
     /// Write the descriptor of a running cluster, for operators to join with.
     Describe(Box<join::DescribeArgs>),
-    /// List the node's AVSs and their phases: starting, running, stopping, paused, or failed (with the reason).
+    /// List the node's AVSs and their phases: starting, running (with whether questions are answered), stopping, paused, or failed (with the reason).
     List(ListArgs),
     /// Start an AVS that you added to the configuration after the node started, or one that you removed earlier.
     Add(AddArgs),
@@ -117,13 +118,21 @@ pub async fn run(command: AvsCommand) -> Result<(), CliError> {
 }
 
 async fn list(args: &ListArgs) -> Result<(), CliError> {
-    let entries: Vec<AvsEntry> = AdminClient::new(&args.node.config)?.get("/v1/avs").await?;
+    let admin = AdminClient::new(&args.node.config)?;
+    let entries: Vec<AvsEntry> = admin.get("/v1/avs").await?;
     if args.json {
         println!("{}", serde_json::to_string_pretty(&entries).unwrap_or_default());
         return Ok(());
     }
+    // Nodes of earlier releases have no overview.
+    let rows = overview::fetch(&admin).await.map(|overview| overview.avss).unwrap_or_default();
     for entry in entries {
-        let why = entry.failure.map_or(String::new(), |why| format!("  {}: {}", why.code, why.message));
+        let headline = rows.iter().find(|row| row.avs == entry.avs).and_then(|row| row.headline.as_ref());
+        let why = match (entry.failure, headline) {
+            (Some(why), _) => format!("  {}: {}", why.code, why.message),
+            (None, Some(headline)) => format!("  {}", one_line(&headline.text)),
+            (None, None) => String::new(),
+        };
         println!("{:<24} {:<8}{why}", entry.avs, entry.phase.as_str());
     }
     Ok(())

@@ -22,6 +22,7 @@ mod leaving;
 mod logs;
 mod members;
 mod operator;
+mod overview;
 mod plugin;
 mod provided;
 mod questions;
@@ -93,7 +94,7 @@ enum Command {
         #[command(subcommand)]
         command: members::ClusterCommand,
     },
-    /// Show an AVS on a running node: members, leader, newest tasks.
+    /// Show an AVS on a running node: members, leader, newest tasks. With several AVSs, show their health and costs in one table.
     Status(status::StatusArgs),
     /// Create, build and test plugins, release them, and deploy them to a cluster.
     Plugin {

@@ -11,17 +11,24 @@ use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
 use crate::CliError;
 use crate::client::AvsArgs;
+use crate::overview;
 
 #[derive(Args, Debug)]
 pub struct StatusArgs {
     #[command(flatten)]
     avs: AvsArgs,
+    /// Show the health and the costs of all AVSs in one table. This is the default if the node has several.
+    #[arg(long, conflicts_with = "avs")]
+    all: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
 }
 
 pub async fn status(args: StatusArgs) -> Result<(), CliError> {
+    if args.all || overview::is_default(&args.avs)? {
+        return overview::show(&args.avs.node, args.json).await;
+    }
     let (node, avs) = args.avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let tasks: Vec<TaskStatus> = node.get(&format!("/v1/avs/{avs}/tasks?limit=10")).await?;
