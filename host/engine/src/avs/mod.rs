@@ -12,11 +12,13 @@
 //!   chain yet).
 //! - `diagnosis`: collects the evidence for why a question is held up. `stories`: searches and explains questions.
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
+//! - `costs`: the figures for the operator's overview of all AVSs.
 //! - `source_chains`: the state of the other chains that the AVS reads.
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
 mod applications;
+mod costs;
 mod diagnosis;
 mod host;
 pub mod join;
