@@ -47,6 +47,7 @@
 //! - [`logs`]: the log filter, each AVS's recent lines, and the audit trail.
 //! - [`join`]: reviews an AVS's descriptor. [`operator`]: registration. [`authorize`]: join authorizations.
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
+//! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
 //! - [`releases`]: finds members that are too old for a feature.
 //!
 //! # Guarantees
@@ -63,6 +64,7 @@ pub mod authorize;
 mod channel;
 pub mod check;
 pub mod config;
+pub mod diagnosis;
 pub mod doctor;
 mod error;
 pub mod join;

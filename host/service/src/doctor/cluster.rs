@@ -1,7 +1,7 @@
-//! Checks an AVS's cluster: whether its members reach this node, and whether its settings are safe.
+//! Checks an AVS's cluster: whether its members reach this node, whether questions are stuck, and whether its settings are safe.
 
 use eigenshift_engine::http::{HttpClient, PostError};
-use eigenshift_engine::status::{AvsStatus, MemberStatus};
+use eigenshift_engine::status::{AvsStatus, DiagnosisGroup, MemberStatus, Party};
 use eigenshift_env::Env;
 use eigenshift_ledger::Rules;
 use eigenshift_ledger::command::HealthIssue;
@@ -9,8 +9,9 @@ use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_types::Address;
 
 use super::REPLY_TIMEOUT;
-use super::finding::Finding::{self, Failed, Note, Passed};
+use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use crate::config::{self, AvsConfig, NodeConfig};
+use crate::diagnosis::describe_group;
 use crate::releases;
 
 /// Suggests a remedy for a health issue that another member reports about this node. Returns an empty string if the issue's description
@@ -60,6 +61,16 @@ pub(super) fn check_peer(
             None if is_running => Failed(format!("{url} does not know this node: its log says why it has not joined")),
             None => Passed(format!("{url} responds; this node has not joined yet")),
         },
+    }
+}
+
+/// Judges a group of the local node's questions. None if nobody must act.
+pub(super) fn check_group(group: &DiagnosisGroup) -> Option<Finding> {
+    let text = describe_group(group).join("; ");
+    match group.diagnosis.party {
+        Party::ThisOperator => Some(Failed(text)),
+        Party::Team | Party::OtherOperators => Some(Warning(text)),
+        Party::Nobody => None,
     }
 }
 
@@ -132,6 +143,19 @@ mod tests {
             let member = serde_json::from_str(&member.to_string()).unwrap();
             assert_eq!(remedy(&member, is_running), advice, "{member:?}");
         }
+    }
+
+    #[test]
+    fn stuck_questions_fail_the_check_only_if_this_operator_must_act() {
+        let finding = |party: Party| {
+            let diagnosis = serde_json::json!({
+                "cause": "no-funds", "party": party, "title": "", "detail": "", "next_step": "", "nodes": [],
+                "is_confirmed": true,
+            });
+            let group = serde_json::json!({ "diagnosis": diagnosis, "count": 1, "oldest_age_seconds": 0 });
+            check_group(&serde_json::from_value(group).unwrap())
+        };
+        assert!(matches!(Party::ALL.map(finding), [Some(Warning(_)), Some(Failed(_)), Some(Warning(_)), None]));
     }
 
     #[test]

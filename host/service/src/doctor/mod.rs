@@ -143,6 +143,9 @@ async fn check_avs(
         if let Some(warning) = cluster::too_few_voters_warning(&status.members) {
             report.add(&label("voters"), Warning(warning));
         }
+        for finding in status.questions.groups.iter().filter_map(cluster::check_group) {
+            report.add(&label("questions"), finding);
+        }
     }
     let files = match files {
         Ok(files) => files,
@@ -202,7 +205,8 @@ async fn check_avs(
 /// Whether `findings` already give the cause of a running node's warning. The cause follows the warning's first colon.
 fn is_reported(warning: &str, findings: &str) -> bool {
     let cause = warning.split_once(": ").map_or(warning, |(_, cause)| cause);
-    findings.lines().any(|line| line.ends_with(cause))
+    // In a finding about stuck questions, the party and the next step follow the cause.
+    findings.lines().any(|line| line.ends_with(cause) || line.contains(&format!("{cause}; ")))
 }
 
 /// Runs all checks for `config`, which was read from `path`. They take a while, so `progress` gets each line of the
