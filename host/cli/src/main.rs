@@ -110,7 +110,7 @@ enum Command {
         #[command(subcommand)]
         command: keys::KeysCommand,
     },
-    /// Create tasks on a running node.
+    /// Create tasks, verify their results, and find out why questions have no answer.
     Task {
         #[command(subcommand)]
         command: task::TaskCommand,
@@ -149,6 +149,8 @@ pub(crate) enum CliError {
     Operator(#[from] OperatorError),
     #[error("{code}: {0}", code = .0.code())]
     Plugin(#[from] plugin::PluginError),
+    #[error("{code}: {0}", code = .0.code())]
+    Lookup(#[from] questions::LookupError),
     #[error("{code}: {0}", code = .0.code())]
     Release(#[from] eigenshift_release::ReleaseError),
     #[error("{code}: {0}", code = .0.code())]

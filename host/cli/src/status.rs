@@ -6,7 +6,7 @@ use clap::Args;
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::answers::reasons;
 use eigenshift_engine::describe_clock_skew;
-use eigenshift_engine::status::{AvsStatus, PendingStatus, SpendingStatus, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, Cause, PendingStatus, SpendingStatus, TaskStatus};
 use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
 use crate::CliError;
@@ -48,6 +48,7 @@ fn has_result(task: &TaskStatus) -> bool {
 }
 
 fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskIndex, BTreeMap<NodeId, Answer>>) {
+    crate::questions::print_diagnoses(&status.questions, Cause::is_incident);
     println!(
         "{} on chain {}, service manager {}",
         status.service.avs, status.service.chain_id, status.service.service_manager
@@ -137,8 +138,12 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
     println!("\ntasks: {} open, {} ended; the newest:", status.live_tasks, status.ended_tasks);
     for task in tasks {
         let keys: Vec<String> = task.certificates.iter().map(|certificate| certificate.key.to_string()).collect();
+        let version = task.bundle.map_or(String::new(), |bundle| {
+            let name = status.bundles.names.get(&bundle).map(String::as_str);
+            format!("version {}  ", crate::questions::version(name, bundle))
+        });
         println!(
-            "  task {:<6} {:<10} aggregator node {:<6} certificates {}/{} {}",
+            "  task {:<6} {:<10} {version}aggregator node {:<6} certificates {}/{} {}",
             task.index,
             task.phase,
             task.aggregator,

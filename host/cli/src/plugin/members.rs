@@ -15,9 +15,9 @@ use super::text::excerpt;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The part of a member's status that a publisher needs. Ignoring the rest lets one program watch members of any release.
+/// The part of a member's status that a team needs. Ignoring the rest lets one program watch members of any release.
 #[derive(Debug, Deserialize)]
-pub(super) struct View {
+pub(crate) struct View {
     pub service: Service,
     pub cluster_id: ClusterId,
     pub members: Vec<MemberView>,
@@ -25,29 +25,36 @@ pub(super) struct View {
     pub bundles: BundlesStatus,
     #[serde(default)]
     pub questions: QuestionsStatus,
+    #[serde(default)]
+    pub source_chains: Vec<ChainView>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct MemberView {
+pub(crate) struct ChainView {
+    pub id: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct MemberView {
     pub node: NodeId,
     pub operator: Option<Address>,
     pub down: bool,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct SettingsView {
+pub(crate) struct SettingsView {
     pub publishers: Vec<Address>,
     pub ledger_version: Option<u32>,
     pub rotation: Option<RotationView>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct RotationView {
+pub(crate) struct RotationView {
     pub mode: String,
 }
 
 /// The members to ask, and what they must serve.
-pub(super) struct Members {
+pub(crate) struct Members {
     pub urls: Vec<String>,
     pub avs: AvsId,
     pub service: Option<Service>,
@@ -56,7 +63,7 @@ pub(super) struct Members {
 
 /// The outcome of asking each member once.
 #[derive(Default)]
-pub(super) struct Replies {
+pub(crate) struct Replies {
     /// The members that serve the expected cluster, by URL.
     pub views: Vec<(String, View)>,
     /// The error about the first member that serves another one.
@@ -74,7 +81,7 @@ impl Replies {
     }
 
     /// Says what each member replied.
-    pub(super) fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let numbers =
             self.views.iter().map(|(url, view)| excerpt(&format!("{url} reports {}", view.bundles.activations)));
         let replies: Vec<String> = numbers.chain(self.failures.iter().cloned()).collect();
@@ -83,7 +90,7 @@ impl Replies {
 }
 
 impl Members {
-    pub(super) fn of(descriptor: &Descriptor) -> Self {
+    pub(crate) fn of(descriptor: &Descriptor) -> Self {
         let mut urls = descriptor.join.clone();
         // A member that is listed twice must not confirm itself.
         urls.sort();
@@ -97,7 +104,7 @@ impl Members {
     }
 
     /// Asks all members concurrently. The client bounds the size of each reply.
-    pub(super) async fn ask(&self) -> Replies {
+    pub(crate) async fn ask(&self) -> Replies {
         let http = HttpClient::new(&Env::real());
         let path = format!("/v1/avs/{}/status", self.avs);
         let results = join_all(self.urls.iter().map(|url| http.get::<View>(url, &path, REPLY_TIMEOUT))).await;

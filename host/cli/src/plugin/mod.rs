@@ -22,6 +22,7 @@ use clap::Subcommand;
 use eigenshift_devkit::author::{self, AuthorCommand};
 
 pub(crate) use self::error::PluginError;
+pub(crate) use self::members::{Members, View};
 use crate::client::AvsArgs;
 use crate::{CliError, avs};
 

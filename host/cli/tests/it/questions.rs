@@ -186,8 +186,9 @@ async fn long_questions_wait_visibly_while_operators_have_no_ether_and_are_then_
         };
         workspace.until(&format!("operator {number} shows the questions"), all_wait).await;
     }
-    let said = workspace.command(2, &["status"]).success();
-    assert!(said.contains("questions: 3 open") && said.contains("no transaction could be sent"), "{said}");
+    let names_cause = async || Some(workspace.command(2, &["status"]).success()).filter(|it| it.contains("(no-funds"));
+    let said = workspace.until("the status names the cause", names_cause).await;
+    assert!(said.contains("questions: 3 open"), "{said}");
     let is_shown = |page: &String| page.contains("eigenshift_questions_open{avs=\"price-oracle\"} 3");
     workspace.until("the gauge shows them", async || workspace.page(3, "/metrics").filter(is_shown)).await;
     assert!(workspace.command(2, &["task", "questions"]).success().contains("task 0"));

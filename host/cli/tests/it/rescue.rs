@@ -1,6 +1,7 @@
 //! A fix, a rollback or an unlock answers the questions that a bug hit: four processes, judged at the contract.
 
 mod contract;
+mod diagnosis;
 pub mod team;
 
 use std::sync::atomic::Ordering;
@@ -59,7 +60,13 @@ async fn fix_at_once(plugin: &str, bugs: &[&str]) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fix_answers_the_questions_that_its_bug_hit() {
     let _alone = alone();
-    fix_at_once(PLAIN, &["trap-in-on-task-request", "wrong-submit"]).await;
+    let mut team = without_rollbacks(PLAIN, "").await;
+    strand(&mut team, "trap-in-on-task-request").await;
+    let tx = diagnosis::find_and_replay_the_panic(&team).await;
+    fix(&mut team, "trap-in-on-task-request").await;
+    diagnosis::find_the_answer(&team, tx).await;
+    strand(&mut team, "wrong-submit").await;
+    fix(&mut team, "wrong-submit").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -210,7 +217,7 @@ async fn long_operators_that_lost_their_guards_sign_earlier_questions_only_after
     assert!(team.deploy_output.contains(&format!("{HIT} questions will reopen")), "{}", team.deploy_output);
     let workspace = &team.cluster.workspace;
     let is_blocked = |status: &AvsStatus| {
-        status.questions.blocked.iter().any(|blocked| blocked.cause == Cause::LostGuard && blocked.count == HIT)
+        status.questions.groups.iter().any(|group| group.diagnosis.cause == Cause::LostGuard && group.count == HIT)
     };
     workspace.until("the status names the cause", async || workspace.status(3).await.filter(is_blocked)).await;
     assert!(workspace.command(3, &["task", "questions"]).success().contains("task unlock --lost-guard"));

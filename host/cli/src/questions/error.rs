@@ -1,0 +1,26 @@
+//! The errors of `eigenshift task questions` and `eigenshift task explain`.
+
+/// Why a question cannot be looked up.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    /// Most members that replied have no such question in their ledger.
+    #[error(
+        "the cluster knows no question {name} ({members}). Its event may not be confirmed yet, or wait in the backlog; the \
+         plugin may not subscribe to it, or ignore it; or it ended too long ago. To see what the plugin does with a \
+         transaction, set RPC_URL to an endpoint of the AVS's chain, and run this in the plugin's project:\n{replay}"
+    )]
+    UnknownQuestion { name: String, members: String, replay: String },
+    /// The members that replied run release 0.3 or earlier, which has no search.
+    #[error("searching needs a node of release 0.4 or later: omit --search, --cause and --offset")]
+    NoSearch,
+}
+
+impl LookupError {
+    /// The stable code, for scripts.
+    pub(crate) const fn code(&self) -> &'static str {
+        match self {
+            Self::UnknownQuestion { .. } => "question-not-found",
+            Self::NoSearch => "search-unsupported",
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `eigenshift task explain`: tell the story of one question.
+
+use clap::Args;
+use eigenshift_engine::status::Explanation;
+use futures::future::join_all;
+use serde_json::json;
+
+use super::agreement::Agreement;
+use super::error::LookupError;
+use super::name::{Subject, parse_subject};
+use super::replay::Replay;
+use super::source::{QuestionSourceArgs, Source, is_unsupported};
+use super::{json, legacy, story};
+use crate::CliError;
+
+#[derive(Args, Debug)]
+pub struct ExplainArgs {
+    /// The hash of the transaction that asked the question, BLOCK:LOG_INDEX of its event, or its task index.
+    #[arg(value_parser = parse_subject)]
+    question: Subject,
+    #[command(flatten)]
+    source: QuestionSourceArgs,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
+    let subject = args.question;
+    let source = Source::open(&args.source).await?;
+    let mut attempts = source.ask::<Explanation>(&format!("questions/explain?question={subject}")).await;
+    let is_legacy = is_unsupported(&attempts);
+    if is_legacy {
+        let replies = source.members.iter().map(|(url, view)| legacy::explain(&source, url, view, subject));
+        let replies = join_all(replies).await;
+        attempts = source.members.iter().map(|(url, _)| url.clone()).zip(replies).collect();
+    }
+    let (Explanation { story, others }, agreement) = source.choose(attempts)?;
+    let source_chains = source.source_chains();
+    let replay = Replay { service: &source.service, source_chains: &source_chains };
+    let Some(story) = story else {
+        let tx = match subject {
+            Subject::Transaction(tx) => Some(tx),
+            Subject::Question(_) => None,
+        };
+        let members = agreement.as_ref().map_or("says this node".to_owned(), Agreement::summary);
+        let replay = replay.of_transaction(tx);
+        return Err(LookupError::UnknownQuestion { name: subject.to_string(), members, replay }.into());
+    };
+    let commands = replay.of_story(&story);
+    if args.json {
+        json::print(&json!({ "story": story, "others": others, "replay": commands, "members": agreement }));
+        return Ok(());
+    }
+    println!("{}", story::tell(&story, &others).join("\n"));
+    if is_legacy {
+        println!("\nnodes of release 0.3 report neither a diagnosis nor earlier attempts");
+    }
+    if let Some(agreement) = agreement {
+        println!("\n{}", agreement.lines().join("\n"));
+    }
+    match commands {
+        Some(commands) => println!("\n{}\n{commands}", replay.instructions()),
+        None => println!(
+            "\nits request is unknown: to replay it, describe it as a [[task]] in tasks.toml, and run `eigenshift \
+             plugin test --record`"
+        ),
+    }
+    Ok(())
+}

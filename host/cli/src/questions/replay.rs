@@ -1,0 +1,109 @@
+//! Builds the shell commands that replay a question with `eigenshift plugin test`.
+//!
+//! Users paste them, so they contain only numbers and hexadecimal values, never a member's text. Endpoints are shell
+//! variables: a descriptor has none, and those of a configuration may contain access keys.
+
+use eigenshift_engine::status::{QuestionKind, Story};
+use eigenshift_types::{B256, BlockRef, Service};
+
+/// A plugin returns no longer request.
+const MAX_REQUEST_BYTES: usize = 64 * 1024;
+
+pub(super) struct Replay<'a> {
+    pub service: &'a Service,
+    pub source_chains: &'a [u64],
+}
+
+impl Replay<'_> {
+    /// Says what the commands need.
+    pub(super) fn instructions(&self) -> String {
+        let sources: Vec<String> =
+            self.source_chains.iter().map(|id| format!(", RPC_URL_{id} to one of chain {id}")).collect();
+        format!(
+            "to replay it, set RPC_URL to an endpoint of chain {}{}, and run this in the plugin's project, with \
+             --secret NAME=FILE for each secret:",
+            self.service.chain_id,
+            sources.concat()
+        )
+    }
+
+    fn plugin_test(&self) -> String {
+        let sources: Vec<String> =
+            self.source_chains.iter().map(|id| format!(" --chain-rpc \"$RPC_URL_{id}\"")).collect();
+        format!("eigenshift plugin test --rpc \"$RPC_URL\"{}", sources.concat())
+    }
+
+    /// Without `tx`, the command has a placeholder.
+    pub(super) fn of_transaction(&self, tx: Option<B256>) -> String {
+        let tx = tx.map_or("HASH".to_owned(), |tx| tx.to_string());
+        format!("{} --service-manager {} --tx {tx}", self.plugin_test(), self.service.service_manager)
+    }
+
+    /// `--tx` reads only the AVS's chain, so other questions are replayed from their task's request. None if that is
+    /// unknown.
+    pub(super) fn of_story(&self, story: &Story) -> Option<String> {
+        let question = &story.question;
+        if question.kind == QuestionKind::Event && question.tx.is_some() {
+            return Some(self.of_transaction(question.tx));
+        }
+        let index = question.task?;
+        let request = story.request.as_ref().filter(|request| request.len() <= MAX_REQUEST_BYTES)?;
+        let BlockRef { number, hash } = story.reference_block?;
+        let Service { chain_id, service_manager, .. } = self.service;
+        let plugin_test = self.plugin_test();
+        Some(format!(
+            r#"cat > replay-{index}.toml <<EOF
+[[task]]
+name = "task {index}"
+index = {index}
+request = "{request}"
+refused = "unknown" # with a result, the request is not encoded again
+block = {number}
+block-hash = "{hash}"
+time = $(cast block {number} --field timestamp --rpc-url "$RPC_URL")
+chain-id = {chain_id}
+service-manager = "{service_manager}"
+EOF
+{plugin_test} --tasks replay-{index}.toml --record --online"#
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use eigenshift_types::Address;
+
+    use super::super::tests::story;
+    use super::*;
+
+    fn commands(story: &Story) -> Option<String> {
+        let service = serde_json::json!({ "avs": "oracle", "chain_id": 1, "service_manager": Address::ZERO });
+        let service: Service = serde_json::from_str(&service.to_string()).unwrap();
+        Replay { service: &service, source_chains: &[10] }.of_story(story)
+    }
+
+    #[test]
+    fn each_kind_of_question_gets_a_valid_command_without_a_members_text() {
+        for kind in [QuestionKind::Event, QuestionKind::SourceEvent, QuestionKind::Slot, QuestionKind::Request] {
+            let mut story = story("$(hostile)");
+            story.question.id = "$(hostile)".to_owned();
+            story.question.kind = kind;
+            let commands = commands(&story).unwrap();
+            assert!(!commands.contains("hostile"), "{commands}");
+            assert_eq!(commands.contains("--tx 0x0101"), kind == QuestionKind::Event, "{commands}");
+            assert_eq!(commands.contains("request = \"0x2a\""), kind != QuestionKind::Event, "{commands}");
+            let words = commands.lines().next_back().unwrap().split(' ');
+            let words = words.map(|word| if word.starts_with("\"$RPC_URL") { "http://127.0.0.1:8545" } else { word });
+            crate::Cli::try_parse_from(words).unwrap();
+        }
+    }
+
+    #[test]
+    fn an_event_of_a_source_chain_has_no_command_until_it_has_a_task() {
+        let mut story = story("");
+        story.question.kind = QuestionKind::SourceEvent;
+        story.request = None;
+        assert_eq!(commands(&story), None);
+    }
+}

@@ -1,0 +1,116 @@
+//! Asks an operator's own node, or all members of a descriptor, about questions.
+
+use std::time::Duration;
+
+use clap::Args;
+use eigenshift_engine::http::{HttpClient, PostError};
+use eigenshift_env::Env;
+use eigenshift_service::diagnosis::excerpt;
+use eigenshift_types::Service;
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+
+use super::agreement::{self, Agreement, Reply};
+use crate::client::AvsArgs;
+use crate::plugin::{Members, PluginError, View};
+use crate::{CliError, join};
+
+/// A member asks its peers before it replies, and serves one such request at a time.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bounds what a member can add to a replay command.
+const MAX_SOURCE_CHAINS: usize = 16;
+
+#[derive(Args, Debug)]
+pub struct QuestionSourceArgs {
+    /// The AVS's descriptor, a file or an https URL. The command asks the members that it lists, and needs no node.
+    #[arg(long = "for", value_name = "DESCRIPTOR", conflicts_with_all = ["config", "avs"])]
+    descriptor: Option<String>,
+    #[command(flatten)]
+    avs: AvsArgs,
+}
+
+/// A member's reply, with its URL.
+pub(super) type Attempt<T> = (String, Result<T, PostError>);
+
+pub(super) struct Source {
+    pub service: Service,
+    /// The members that serve the expected cluster, by URL. There is at least one.
+    pub members: Vec<(String, View)>,
+    /// Whether the only member is the user's own node, whose advice can be trusted.
+    is_own_node: bool,
+    /// Why the other listed members are not asked.
+    failures: Vec<String>,
+    listed: usize,
+    http: HttpClient,
+}
+
+impl Source {
+    pub(super) async fn open(args: &QuestionSourceArgs) -> Result<Self, CliError> {
+        let http = HttpClient::new(&Env::real());
+        let Some(descriptor) = &args.descriptor else {
+            let (node, avs) = args.avs.connect()?;
+            let view: View = node.get(&format!("/v1/avs/{avs}/status")).await?;
+            let service = view.service.clone();
+            let members = vec![(format!("http://{}", node.config.node.http), view)];
+            return Ok(Self { service, members, is_own_node: true, failures: Vec::new(), listed: 1, http });
+        };
+        let descriptor = join::read_descriptor(descriptor).await?;
+        let listed = Members::of(&descriptor);
+        let replies = listed.ask().await;
+        if replies.views.is_empty() {
+            let unreachable = PluginError::NoMember { replies: replies.summary() };
+            return Err(replies.other_cluster.unwrap_or(unreachable).into());
+        }
+        let mut failures = replies.failures;
+        failures.extend(replies.other_cluster.map(|error| excerpt(&error.to_string())));
+        let service = descriptor.service();
+        Ok(Self { service, members: replies.views, is_own_node: false, failures, listed: listed.urls.len(), http })
+    }
+
+    /// `route` follows the AVS's id in the path.
+    pub(super) async fn get<T: DeserializeOwned>(&self, url: &str, route: &str) -> Result<T, PostError> {
+        self.http.get(url, &format!("/v1/avs/{}/{route}", self.service.avs), REPLY_TIMEOUT).await
+    }
+
+    /// Asks all members concurrently.
+    pub(super) async fn ask<T: DeserializeOwned>(&self, route: &str) -> Vec<Attempt<T>> {
+        let replies = join_all(self.members.iter().map(|(url, _)| self.get::<T>(url, route))).await;
+        self.members.iter().map(|(url, _)| url.clone()).zip(replies).collect()
+    }
+
+    /// Returns the reply that most members share. There is no agreement to report about the user's own node.
+    pub(super) fn choose<T: Reply>(&self, attempts: Vec<Attempt<T>>) -> Result<(T, Option<Agreement>), CliError> {
+        let mut failures = self.failures.clone();
+        let mut replies = Vec::new();
+        for (url, result) in attempts {
+            match result {
+                Ok(reply) if self.is_own_node => return Ok((reply, None)),
+                Ok(reply) => replies.push((url, reply)),
+                Err(error) if self.is_own_node => return Err(CliError::Refused(error)),
+                Err(error) if lacks_route(&error) => failures.push(excerpt(&format!("{url} runs an older release"))),
+                Err(error @ PostError::Refused { .. }) => failures.push(excerpt(&format!("{url}: {error}"))),
+                Err(error) => failures.push(excerpt(&error.to_string())),
+            }
+        }
+        let unreachable = PluginError::NoMember { replies: failures.join("; ") };
+        let (reply, agreement) = agreement::choose(replies, self.listed, failures).ok_or(unreachable)?;
+        Ok((reply, Some(agreement)))
+    }
+
+    /// The ids of the source chains that most members read.
+    pub(super) fn source_chains(&self) -> Vec<u64> {
+        let ids = |view: &View| view.source_chains.iter().take(MAX_SOURCE_CHAINS).map(|chain| chain.id).collect();
+        let lists: Vec<Vec<u64>> = self.members.iter().map(|(_, view)| ids(view)).collect();
+        agreement::most_common(&lists).cloned().unwrap_or_default()
+    }
+}
+
+fn lacks_route(error: &PostError) -> bool {
+    matches!(error, PostError::Refused { code, .. } if code == "unknown-path")
+}
+
+/// Whether no member has served a route, and some are too old for it.
+pub(super) fn is_unsupported<T>(attempts: &[Attempt<T>]) -> bool {
+    attempts.iter().all(|(_, result)| result.is_err())
+        && attempts.iter().any(|(_, result)| result.as_ref().is_err_and(lacks_route))
+}

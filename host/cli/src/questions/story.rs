@@ -1,0 +1,179 @@
+//! Formats a question's row and its story. Every text and list in them may come from a malicious member.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use eigenshift_engine::status::{
+    AttemptRecord, OperatorOutcome, OperatorState, QuestionKind, QuestionRow, QuestionState, Story,
+};
+use eigenshift_service::diagnosis::{describe, enumerate, excerpt, title};
+use eigenshift_types::B256;
+
+/// Maximum number of attempts, of distinct outcomes, and of other questions.
+const MAX_LISTED: usize = 12;
+/// Maximum number of one operator's responses.
+const MAX_RESPONSES: usize = 4;
+
+fn short(digest: B256) -> String {
+    digest.to_string().chars().take(10).collect()
+}
+
+/// A bundle's name, or else the start of its digest.
+pub(crate) fn version(name: Option<&str>, bundle: B256) -> String {
+    name.map_or_else(|| short(bundle), excerpt)
+}
+
+/// One line about a question.
+pub(super) fn row(row: &QuestionRow) -> String {
+    let cause = row.diagnosis.as_ref().map_or(String::new(), |diagnosis| format!("; {}", title(diagnosis)));
+    format!("{}{cause}", summary(row))
+}
+
+fn summary(row: &QuestionRow) -> String {
+    let kind = match row.kind {
+        QuestionKind::Event | QuestionKind::SourceEvent => "question",
+        QuestionKind::Slot => "slot",
+        QuestionKind::Request => "request",
+    };
+    let state = match row.state {
+        QuestionState::Open => "open",
+        QuestionState::Answered => "answered",
+        QuestionState::Closed => "closed without an answer",
+    };
+    let parts = [
+        Some(state.to_owned()),
+        Some(row.task.map_or("no task".to_owned(), |index| format!("task {index}"))),
+        row.age_seconds.map(|seconds| format!("{seconds} s old")),
+        row.bundle.map(|bundle| format!("version {}", version(row.version.as_deref(), bundle))),
+        (row.failed_attempts > 0).then(|| format!("failed attempts: {}", row.failed_attempts)),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    let ending = row.ending.as_deref().map_or(String::new(), |ending| format!("; {}", excerpt(ending)));
+    format!("{kind} {}: {}{ending}", excerpt(&row.id), parts.join(", "))
+}
+
+/// `others` are the other questions of its transaction.
+pub(super) fn tell(story: &Story, others: &[QuestionRow]) -> Vec<String> {
+    let question = &story.question;
+    let mut lines = vec![summary(question)];
+    let chain = if question.kind == QuestionKind::SourceEvent { " of a source chain" } else { "" };
+    lines.extend(question.tx.map(|tx| format!("  asked in transaction {tx}{chain}")));
+    lines.extend(story.reference_block.map(|block| format!("  reference block {block}")));
+    let verb = if question.state == QuestionState::Answered { "answered" } else { "answer sent" };
+    lines.extend(question.answer_tx.map(|tx| format!("  {verb} in transaction {tx}")));
+    lines.extend(question.latency_ms.map(|ms| format!("  {ms} ms from its task to its answer")));
+    if let Some(diagnosis) = &question.diagnosis {
+        lines.push(format!("\n{}", describe(diagnosis).join("\n  ")));
+    }
+    let running = story.is_running.then(|| "one is running".to_owned());
+    lines.extend(section("attempts", story.attempts.iter().map(attempt).chain(running).collect()));
+    lines.extend(section("operators", operators(&story.operators)));
+    lines.extend(section("other questions of the transaction", others.iter().map(row).collect()));
+    lines
+}
+
+fn section(heading: &str, items: Vec<String>) -> Vec<String> {
+    if items.is_empty() {
+        return Vec::new();
+    }
+    let omitted = items.len().saturating_sub(MAX_LISTED);
+    let mut lines = vec![format!("\n{heading}")];
+    lines.extend(items.into_iter().take(MAX_LISTED).map(|item| format!("  {item}")));
+    lines.extend((omitted > 0).then(|| format!("  and {omitted} more, which --json shows")));
+    lines
+}
+
+fn attempt(attempt: &AttemptRecord) -> String {
+    format!(
+        "{}. version {}, aggregator node {}: {}{}{}",
+        attempt.number,
+        version(attempt.version.as_deref(), attempt.bundle),
+        attempt.aggregator,
+        if attempt.is_certified { "certified, then " } else { "" },
+        excerpt(&attempt.outcome),
+        attempt.detail.as_deref().map_or(String::new(), |detail| format!("; {}", excerpt(detail))),
+    )
+}
+
+/// One item for each distinct outcome, the most common first.
+fn operators(operators: &[OperatorOutcome]) -> Vec<String> {
+    let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for operator in operators {
+        let name = operator.node.map_or_else(|| operator.operator.to_string(), |node| format!("node {node}"));
+        groups.entry(outcome(operator)).or_default().push(name);
+    }
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_, names)| Reverse(names.len()));
+    let item = |(outcome, names): (String, Vec<String>)| {
+        format!("{} of {}: {outcome}\n    {}", names.len(), operators.len(), enumerate(&names))
+    };
+    groups.into_iter().map(item).collect()
+}
+
+fn outcome(operator: &OperatorOutcome) -> String {
+    let state = match operator.state {
+        OperatorState::Certified => "in the certificate",
+        OperatorState::Signed => "signed",
+        OperatorState::Missing => "no response",
+        OperatorState::Unknown => "no report",
+    };
+    let mut parts = vec![operator.cause.map_or(state.to_owned(), |cause| format!("{state} ({})", cause.name()))];
+    // The digest comes first, so that responses which differ only in their omitted end stay apart.
+    let responses = operator.responses.iter().take(MAX_RESPONSES);
+    parts.extend(responses.map(|response| excerpt(&format!("digest {}, {response}", short(response.digest)))));
+    parts.extend(operator.detail.as_deref().map(excerpt));
+    parts.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::{Address, NodeId};
+
+    use super::super::tests::story;
+    use super::*;
+
+    fn missing(node: u64, detail: String) -> OperatorOutcome {
+        OperatorOutcome {
+            node: Some(NodeId(node)),
+            operator: Address::ZERO,
+            stake_percent: None,
+            state: OperatorState::Missing,
+            cause: None,
+            detail: Some(detail),
+            responses: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn two_hundred_operators_take_one_item_for_each_outcome() {
+        let detail = |node: u64| String::from(if node == 9 { "asleep" } else { "boom" });
+        let all: Vec<_> = (1..=200).map(|node| missing(node, detail(node))).collect();
+        let items = operators(&all);
+        assert_eq!(items.len(), 2);
+        assert!(items[0].starts_with("199 of 200: no response; boom") && items[0].ends_with("and 183 more"));
+        assert_eq!(items[1], "1 of 200: no response; asleep\n    node 9");
+    }
+
+    #[test]
+    fn a_hostile_story_is_bounded_and_can_neither_add_a_line_nor_control_the_terminal() {
+        let text = format!("\nforged\r\u{1b}[2J\u{202e}{}", "x".repeat(2_000));
+        let mut story = story(&text);
+        story.question.id.clone_from(&text);
+        story.operators = (0..200).map(|node| missing(node, format!("{node}{text}"))).collect();
+        let attempt = AttemptRecord {
+            number: 1,
+            bundle: B256::ZERO,
+            version: Some(text.clone()),
+            aggregator: NodeId(1),
+            ended_at_ms: u64::MAX,
+            outcome: text.clone(),
+            is_certified: false,
+            detail: Some(text),
+        };
+        story.attempts = vec![attempt; 200];
+        let others = vec![story.question.clone(); 200];
+        let told = tell(&story, &others).join("\n");
+        assert!(told.len() < 100_000 && told.chars().all(|letter| matches!(letter, '\n' | ' '..='~')), "{told}");
+        assert!(!told.lines().any(|line| line.trim_start().starts_with("forged")), "{told}");
+    }
+}
