@@ -260,36 +260,37 @@ tests:
               description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."
   - interval: 1m
     input_series:
-      - series: 'eigenshift_questions_blocked{avs="x",cause="locked-answer",instance="a"}'
+      - series: 'eigenshift_questions_stuck{avs="x",cause="no-funds",party="this-operator",instance="a"}'
         values: 0x4 1x40
-      - series: 'eigenshift_questions_blocked{avs="x",cause="lost-guard",instance="a"}'
+      - series: 'eigenshift_questions_stuck{avs="x",cause="panic",party="team",instance="a"}'
         values: 0x4 1x40
-      - series: 'eigenshift_questions_blocked{avs="x",cause="departed-stake",instance="a"}'
+      - series: 'eigenshift_questions_stuck{avs="x",cause="operators-down",party="other-operators",instance="a"}'
         values: 0x4 1x40
-      - series: 'eigenshift_questions_blocked{avs="x",cause="index-taken",instance="a"}'
-        values: 0x4 1x40
+      - series: 'eigenshift_questions_stuck{avs="x",cause="unknown",party="other-operators",instance="a"}'
+        values: 0x45
     alert_rule_test:
       - eval_time: 9m
-        alertname: EigenShiftQuestionsBlocked
+        alertname: EigenShiftQuestionsNeedYou
+      - eval_time: 9m
+        alertname: EigenShiftQuestionsStuck
       - eval_time: 12m
-        alertname: EigenShiftQuestionsBlocked
+        alertname: EigenShiftQuestionsNeedYou
         exp_alerts:
-          - exp_labels: {avs: "x", cause: "locked-answer"}
+          - exp_labels: {avs: "x", cause: "no-funds", party: "this-operator", instance: "a", severity: "page"}
             exp_annotations:
-              summary: "Questions of x need a person: locked-answer"
-              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
-          - exp_labels: {avs: "x", cause: "lost-guard"}
+              summary: "Questions of x are stuck until you act on a: no-funds"
+              description: "`eigenshift status` shows the error and the next step, and `eigenshift task explain` tells the story of one question."
+      - eval_time: 12m
+        alertname: EigenShiftQuestionsStuck
+        exp_alerts:
+          - exp_labels: {avs: "x", cause: "panic", party: "team", severity: "warning"}
             exp_annotations:
-              summary: "Questions of x need a person: lost-guard"
-              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
-          - exp_labels: {avs: "x", cause: "departed-stake"}
+              summary: "Questions of x are stuck: panic. Who must act: team"
+              description: "`eigenshift task questions` shows the error, the next step and the nodes concerned. Send that to those who must act."
+          - exp_labels: {avs: "x", cause: "operators-down", party: "other-operators", severity: "warning"}
             exp_annotations:
-              summary: "Questions of x need a person: departed-stake"
-              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
-          - exp_labels: {avs: "x", cause: "index-taken"}
-            exp_annotations:
-              summary: "Questions of x need a person: index-taken"
-              description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+              summary: "Questions of x are stuck: operators-down. Who must act: other-operators"
+              description: "`eigenshift task questions` shows the error, the next step and the nodes concerned. Send that to those who must act."
   - interval: 1m
     input_series:
       - series: 'eigenshift_questions_intake_paused{avs="x",instance="a"}'

@@ -49,12 +49,22 @@ groups:
         annotations:
           summary: "Questions of {{ $labels.avs }} were closed without an answer: {{ $labels.reason }}"
           description: "`eigenshift task questions` lists them. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
-      - alert: EigenShiftQuestionsBlocked
-        expr: max by (avs, cause) (eigenshift_questions_blocked) > 0
+      - alert: EigenShiftQuestionsNeedYou
+        expr: eigenshift_questions_stuck{party="this-operator"} > 0
         for: 5m
+        labels:
+          severity: page
         annotations:
-          summary: "Questions of {{ $labels.avs }} need a person: {{ $labels.cause }}"
-          description: "`eigenshift task questions` names each question and its remedy. For a lock or a lost guard, review `eigenshift task unlock`. For `departed-stake`, former operators must return. For `index-taken`, the plugin needs a fix."
+          summary: "Questions of {{ $labels.avs }} are stuck until you act on {{ $labels.instance }}: {{ $labels.cause }}"
+          description: "`eigenshift status` shows the error and the next step, and `eigenshift task explain` tells the story of one question."
+      - alert: EigenShiftQuestionsStuck
+        expr: max by (avs, cause, party) (eigenshift_questions_stuck{party!="this-operator"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Questions of {{ $labels.avs }} are stuck: {{ $labels.cause }}. Who must act: {{ $labels.party }}"
+          description: "`eigenshift task questions` shows the error, the next step and the nodes concerned. Send that to those who must act."
       - alert: EigenShiftIntakePaused
         expr: max by (avs) (max_over_time(eigenshift_questions_intake_paused[2m])) > 0
         annotations:
