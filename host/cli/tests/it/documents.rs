@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eigenshift_engine::status::Cause;
 use eigenshift_plugin::Manifest;
 use eigenshift_testing::docs::{command_line, markdown};
 use eigenshift_testing::process::finish;
@@ -167,6 +168,16 @@ fn every_counter_is_explained() {
     assert!(events.len() > 25, "the counters were not seen: {events:?}");
     events.retain(|event| !page.contains(&format!("`{event}`")));
     assert!(events.is_empty(), "docs/reference/metrics.md does not explain {events:?}");
+}
+
+#[test]
+fn every_cause_is_listed_with_its_title_and_next_step() {
+    let page = std::fs::read_to_string(root().join("docs/reference/causes.md")).unwrap();
+    for cause in Cause::ALL {
+        let row = format!("| `{}` | {} | {} |", cause.name(), cause.title(), cause.next_step());
+        assert!(page.contains(&row), "docs/reference/causes.md lacks this row:\n{row}");
+    }
+    assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), Cause::ALL.len());
 }
 
 #[test]
