@@ -1,5 +1,6 @@
 //! `eigenshift avs`: join an AVS; list, add, pause, resume and remove the AVSs of a running node, and show their logs.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -20,7 +21,7 @@ pub enum AvsCommand {
     Join(Box<join::JoinArgs>),
     /// Write the descriptor of a running cluster, for operators to join with.
     Describe(Box<join::DescribeArgs>),
-    /// List the node's AVSs and their phases: starting, running (with whether questions are answered), stopping, paused, or failed (with the reason).
+    /// List the node's AVSs and their phases: starting, running, stopping, paused, or failed (with the reason). In a terminal, also say whether each answers its questions.
     List(ListArgs),
     /// Start an AVS that you added to the configuration after the node started, or one that you removed earlier.
     Add(AddArgs),
@@ -124,8 +125,9 @@ async fn list(args: &ListArgs) -> Result<(), CliError> {
         println!("{}", serde_json::to_string_pretty(&entries).unwrap_or_default());
         return Ok(());
     }
-    // Nodes of earlier releases have no overview.
-    let rows = overview::fetch(&admin).await.map(|overview| overview.avss).unwrap_or_default();
+    // Scripts may expect a line to end with the phase. Nodes of earlier releases have no overview.
+    let overview = if std::io::stdout().is_terminal() { overview::fetch(&admin).await.ok() } else { None };
+    let rows = overview.map(|overview| overview.avss).unwrap_or_default();
     for entry in entries {
         let headline = rows.iter().find(|row| row.avs == entry.avs).and_then(|row| row.headline.as_ref());
         let why = match (entry.failure, headline) {

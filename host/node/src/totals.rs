@@ -127,7 +127,7 @@ impl State {
             let usage = handle.usage().unwrap_or_default();
             let cpu = (usage.totals.cpu + usage.totals.cpu_around).saturating_sub(run.cpu);
             run.cpu += cpu;
-            run.memory_bytes = usage.memory_reserved;
+            run.memory_bytes = handle.memory_bytes();
             totals.cpu = totals.cpu.saturating_add(cpu);
             *cpu_counted += cpu;
         }

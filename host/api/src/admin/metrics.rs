@@ -26,7 +26,7 @@ const COUNTERS: [Metric<AvsCosts, f64>; 5] = [
 ];
 
 const GAUGES: [Metric<AvsCosts, u64>; 2] = [
-    ("avs_memory_bytes", "Memory reserved for the plugin's running calls", |costs| costs.memory_bytes),
+    ("avs_memory_bytes", "Memory of the plugin's code, its running calls and the ledger", |costs| costs.memory_bytes),
     ("avs_disk_bytes", "Size of the files in the AVS's directory", |costs| costs.disk_bytes),
 ];
 

@@ -68,7 +68,7 @@ pub struct AvsOverview {
     pub rpc_requests: u64,
     /// CPU time of the AVS's plugin.
     pub cpu_ms: u64,
-    /// Memory that is reserved for the plugin's running calls.
+    /// An estimate: the plugin's compiled code, the ledger, and the memory that is reserved for running calls.
     pub memory_bytes: u64,
     /// Size of the files in `avs/ID`: signing guard, bundles and key-value store.
     pub disk_bytes: u64,

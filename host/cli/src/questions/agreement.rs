@@ -54,7 +54,18 @@ impl Reply for Explanation {
         let row = &story.question;
         let cause = row.diagnosis.as_ref().and_then(incident);
         let answer = row.answer_tx.filter(|_| row.state == QuestionState::Answered);
-        json!([row.id, row.kind, row.tx, row.task, row.state, cause, answer, story.reference_block, story.request])
+        json!([
+            row.id,
+            row.kind,
+            row.tx,
+            row.task,
+            row.state,
+            cause,
+            answer,
+            story.reference_block,
+            story.reference_time,
+            story.request
+        ])
     }
 
     fn diagnoses(&mut self) -> Vec<&mut Diagnosis> {

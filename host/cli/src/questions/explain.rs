@@ -1,13 +1,14 @@
 //! `eigenshift task explain`: tell the story of one question.
 
 use clap::Args;
+use eigenshift_engine::avs::questions::Lookup;
 use eigenshift_engine::status::Explanation;
 use futures::future::join_all;
 use serde_json::json;
 
 use super::agreement::Agreement;
 use super::error::LookupError;
-use super::name::{Subject, parse_subject};
+use super::name::parse_lookup;
 use super::replay::Replay;
 use super::source::{QuestionSourceArgs, Source, is_unsupported};
 use super::{json, legacy, story};
@@ -16,8 +17,8 @@ use crate::CliError;
 #[derive(Args, Debug)]
 pub struct ExplainArgs {
     /// The hash of the transaction that asked the question, BLOCK:LOG_INDEX of its event, or its task index.
-    #[arg(value_parser = parse_subject)]
-    question: Subject,
+    #[arg(value_parser = parse_lookup)]
+    question: Lookup,
     #[command(flatten)]
     source: QuestionSourceArgs,
     /// Print JSON.
@@ -40,8 +41,8 @@ pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
     let replay = Replay { service: &source.service, source_chains: &source_chains };
     let Some(story) = story else {
         let tx = match subject {
-            Subject::Transaction(tx) => Some(tx),
-            Subject::Question(_) => None,
+            Lookup::Transaction(tx) => Some(tx),
+            Lookup::Question(_) => None,
         };
         let members = agreement.as_ref().map_or("says this node".to_owned(), Agreement::summary);
         let replay = replay.of_transaction(tx);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eigenshift_engine::answers::Answer;
-use eigenshift_engine::avs::questions::QuestionName;
+use eigenshift_engine::avs::questions::{Lookup, QuestionName};
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{
     Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionRow, QuestionState, Questions, Story, TaskStatus,
@@ -11,7 +11,6 @@ use eigenshift_engine::status::{
 use eigenshift_ledger::queue::Closing;
 use eigenshift_types::{B256, NodeId, Outcome, TaskIndex};
 
-use super::name::Subject;
 use super::source::Source;
 use crate::plugin::View;
 
@@ -19,23 +18,23 @@ pub(super) async fn explain(
     source: &Source,
     url: &str,
     view: &View,
-    subject: Subject,
+    subject: Lookup,
 ) -> Result<Explanation, PostError> {
     let mut rows = rows(source.get(url, "questions").await?);
     let name = subject.to_string();
     rows.retain(|row| match subject {
-        Subject::Transaction(tx) => row.tx == Some(tx),
-        Subject::Question(QuestionName::Task(index)) => row.task == Some(index),
-        Subject::Question(QuestionName::Event(..)) => row.id == name,
+        Lookup::Transaction(tx) => row.tx == Some(tx),
+        Lookup::Question(QuestionName::Task(index)) => row.task == Some(index),
+        Lookup::Question(QuestionName::Event(..)) => row.id == name,
     });
     let mut rows = rows.into_iter();
     let listed = rows.next();
     let index = match (&listed, subject) {
         (Some(row), _) => row.task,
-        (None, Subject::Question(QuestionName::Task(index))) => Some(index),
-        (None, Subject::Question(QuestionName::Event(..))) => None,
+        (None, Lookup::Question(QuestionName::Task(index))) => Some(index),
+        (None, Lookup::Question(QuestionName::Event(..))) => None,
         // Answered questions are not listed.
-        (None, Subject::Transaction(tx)) => {
+        (None, Lookup::Transaction(tx)) => {
             let newest: Vec<TaskStatus> = source.get(url, "tasks").await?;
             newest.iter().find(|task| task.event_tx == Some(tx)).map(|task| task.index)
         }
@@ -54,6 +53,7 @@ pub(super) async fn explain(
     let story = listed.or_else(|| task.as_ref().map(row_of_task)).map(|question| Story {
         question,
         reference_block: task.as_ref().map(|task| task.reference_block),
+        reference_time: None,
         request: None,
         is_running: task.as_ref().is_some_and(|task| task.outcome.is_none()),
         attempts: Vec::new(),

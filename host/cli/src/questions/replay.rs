@@ -49,6 +49,7 @@ impl Replay<'_> {
         let index = question.task?;
         let request = story.request.as_ref().filter(|request| request.len() <= MAX_REQUEST_BYTES)?;
         let BlockRef { number, hash } = story.reference_block?;
+        let time = story.reference_time?;
         let Service { chain_id, service_manager, .. } = self.service;
         let plugin_test = self.plugin_test();
         Some(format!(
@@ -60,7 +61,7 @@ request = "{request}"
 refused = "unknown" # with a result, the request is not encoded again
 block = {number}
 block-hash = "{hash}"
-time = $(cast block {number} --field timestamp --rpc-url "$RPC_URL")
+time = {time}
 chain-id = {chain_id}
 service-manager = "{service_manager}"
 EOF

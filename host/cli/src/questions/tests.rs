@@ -32,6 +32,7 @@ pub(super) fn story(text: &str) -> Story {
     Story {
         question,
         reference_block: Some(BlockRef { number: 120, hash: B256::repeat_byte(3) }),
+        reference_time: Some(1_800_000_000),
         request: Some(Bytes::from_static(&[0x2a])),
         is_running: false,
         attempts: Vec::new(),

@@ -34,8 +34,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     let mut operator = workspace.start(1);
     workspace.until("the first runs", async || workspace.status(1).await.filter(|status| status.leads)).await;
     workspace.until("the first has started", async || (started(&workspace) == 1).then_some(())).await;
-    let line = listed(&workspace, FIRST);
-    assert!(line[..2] == [FIRST, "running"] && line.len() > 2, "the headline follows the phase: {line:?}");
+    assert_eq!(listed(&workspace, FIRST), [FIRST, "running"]);
     let table = workspace.command(1, &["status", "--all"]).success();
     assert!(table.contains(FIRST) && table.contains("(shared)"), "{table}");
     let avs = |words: &[&str]| workspace.command(1, &[&["avs"], words].concat());

@@ -13,6 +13,15 @@ impl AvsHandle {
         self.funds.gas_paid()
     }
 
+    /// An estimate: the compiled code of the loaded versions, the ledger, and what running calls have reserved.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        let versions = &self.ctx.versions;
+        let code: u64 =
+            versions.digests().into_iter().filter_map(|digest| Some(versions.get(digest)?.code_bytes())).sum();
+        code + self.read(|state| state.size) + self.usage().map_or(0, |usage| usage.memory_reserved)
+    }
+
     /// The sender account, with its balance as last read.
     #[must_use]
     pub fn spending(&self) -> SpendingStatus {

@@ -1,6 +1,7 @@
 //! The status of open questions, and the operator's commands to retry or abandon them. A question is a contract event that becomes a task.
 //! After a failed attempt it is *waiting*: the leader retries it after a backoff.
 
+use std::fmt;
 use std::str::FromStr;
 
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
@@ -55,6 +56,16 @@ pub enum Lookup {
 #[derive(Debug, thiserror::Error)]
 #[error("write a transaction's hash, an event like 21000000:3, or a task's index like 7")]
 pub struct InvalidLookup;
+
+impl fmt::Display for Lookup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Transaction(tx) => write!(f, "{tx}"),
+            Self::Question(QuestionName::Event(block, log_index)) => write!(f, "{block}:{log_index}"),
+            Self::Question(QuestionName::Task(index)) => write!(f, "{index}"),
+        }
+    }
+}
 
 impl FromStr for Lookup {
     type Err = InvalidLookup;

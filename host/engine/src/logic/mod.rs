@@ -169,6 +169,11 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
+    /// The size of this version's compiled code in memory. Zero for native logic.
+    fn code_bytes(&self) -> u64 {
+        0
+    }
+
     /// The directory of operators, if the AVS has one. If there is none, the engine queries the registry contract.
     fn directory(&self) -> Option<&dyn OperatorDirectory> {
         None

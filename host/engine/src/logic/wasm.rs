@@ -169,6 +169,10 @@ impl Callbacks for WasmCallbacks {
         Some(self.plugin.usage())
     }
 
+    fn code_bytes(&self) -> u64 {
+        self.plugin.code_bytes()
+    }
+
     fn directory(&self) -> Option<&dyn OperatorDirectory> {
         self.plugin.has_operator_directory().then_some(self)
     }

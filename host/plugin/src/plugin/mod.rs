@@ -184,6 +184,13 @@ impl Plugin {
         self.0.program.usage.totals.read()
     }
 
+    /// The size of the plugin's machine code and data in memory. Plugins with the same component share it.
+    #[must_use]
+    pub fn code_bytes(&self) -> u64 {
+        let image = self.0.program.pre.component().image_range();
+        image.end.addr().saturating_sub(image.start.addr()) as u64
+    }
+
     /// Returns the resource usage of all plugins of this plugin's tenant, and the slots and memory that their running calls hold now. A
     /// tenant is one AVS on this host. It can have several versions of its plugin loaded.
     #[must_use]
