@@ -157,20 +157,39 @@ async fn document() -> Json<&'static OpenApi> {
 /// Serves one query at a time, then idles for as long as it took. Queries therefore use at most half a core, which leaves the rest to
 /// tasks.
 async fn throttle(State(public): State<Public>, request: Request, next: Next) -> Response {
-    let query_lock = public.query_lock.lock_owned().await;
-    let since = public.env.clock.monotonic();
-    let reply = next.run(request).await;
-    idle(&public.env, since, query_lock);
-    reply
+    let _turn = Turn::take(&public.env, public.query_lock).await;
+    next.run(request).await
 }
 
-/// Holds a lock for as long again as it has been held `since`.
-fn idle(env: &Env, since: Duration, lock: OwnedMutexGuard<()>) {
-    let sleep = env.clock.sleep(env.clock.monotonic().saturating_sub(since));
-    env.spawn(async move {
-        sleep.await;
-        drop(lock);
-    });
+/// Holds a lock. When it is dropped, also by a disconnect, the lock stays held for as long again.
+struct Turn {
+    env: Env,
+    /// Monotonic.
+    since: Duration,
+    lock: Option<OwnedMutexGuard<()>>,
+}
+
+impl Turn {
+    async fn take(env: &Env, lock: Arc<Mutex<()>>) -> Self {
+        let lock = Some(lock.lock_owned().await);
+        Self { env: env.clone(), since: env.clock.monotonic(), lock }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        // The runtime may be shutting down.
+        if tokio::runtime::Handle::try_current().is_err() {
+            return;
+        }
+        let clock = &self.env.clock;
+        let idle = clock.sleep(clock.monotonic().saturating_sub(self.since));
+        let lock = self.lock.take();
+        self.env.spawn(async move {
+            idle.await;
+            drop(lock);
+        });
+    }
 }
 
 /// Runs a health check and attaches the report to the request.
@@ -258,11 +277,8 @@ async fn explain(
     let avs = public.avss.get(&avs?)?;
     let lookup =
         query?.question.parse::<Lookup>().map_err(|error| ApiError::malformed(format!("question: {error}")))?;
-    let peer_query_guard = Arc::clone(&public.peer_query_lock).lock_owned().await;
-    let since = public.env.clock.monotonic();
-    let explanation = avs.explain(lookup).await;
-    idle(&public.env, since, peer_query_guard);
-    Ok(Json(explanation))
+    let _turn = Turn::take(&public.env, public.peer_query_lock).await;
+    Ok(Json(avs.explain(lookup).await))
 }
 
 #[derive(Deserialize, utoipa::IntoParams)]

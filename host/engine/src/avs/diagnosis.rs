@@ -15,7 +15,7 @@ use futures::future::join_all;
 
 use super::AvsHandle;
 use crate::context::fees::nobody_can_pay;
-use crate::peers::bodies::Reports;
+use crate::peers::bodies::{MAX_REPORTS, Reports};
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
 use crate::signing::guard::blocked::Blocker;
@@ -27,8 +27,8 @@ use crate::telemetry::findings::{Fault, NodeReport, Report};
 
 /// A first attempt gets this long before its failures count.
 const FRESH_PERIOD: Duration = Duration::from_secs(2);
-/// Maximum number of questions in one request for reports.
-const MAX_REPORTS: usize = 128;
+/// A new bundle gets this long to create the tasks of the events that wait.
+const ACTIVATION_GRACE_MS: u64 = 30_000;
 /// In a large cluster, fewer questions are asked about, so that one round has at most this many reports.
 const MAX_ROUND_REPORTS: usize = 8192;
 /// Minimum time between two rounds of requests.
@@ -45,6 +45,8 @@ pub(super) struct Round {
     activations: u64,
     nodes: BTreeMap<NodeId, NodeReport>,
     pub questions: BTreeMap<TriggerId, BTreeMap<NodeId, Report>>,
+    /// What the reports showed, by the ledger's reason. It stands in for the questions that did not fit into the round.
+    precedents: BTreeMap<String, Verdict>,
 }
 
 /// A question, slot or request that the ledger lists as unanswered.
@@ -125,6 +127,14 @@ pub(super) struct LocalState {
     round: Arc<Round>,
     /// Set if the endpoints lack old state: the questions before this block need it.
     pruned_before: Option<u64>,
+    /// Whether the active bundle is so new that it may not have seen every waiting event.
+    is_just_activated: bool,
+}
+
+impl LocalState {
+    fn reaches(&self, avs: &AvsHandle, node: NodeId) -> bool {
+        node == avs.ctx.identity.node || avs.health.contacts.is_responsive(node) || self.round.nodes.contains_key(&node)
+    }
 }
 
 /// An operator set's digest, and the numbers and thresholds of the quorums.
@@ -150,10 +160,16 @@ fn sender_fault(state: &State, issue: HealthIssue) -> Option<Fault> {
 impl<'a> Examiner<'a> {
     pub fn new(avs: &'a AvsHandle, state: &'a State, local: &'a LocalState) -> Self {
         let own = avs.ctx.identity.node;
-        let has_majority = avs.health.contacts.reached(own, &state.voters) >= majority(state.voters.len());
-        let has_leader = has_majority && avs.ctx.group.leadership().borrow().leader.is_some();
-        let circumstances =
-            Circumstances { own, has_leader, senders: BTreeMap::new(), nobody_can_pay: nobody_can_pay(state) };
+        let reached = state.voters.iter().filter(|node| local.reaches(avs, **node)).count();
+        // During a leadership transfer, there is briefly none.
+        let knows_leader = avs.ctx.group.leadership().borrow().leader.is_some() || state.rotation.due.is_some();
+        let circumstances = Circumstances {
+            own,
+            has_leader: knows_leader && reached >= majority(state.voters.len()),
+            senders: BTreeMap::new(),
+            nobody_can_pay: nobody_can_pay(state),
+            window_ms: state.settings.as_ref().map_or(0, |settings| settings.window_ms),
+        };
         let guarded = avs.ctx.guard.blocked.list(state).into_iter();
         let guarded = guarded.map(|(task, blocker)| (task.spec.index, blocker)).collect();
         let mut examiner = Self { avs, state, local, circumstances, guarded, rosters: BTreeMap::new() };
@@ -172,7 +188,7 @@ impl<'a> Examiner<'a> {
     /// Why a member responds to no question.
     fn outage_of(&self, node: NodeId, member: &Member) -> Option<Fault> {
         let is_other = node != self.circumstances.own;
-        if is_other && (member.down || !self.avs.health.contacts.is_responsive(node)) {
+        if is_other && (member.down || !self.local.reaches(self.avs, node)) {
             return Some(Fault::new(Cause::OperatorsDown, ""));
         }
         if let Some(fault) = self.node_report(node).and_then(|report| report.bundle.clone()) {
@@ -267,18 +283,20 @@ impl<'a> Examiner<'a> {
 
     fn pace(&self, open: &Open<'_>) -> Pace {
         let ctx = &self.avs.ctx;
-        let Some(task) = open.task else { return Pace::Waiting };
-        if !task.is_unsettled() {
-            return if task.spec.bundle_digest == self.state.bundle { Pace::Waiting } else { Pace::Superseded };
-        }
+        let Some(task) = open.task.filter(|task| task.is_unsettled()) else {
+            let is_untried = open.task.map_or(self.local.is_just_activated, |task| {
+                task.spec.bundle_digest != self.state.bundle && self.state.rules().has_durable_questions()
+            });
+            return if is_untried { Pace::Superseded } else { Pace::Waiting };
+        };
         let age = ctx.age(task.id());
+        let overtime = age.saturating_sub(Duration::from_millis(self.circumstances.window_ms));
+        let usual = if open.attempts() > 1 { FRESH_PERIOD } else { ctx.timeouts.idle_after };
         // Long calls may queue for any time, and a certified answer may wait for its batch.
-        let is_slow = !ctx.extra_time(task.spec.bundle_digest).is_zero();
-        let is_overdue = age >= ctx.timeouts.idle_after && open.stage() == Stage::Signing;
-        let keeps_failing = open.attempts() > 1 && age >= FRESH_PERIOD;
+        let has_usual_time = ctx.extra_time(task.spec.bundle_digest).is_zero() && open.stage() == Stage::Signing;
         if open.attempts() == 0 && age < FRESH_PERIOD {
             Pace::Fresh
-        } else if !is_slow && (is_overdue || keeps_failing) {
+        } else if has_usual_time && overtime >= usual {
             Pace::Late
         } else {
             Pace::Running
@@ -298,7 +316,9 @@ impl<'a> Examiner<'a> {
             others: self.local.round.questions.get(&open.trigger).unwrap_or(&nobody),
             reason: open.waiting.map_or("", |waiting| &waiting.reason),
         };
-        diagnose(&self.circumstances, &case)
+        let verdict = diagnose(&self.circumstances, &case);
+        let is_unexplained = verdict.fault.cause == Cause::Unknown && case.others.is_empty();
+        self.local.round.precedents.get(case.reason).filter(|_| is_unexplained).cloned().unwrap_or(verdict)
     }
 }
 
@@ -314,10 +334,13 @@ impl Groups {
         group.oldest_age_seconds = group.oldest_age_seconds.max(age_seconds);
     }
 
-    /// Incidents first, largest first.
+    /// Incidents first, largest first. An unknown cause says least.
     pub fn sorted(self) -> Vec<DiagnosisGroup> {
         let mut groups: Vec<_> = self.0.into_values().collect();
-        groups.sort_by_key(|group| Reverse((group.diagnosis.cause.is_incident(), group.count)));
+        groups.sort_by_key(|group| {
+            let cause = group.diagnosis.cause;
+            Reverse((cause.is_incident(), cause != Cause::Unknown, group.count))
+        });
         groups
     }
 }
@@ -336,6 +359,7 @@ impl AvsHandle {
         LocalState {
             report: NodeReport { bundle: wait.map(|wait| wait.fault()), sender },
             round: round.or_else(|| Some(self.round.lock().clone()).filter(is_current)).unwrap_or_default(),
+            is_just_activated: self.times.since_swap(ctx.now()).is_some_and(|ms| ms < ACTIVATION_GRACE_MS),
             pruned_before: self.queue.unreadable_block().map(|_| head.saturating_sub(RECENT_STATE_BLOCKS)),
         }
     }
@@ -357,7 +381,9 @@ impl AvsHandle {
             };
             asked.iter().map(report).collect()
         });
-        Ok(Reports { node: local.report, questions })
+        // The text has this operator's balance or limits, which other members would publish.
+        let sender = local.report.sender.map(|fault| Fault::new(fault.cause, ""));
+        Ok(Reports { node: NodeReport { sender, bundle: local.report.bundle }, questions })
     }
 
     /// Asks the members that are up. Those of release 0.3 and earlier do not know the request.
@@ -399,10 +425,29 @@ impl AvsHandle {
             let asked: Vec<_> = held_up.iter().map(Open::subject).collect();
             (!asked.is_empty() || examiner.outage().is_some()).then_some(asked)
         });
-        let round = match asked {
-            Some(asked) => self.ask_members(asked).await,
-            None => Round::default(),
+        let mut round = match asked {
+            Some(asked) => Arc::new(self.ask_members(asked).await),
+            None => Arc::default(),
         };
-        *self.round.lock() = Arc::new(round);
+        if !round.questions.is_empty() {
+            let precedents = self.precedents(&self.local_state(Some(Arc::clone(&round))));
+            if let Some(round) = Arc::get_mut(&mut round) {
+                round.precedents = precedents;
+            }
+        }
+        *self.round.lock() = round;
+    }
+
+    fn precedents(&self, local: &LocalState) -> BTreeMap<String, Verdict> {
+        self.read(|state| {
+            let mut examiner = Examiner::new(self, state, local);
+            let mut asked = Open::all(state, self.ctx.service.chain_id);
+            asked.retain(|open| local.round.questions.contains_key(&open.trigger));
+            let precedents = asked.iter().filter_map(|open| {
+                let verdict = Verdict { is_confirmed: false, ..examiner.verdict(open) };
+                (verdict.party == Party::Team).then_some((open.waiting?.reason.clone(), verdict))
+            });
+            precedents.collect()
+        })
     }
 }

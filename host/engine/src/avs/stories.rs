@@ -335,7 +335,9 @@ impl AvsHandle {
             outcome
         });
         let operators = operators.collect();
-        let request = task.map(|task| self.ctx.task(&task.spec).request);
+        // Events are on chain, but what an application or administrator asks is not public.
+        let public = task.filter(|_| !matches!(trigger, TriggerId::Request { .. }));
+        let request = public.map(|task| self.ctx.task(&task.spec).request);
         Story {
             question: rows.row(entry),
             reference_block: id.map(|id| id.block()).or(task.map(|task| task.spec.reference_block)),

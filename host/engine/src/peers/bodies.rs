@@ -1,11 +1,13 @@
 //! The bodies of requests and replies that no lower layer defines. Their serialized forms are frozen.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex, schemas};
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::logic::observed::SignedObservation;
 use crate::telemetry::findings::{NodeReport, Report};
@@ -14,7 +16,37 @@ use crate::telemetry::findings::{NodeReport, Report};
 pub(crate) struct Reports {
     pub node: NodeReport,
     /// In the order of the request.
+    #[serde(deserialize_with = "bounded_reports")]
     pub questions: Vec<Report>,
+}
+
+/// Maximum number of questions in one request for reports.
+pub(crate) const MAX_REPORTS: usize = 128;
+
+/// Stops at the limit: an empty report takes three bytes in a reply, and forty times that in memory.
+fn bounded_reports<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Report>, D::Error> {
+    struct Bounded;
+
+    impl<'de> Visitor<'de> for Bounded {
+        type Value = Vec<Report>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "at most {MAX_REPORTS} reports")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+            let mut reports = Vec::new();
+            while let Some(report) = items.next_element()? {
+                if reports.len() == MAX_REPORTS {
+                    return Err(A::Error::invalid_length(MAX_REPORTS + 1, &self));
+                }
+                reports.push(report);
+            }
+            Ok(reports)
+        }
+    }
+
+    deserializer.deserialize_seq(Bounded)
 }
 
 #[derive(Serialize, Deserialize)]

@@ -142,3 +142,13 @@ fn only_the_typed_client_sends_requests() {
         }
     }
 }
+
+#[test]
+fn a_reply_with_more_reports_than_a_request_may_ask_for_is_refused() {
+    use super::bodies::{MAX_REPORTS, Reports};
+    let decodes = |count| {
+        let reply = serde_json::json!({ "node": {}, "questions": vec![serde_json::json!({}); count] });
+        serde_json::from_str::<Reports>(&reply.to_string()).is_ok()
+    };
+    assert_eq!([MAX_REPORTS, MAX_REPORTS + 1].map(decodes), [true, false]);
+}

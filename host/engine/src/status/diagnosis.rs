@@ -39,6 +39,8 @@ pub(crate) struct Roster<'a> {
     pub seats: Vec<Seat<'a>>,
     /// Set if the seats' outages alone prevent a certificate.
     pub outage: Option<Verdict>,
+    has_own_seat: bool,
+    needs_own_stake: bool,
 }
 
 /// A diagnosis that is cheap to clone.
@@ -89,6 +91,8 @@ pub(crate) struct Circumstances {
     /// The members that send no transactions.
     pub senders: BTreeMap<NodeId, Fault>,
     pub nobody_can_pay: bool,
+    /// How long an aggregator waits for more signatures than it needs.
+    pub window_ms: u64,
 }
 
 /// What this node knows about one question.
@@ -169,7 +173,9 @@ fn by_cause<'a>(own: NodeId, faults: impl Iterator<Item = (NodeId, &'a Fault)>) 
 
 impl<'a> Roster<'a> {
     pub fn new(own: NodeId, set: &'a OperatorSet, quorums: &'a Quorums, seats: Vec<Seat<'a>>) -> Self {
-        let mut roster = Self { own, set, quorums, seats, outage: None };
+        let has_own_seat = seats.iter().any(|seat| seat.node == Some(own));
+        let mut roster = Self { own, set, quorums, seats, outage: None, has_own_seat, needs_own_stake: false };
+        roster.needs_own_stake = roster.needs(&[own]);
         roster.outage = roster.departure().or_else(|| roster.blocking(|seat| seat.outage.as_ref()));
         roster
     }
@@ -294,6 +300,7 @@ impl<'a> Inquiry<'a> {
         match case.stage {
             Stage::Creation => (circumstances.nobody_pays())
                 .or_else(|| self.too_few_responses())
+                .or_else(|| self.own_failure().filter(|own| own.fault.cause == Cause::Delayed))
                 .or_else(|| self.failed_creation())
                 .or_else(|| self.own_failure()),
             Stage::Signing => (self.too_few_responses())
@@ -332,12 +339,18 @@ impl<'a> Inquiry<'a> {
 
     /// Stands in for the others' reports, as long as nobody is known to have done better.
     fn own_failure(&self) -> Option<Verdict> {
+        let Case { own: report, roster, others, pace, .. } = *self.case;
         let own = self.circumstances.own;
-        let fault = self.case.own.response.as_ref()?;
-        let has_none_signed = self.case.others.values().all(|report| report.signed_ms.is_none());
+        let fault = report.response.as_ref().filter(|_| roster.is_none_or(|roster| roster.has_own_seat))?;
         let is_repeatable = fault.cause.is_deterministic();
-        (has_none_signed || (is_repeatable && self.case.pace != Pace::Running))
-            .then(|| Verdict::new(fault.clone(), own, &[own], is_repeatable && has_none_signed))
+        let has_none_signed = others.values().all(|report| report.signed_ms.is_none());
+        let counts = if pace == Pace::Running {
+            // The others may still certify a result.
+            roster.is_some_and(|roster| roster.needs_own_stake) || (is_repeatable && has_none_signed)
+        } else {
+            is_repeatable || has_none_signed
+        };
+        counts.then(|| Verdict::new(fault.clone(), own, &[own], is_repeatable && has_none_signed))
     }
 
     fn disagreement(&self) -> Option<Verdict> {
@@ -354,7 +367,9 @@ impl<'a> Inquiry<'a> {
         else {
             let has_delivered = |seat: &Seat<'_>| {
                 self.report_of(seat).is_some_and(|report| {
-                    report.fingerprint.is_none() && report.response.is_none() && report.signed_ms >= Some(DELIVERY_MS)
+                    report.fingerprint.is_none()
+                        && report.response.is_none()
+                        && report.signed_ms >= Some(DELIVERY_MS.saturating_add(self.circumstances.window_ms))
                 })
             };
             let detail = "enough stake has signed, but the aggregator has no certificate";
@@ -403,7 +418,14 @@ impl<'a> Inquiry<'a> {
 
     fn failed_submission(&self, aggregator: NodeId) -> Option<Verdict> {
         let faults = self.reports().filter_map(|(node, report)| Some((node, report.submission.as_ref()?)));
-        let faults = faults.filter(|(_, fault)| fault.cause.is_incident());
+        let current = self.reports().find(|(node, _)| *node == aggregator);
+        let current = current.and_then(|(_, report)| report.submission.as_ref()).map(|fault| fault.cause);
+        // During an attempt, a former aggregator's fault can only confirm the current one's.
+        let faults = faults.filter(|(node, fault)| {
+            let is_own_and_shared = *node == self.circumstances.own && fault.cause.owner() == Owner::Team;
+            let is_relevant = self.case.pace == Pace::Waiting || Some(fault.cause) == current || is_own_and_shared;
+            fault.cause.is_incident() && is_relevant
+        });
         self.circumstances.best_attested(self.case.roster, faults.chain(self.sender_faults(aggregator)))
     }
 }

@@ -148,7 +148,7 @@ pub struct Story {
     pub reference_block: Option<BlockRef>,
     /// That block's timestamp, if the ledger has it.
     pub reference_time: Option<u64>,
-    /// The task's request, if there is a task.
+    /// The task's request, if there is a task. That of an administrator or an application is withheld.
     #[schema(value_type = Option<schemas::Hex>)]
     pub request: Option<Bytes>,
     /// Whether an attempt is in progress. It is not in `attempts`.

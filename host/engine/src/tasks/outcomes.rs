@@ -6,6 +6,7 @@ use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
 use crate::status::Signers;
+use crate::tasks::submit::is_disposable;
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::{Counter, Counters, outcome_name};
@@ -111,8 +112,9 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
         sample.latencies_ms.push(latency_ms);
     } else {
         sample.failures += 1;
-        // An event's closing says whether it is a loss.
-        let has_closing = QuestionId::of_task(task).is_some() && state.rules().has_question_queue();
+        // A closing says whether it is a loss.
+        let has_closing =
+            is_disposable(state, task) || (QuestionId::of_task(task).is_some() && state.rules().has_question_queue());
         sample.has_loss |= waiting.is_none() && !has_closing;
     }
     if waiting.is_none() {
@@ -166,7 +168,9 @@ impl Outcomes {
             (ended, closed.collect(), retries.collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
-        sample.has_loss |= !retries.is_empty() || closed.iter().any(|closed| closed.why.leaves_unanswered());
+        // Anybody can ask an invalid question.
+        let mut closings = closed.iter().map(|closed| closed.why).chain(retries.iter().map(|(_, _, why)| *why));
+        sample.has_loss |= closings.any(|why| why.leaves_unanswered() && why != Closing::Rejected);
         ctx.history.record(ctx.env.clock.unix_ms(), &sample);
         for (trigger, task, why) in retries.into_iter().rev() {
             ctx.findings.question_ended(&trigger, None);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use eigenshift_chain::{TransactionRequest, registry};
 use eigenshift_engine::status::{
-    Cause, Diagnosis, Explanation, History, OperatorState, Party, Progress, QuestionPage, QuestionState, Questions,
+    AvsStatus, Cause, Diagnosis, Explanation, History, OperatorState, Party, Progress, QuestionPage, QuestionState,
+    Questions,
 };
 use eigenshift_ledger::{Settings, State};
 use eigenshift_node::local::setup;
@@ -15,6 +16,7 @@ use eigenshift_testing::cluster::rounds::{publisher, wait_active};
 use eigenshift_testing::cluster::versions::keeper;
 use eigenshift_testing::cluster::{AVS, Cluster, LONG_LIMIT, Plan, keep_leader, until, wait};
 use eigenshift_testing::sandbox::guest::{Guest, manifest};
+use eigenshift_testing::wait::Wait;
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
 use eigenshift_types::{Address, Amount, B256, Bundle, Bytes, TaskIndex, U256};
 use futures::future::LocalBoxFuture;
@@ -47,8 +49,17 @@ struct Asked {
 impl Asked {
     /// `request` is the request of every task. `prepare` changes an operator before its node starts.
     async fn start(plan: Plan, request: &'static [u8], prepare: impl Fn(&mut Cluster, usize)) -> Self {
+        Self::with_contract(&EMITTER, plan, request, prepare).await
+    }
+
+    async fn with_contract(
+        code: &'static [u8],
+        plan: Plan,
+        request: &'static [u8],
+        prepare: impl Fn(&mut Cluster, usize),
+    ) -> Self {
         let mut cluster = Cluster::prepare(&plan).await;
-        let creation = TransactionRequest { data: Bytes::from_static(&EMITTER), ..TransactionRequest::default() };
+        let creation = TransactionRequest { data: Bytes::from_static(code), ..TransactionRequest::default() };
         let deployed = setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner).run(&creation).await;
         let contract = deployed.unwrap().contract.unwrap();
         for number in 0..plan.running {
@@ -290,7 +301,8 @@ async fn check(cluster: LocalBoxFuture<'_, Cluster>, cause: Cause, party: Party,
     let tells_same = |explained: &Explanation| {
         explained.story.as_ref().and_then(|story| story.question.diagnosis.as_ref()).is_some_and(is_right)
     };
-    get_when(&cluster, name, &path, tells_same).await;
+    let story = get_when(&cluster, name, &path, tells_same).await.story.unwrap();
+    assert!(story.question.tx.is_some() || story.request.is_none(), "an administrator's request is not public");
     let series = format!("eigenshift_questions_stuck{{avs=\"{AVS}\",cause=\"{name}\",party=\"{}\"}} 1", party.name());
     let deadline = tokio::time::Instant::now() + LONG_LIMIT;
     while !text(&cluster.env, &cluster.http_url(0), "/metrics").await.contains(&series) {
@@ -360,5 +372,44 @@ async fn a_questions_story_runs_from_its_failure_to_the_answers_transaction() {
         let reply = ask(&cluster.env, &cluster.http_url(0), "GET", &path, &[], b"").await;
         assert_eq!(reply.refusal(), (400, "malformed".to_owned()), "{path}");
     }
+    asked.cluster.end().await;
+}
+
+/// Init code of a contract that emits 5,000 events whenever it is called.
+const FLOODER: [u8; 26] = [
+    0x71, 0x61, 0x13, 0x88, 0x5b, 0x60, 0x2a, 0x5f, 0x5f, 0xa1, 0x60, 1, 0x90, 0x03, 0x80, 0x60, 3, 0x57, 0, 0x5f,
+    0x52, 0x60, 18, 0x60, 14, 0xf3,
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes minutes: `cargo xtask test extra-long`"]
+async fn extra_long_65_000_open_questions_get_few_groups_and_bounded_replies() {
+    const QUESTIONS: usize = 65_000;
+    let asked = Asked::with_contract(&FLOODER, Plan { running: 1, enrolled: 1, ..plan() }, b"", |_, _| {}).await;
+    let cluster = &asked.cluster;
+    asked.fail_triggers(&CallError::Trap("\"".repeat(1024)));
+    for _ in 0..QUESTIONS / 5000 {
+        let call = TransactionRequest::call(asked.contract, Bytes::new());
+        setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner).run(&call).await.unwrap();
+    }
+    let handle = cluster.handle(0);
+    let is_full = async || handle.read(State::is_intake_paused).then_some(());
+    Wait { timeout: LONG_LIMIT * 4, interval: POLL_INTERVAL }.until_async("intake pauses", is_full).await.unwrap();
+    let is_counted = |status: &AvsStatus| status.questions.open == QUESTIONS;
+    let summary = get_when(cluster, "all are counted", "status", is_counted).await.questions;
+    assert_eq!(summary.groups.iter().map(|group| group.count).sum::<usize>(), QUESTIONS);
+    assert_eq!(summary.groups[0].diagnosis.cause, Cause::Panic);
+    assert!(summary.groups.len() <= 3, "{:?}", summary.groups);
+
+    let oldest = summary.groups[0].oldest.as_ref().unwrap();
+    let explain = format!("questions/explain?question={oldest}");
+    for path in ["status", "questions", "questions/search?text=trapped&offset=16000", &explain] {
+        let start = std::time::Instant::now();
+        let bytes = text(&cluster.env, &cluster.http_url(0), &cluster.path(path)).await.len();
+        println!("{path}: {bytes} bytes in {:?}, with {} waiting", start.elapsed(), summary.waiting);
+        assert!(bytes < 3 << 20, "{path}: {bytes} bytes");
+    }
+    let page = get::<QuestionPage>(cluster, "questions/search?limit=100000").await;
+    assert!(page.rows.len() == 100 && page.total >= summary.waiting);
     asked.cluster.end().await;
 }

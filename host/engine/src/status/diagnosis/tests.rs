@@ -48,7 +48,8 @@ fn verdict(stage: Stage, pace: Pace, operators: [Says; 4]) -> (Cause, Party, boo
     let own = others.remove(&OWN).unwrap();
     let unpaid = |(node, says)| if let CannotPay(cause) = says { Some((node, Fault::new(cause, ""))) } else { None };
     let senders: BTreeMap<_, _> = said().filter_map(unpaid).collect();
-    let circumstances = Circumstances { own: OWN, has_leader: true, nobody_can_pay: senders.len() >= 3, senders };
+    let circumstances =
+        Circumstances { own: OWN, has_leader: true, nobody_can_pay: senders.len() >= 3, senders, window_ms: 0 };
     let case = Case { stage, pace, roster: Some(&roster), own: &own, unlock: None, others: &others, reason: "" };
     let verdict = diagnose(&circumstances, &case);
     (verdict.fault.cause, verdict.party, verdict.is_confirmed)
@@ -61,7 +62,7 @@ fn a_response_failure_is_blamed_on_the_team_only_if_a_blocking_share_or_this_nod
     for (row, (operators, expected)) in [
         ([panics; 4], (Cause::Panic, Party::Team, true)),
         ([panics, Nothing, Nothing, Nothing], (Cause::Panic, Party::Team, true)),
-        ([errs, Nothing, Nothing, Nothing], (Cause::PluginError, Party::Team, false)),
+        ([errs, Working, Working, Nothing], (Cause::InProgress, Party::Nobody, true)),
         ([Signed, Signed, panics, panics], (Cause::Panic, Party::Team, true)),
         // A malicious member invents a panic, or denies one.
         ([Working, Working, Working, panics], (Cause::InProgress, Party::Nobody, true)),
@@ -107,6 +108,8 @@ fn one_members_word_about_a_submission_is_unconfirmed_and_outweighs_no_other() {
         ([reverts, Signed, Signed, Signed], (Cause::Revert, Party::Team, true)),
         ([Signed, reverts, Signed, Signed], (Cause::Revert, Party::Team, false)),
         ([Signed, reverts, reverts, Signed], (Cause::Revert, Party::Team, true)),
+        ([Signed, Signed, Signed, reverts], (Cause::Confirming, Party::Nobody, true)),
+        ([CannotSubmit(Cause::NoFunds), Signed, Signed, Signed], (Cause::Confirming, Party::Nobody, true)),
         ([fees, fees, fees, reverts], (Cause::HighFees, Party::ThisOperator, true)),
         ([CannotPay(Cause::NoFunds), reverts, Signed, Signed], (Cause::Revert, Party::Team, false)),
         ([Signed, CannotPay(Cause::BlockedNonce), Signed, Signed], (Cause::BlockedNonce, Party::OtherOperators, false)),

@@ -18,7 +18,6 @@ use crate::logic::long_calls::{CallKey, Finished, Limits, Ticket};
 use crate::logic::signer::SignError;
 use crate::logic::{Callbacks, is_slow};
 use crate::tasks::validate::check::{NoResponse, call_failed};
-use crate::telemetry::findings::Step;
 
 /// Identifies what the checks of a task's origin and stakes cover. An attempt that only repeats the task keeps it.
 pub(super) fn terms_digest(task: &Task) -> B256 {
@@ -47,7 +46,6 @@ impl Responder {
         arrived: Duration,
     ) -> Result<(), NoResponse> {
         self.answers.missing(task.spec.index, "its plugin is working on the task, or waits for a free call slot");
-        self.ctx.findings.succeeded(&task.trigger, Step::Check);
         let Finished { result, started_at, retry_at, .. } = ticket.finished().await;
         let delay = retry_at.saturating_sub(self.ctx.now());
         let error = match result {

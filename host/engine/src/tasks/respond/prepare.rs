@@ -23,6 +23,7 @@ use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::signer::stance::has_lost_guard;
 use crate::tasks::sources::slots::schedule_of;
 use crate::tasks::validate::check::{NoResponse, call_failed, check_against_chain, check_reorged_out, first_table};
+use crate::telemetry::findings::Step;
 
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
 /// equivocates.
@@ -278,6 +279,7 @@ impl Responder {
         if let Some(id) = question {
             self.check_question(id, task, logic.as_ref()).await?;
         }
+        ctx.findings.succeeded(&task.trigger, Step::Check);
         let input = ctx.task(&task.spec);
         let is_long = self.needs_long_call(logic.as_ref());
         let plugin_output = if is_long {
