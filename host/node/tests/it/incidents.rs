@@ -119,11 +119,11 @@ async fn panic() -> Cluster {
 }
 
 async fn out_of_fuel() -> Cluster {
-    plugin("(loop (br 0))", "fuel = 1000000", Duration::from_secs(10)).await
+    plugin("(loop (br 0)) unreachable", "fuel = 1000000", Duration::from_secs(10)).await
 }
 
 async fn time_limit() -> Cluster {
-    plugin("(loop (br 0))", "fuel = 100000000000", Duration::from_secs(1)).await
+    plugin("(loop (br 0)) unreachable", "fuel = 100000000000", Duration::from_secs(1)).await
 }
 
 async fn failing_trigger() -> Cluster {
