@@ -1,6 +1,6 @@
 //! The status page at `/`: a live view of `eigenshift status` for a browser.
 //!
-//! The files in `page/` are embedded in the binary. The page is read-only.
+//! The files in `page/` are embedded in the binary. The page is read-only. `page/app.js` describes its modules.
 
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -8,12 +8,35 @@ use http::header;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
+
+macro_rules! page_file {
+    ($name:literal, $content_type:expr) => {
+        (concat!("/page/", $name), $content_type, include_str!(concat!("../page/", $name)))
+    };
+}
+
 /// The files that the page loads: path, content type and content. They are not part of the API, so the OpenAPI document omits them.
-const FILES: [(&str, &str, &str); 4] = [
-    ("/page/style.css", "text/css; charset=utf-8", include_str!("../page/style.css")),
-    ("/page/app.js", "text/javascript; charset=utf-8", include_str!("../page/app.js")),
-    ("/page/preact.js", "text/javascript; charset=utf-8", include_str!("../page/preact.js")),
-    ("/page/licences.txt", "text/plain; charset=utf-8", include_str!("../page/licences.txt")),
+const FILES: [(&str, &str, &str); 19] = [
+    page_file!("licences.txt", "text/plain; charset=utf-8"),
+    page_file!("style.css", "text/css; charset=utf-8"),
+    page_file!("abi.js", JAVASCRIPT),
+    page_file!("admin.js", JAVASCRIPT),
+    page_file!("api.js", JAVASCRIPT),
+    page_file!("app.js", JAVASCRIPT),
+    page_file!("avs.js", JAVASCRIPT),
+    page_file!("chart.js", JAVASCRIPT),
+    page_file!("cluster.js", JAVASCRIPT),
+    page_file!("diagnosis.js", JAVASCRIPT),
+    page_file!("format.js", JAVASCRIPT),
+    page_file!("node.js", JAVASCRIPT),
+    page_file!("overview.js", JAVASCRIPT),
+    page_file!("preact.js", JAVASCRIPT),
+    page_file!("questions.js", JAVASCRIPT),
+    page_file!("rollout.js", JAVASCRIPT),
+    page_file!("route.js", JAVASCRIPT),
+    page_file!("story.js", JAVASCRIPT),
+    page_file!("widgets.js", JAVASCRIPT),
 ];
 
 /// The page may only load its own files and query this node. Text from a plugin or another node cannot run as a script.

@@ -1,0 +1,81 @@
+// The cluster around the questions: operators, chain endpoints and proposed settings.
+import { age, capitalized, duration, isHash, nodeList, plural, printable } from "./format.js";
+import { html } from "./preact.js";
+import { Card, Copyable, Icon, Quote, ShortHex, ShortList } from "./widgets.js";
+
+/** @import { Endpoint, Member, ProposedSettings, Status } from "./types.js" */
+
+const VISIBLE_MEMBERS = 8;
+
+/** @param {{ status: Status }} props */
+export function Operators({ status }) {
+  /** @param {Member} member */
+  const item = ({ node, operator, stake_percent, trouble, silent_ms, release }) => {
+    const roles = [node === status.leader && "leader", node === status.node && "this node"].filter(Boolean);
+    return html`<li key=${node} data-node=${node} class=${trouble ? "unhealthy" : "healthy"}>
+      <${Icon} tone=${trouble ? "bad" : "good"} />
+      <div>
+        <div class="line">
+          <b>Node ${node}</b>
+          ${roles.map((role) => html`<span class="tag">${role}</span>`)}
+          <span class="end">${stake_percent === null ? "no stake" : `${stake_percent} % stake`}</span>
+        </div>
+        <p class="note">
+          <${ShortHex} value=${operator} />
+          ${release && html` · <bdi>release ${release}</bdi>`}
+          ${silent_ms !== null && ` · seen ${duration(silent_ms)} ago`}
+        </p>
+        <p class=${trouble ? "note bad" : "offscreen"}>${capitalized(trouble ?? "healthy")}</p>
+      </div>
+    </li>`;
+  };
+  // A short list keeps its order. A long one must not hide the unhealthy members.
+  const { members } = status;
+  const sorted =
+    members.length > VISIBLE_MEMBERS ? members.toSorted((a, b) => Number(!a.trouble) - Number(!b.trouble)) : members;
+  return html`<${Card} id="operators" title="Operators">
+    <${ShortList} class="rows" items=${sorted.map(item)} limit=${VISIBLE_MEMBERS} />
+  <//>`;
+}
+
+/** @param {Endpoint} endpoint */
+function endpointItem({ url, out, behind_seconds, refuses }) {
+  const issues = [
+    out,
+    behind_seconds && `its newest block is ${age(behind_seconds)} older than another endpoint's`,
+    ...Object.entries(refuses).map(([method, why]) => `it refuses ${printable(method)}: ${why}`),
+  ].filter(Boolean);
+  return html`<li>
+    <${Icon} tone=${out ? "bad" : issues.length > 0 ? "warn" : "good"} />
+    <div>
+      <code>${url}</code>
+      ${issues.length > 0 ? html`<${Quote} text=${issues.join("; ")} />` : html`<span class="offscreen">reachable</span>`}
+    </div>
+  </li>`;
+}
+
+/** @param {{ status: Status }} props */
+export const Endpoints = ({ status: { endpoints, head, head_age_ms } }) =>
+  endpoints.length > 0 &&
+  html`<${Card}
+    id="endpoints"
+    title="Endpoints"
+    tools=${html`<span class="note">block ${head.number}, ${age(head_age_ms / 1000)} ago</span>`}
+  >
+    <ul class="rows">${endpoints.map(endpointItem)}</ul>
+  <//>`;
+
+/** @param {{ proposals: ProposedSettings[] }} props */
+export const Proposals = ({ proposals }) =>
+  proposals.length > 0 &&
+  html`<${Card} id="proposals" title="Proposed settings">
+    <ul class="rows">
+      ${proposals.map(
+        ({ digest, changes, approved_by, voters_missing, waits }) => html`<li key=${digest}><div>
+          ${changes.map((change) => html`<${Quote} text=${change} />`)}
+          <p>Approved by ${nodeList(approved_by)}. It needs ${plural(voters_missing, "more voter")}${waits && `; ${waits}`}.</p>
+          ${isHash(digest) && html`<${Copyable} text="eigenshift cluster approve ${digest}" label="the command" />`}
+        </div></li>`,
+      )}
+    </ul>
+  <//>`;
