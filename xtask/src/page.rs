@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
@@ -14,49 +15,78 @@ use crate::suite::Suite;
 /// Files in `docs/monitoring` that refer to metrics.
 const MONITORING: [&str; 2] = ["alerts.yml", "dashboard.json"];
 
+/// Number of tasks that fill the charts of the screenshot. The stage runs fewer.
+const PICTURE_TASKS: &str = "90";
+
 /// The stage `page`.
 pub fn stage(workspace: &Workspace) -> Result<()> {
+    let modules = install(workspace)?;
+    check_sources(workspace, &modules)?;
     let folder = workspace.root.join("target/xtask/page");
-    open_page(workspace, &folder)?;
+    let mut test = browser_test(workspace, &modules, &folder)?;
+    workspace::run_quietly(&mut test, "the page in Chromium")?;
     let metrics = std::fs::read_to_string(folder.join("metrics.txt")).context("the page's test left no metrics")?;
     monitoring(workspace, &folder.join("metrics.txt"), &metrics)
 }
 
-/// Runs the stage's test, and copies its screenshot into the documentation.
+/// Runs the test of the healthy cluster, and copies its screenshot into the documentation.
 pub fn command(workspace: &Workspace) -> Result<()> {
+    let modules = install(workspace)?;
     let folder = workspace.root.join("target/xtask/page");
-    open_page(workspace, &folder)?;
+    let mut test = browser_test(workspace, &modules, &folder)?;
+    workspace::run_quietly(test.arg("demo").env("PAGE_DEMO_TASKS", PICTURE_TASKS), "the page in Chromium")?;
     let picture = workspace.root.join("docs/images/page.png");
     std::fs::copy(folder.join("page.png"), &picture).with_context(|| format!("cannot write {}", picture.display()))?;
     println!("the screenshot of the page is in {}", picture.display());
     Ok(())
 }
 
-/// Opens the page of a node in Chromium while the demo runs.
-fn open_page(workspace: &Workspace, folder: &Path) -> Result<()> {
-    guests::build(workspace)?;
-    Suite::build(workspace)?;
-    let source = workspace.root.join("xtask/page");
-    let modules = packages::npm(workspace, &source, "page", "Chromium and puppeteer (to look at the page)")?;
-    let library = modules.join("node_modules/htm/preact/standalone.module.js");
+/// Installs the packages of `xtask/page`, and returns their `node_modules`.
+fn install(workspace: &Workspace) -> Result<PathBuf> {
+    let what = "Chromium, puppeteer, oxlint and TypeScript (to check the page)";
+    Ok(packages::npm(workspace, &workspace.root.join("xtask/page"), "page", what)?.join("node_modules"))
+}
+
+/// Lints the page and its tests, checks the page's types, and compares the vendored library with its package.
+fn check_sources(workspace: &Workspace, modules: &Path) -> Result<()> {
+    let library = modules.join("htm/preact/standalone.module.js");
     ensure!(
         std::fs::read(&library)? == std::fs::read(workspace.root.join("host/api/page/preact.js"))?,
         "host/api/page/preact.js is not {}: copy it",
         library.display()
     );
+    let mut lint = workspace.child(modules.join(".bin/oxlint"), &workspace.root);
+    lint.args(["--deny-warnings", "--config", "xtask/page/oxlintrc.json", "--ignore-pattern", "preact.js"]);
+    workspace::run_quietly(lint.args(["host/api/page", "xtask/page"]), "linting the page")?;
+    let mut check = workspace.child(modules.join(".bin/tsc"), &workspace.root);
+    workspace::run_quietly(check.args(["--project", "xtask/page"]), "checking the page's types").map(drop)
+}
+
+/// Builds what the tests need, and returns the command that runs them. They write their pictures into `folder`.
+fn browser_test(workspace: &Workspace, modules: &Path, folder: &Path) -> Result<Command> {
+    guests::build(workspace)?;
+    Suite::build(workspace)?;
     std::fs::create_dir_all(folder)?;
-    // Node.js looks for packages beside the script.
-    let script = folder.join("test.mjs");
-    std::fs::copy(source.join("test.mjs"), &script)?;
+    // Node.js looks for packages beside the scripts.
+    for entry in std::fs::read_dir(workspace.root.join("xtask/page"))? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "mjs") {
+            std::fs::copy(entry.path(), folder.join(entry.file_name()))?;
+        }
+    }
     let link = folder.join("node_modules");
     drop(std::fs::remove_file(&link));
-    std::os::unix::fs::symlink(modules.join("node_modules"), &link)?;
+    std::os::unix::fs::symlink(modules, &link)?;
     let mut node = workspace.child("node", folder);
-    node.arg(&script).arg(workspace.target().join("debug/eigenshift")).arg(folder);
+    node.arg("test.mjs");
+    node.env("EIGENSHIFT", workspace.target().join("debug/eigenshift"));
     node.env("EIGENSHIFT_COMPONENTS", workspace.components());
+    node.env("ANVIL", chain_tools::install(workspace)?.anvil);
+    node.env("PAGE_KEYS", workspace.root.join("examples/price-oracle/keys"));
+    node.env("PAGE_OUTPUT", folder);
     // The package then brings the system libraries that Chromium needs.
     node.env("AWS_EXECUTION_ENV", "AWS_Lambda_nodejs20.x");
-    workspace::run_quietly(&mut node, "the page in Chromium").map(drop)
+    Ok(node)
 }
 
 /// Checks the format of the metrics, that the rules and the dashboard use only existing ones, and that each alert fires.

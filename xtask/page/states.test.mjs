@@ -1,0 +1,248 @@
+// States and sizes that real nodes cannot reach cheaply. A real node serves the files, and fixtures replace its replies.
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { DESKTOP, PHONE, until, withTab } from "./browser.mjs";
+import { AVS, PANIC, PATH, hash, hostile, incident, overview, row } from "./fixtures.mjs";
+import { startDemo } from "./processes.mjs";
+
+const DASHBOARD = `#/avs/${AVS}`;
+const [STUCK, ANSWERED, EXPIRED] = [1, 2, 3].map((index) => `${DASHBOARD}/questions/${row(index).id}`);
+
+const focused = (tab) => tab.page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.innerText);
+
+async function signIn(tab) {
+  await tab.go("#/admin");
+  await tab.has("#token");
+  await tab.page.type("#token", "token\n");
+  await tab.has("tr[data-avs]");
+}
+
+export async function testStates(context) {
+  const demo = startDemo(context, "files", ["--operators", "1", "--tasks", "1"]);
+  const { url } = await demo.operator(1);
+  await testViews(context, url);
+  await testBehaviour(context, url);
+  await demo.says(/until Ctrl-C/);
+  await demo.stop("SIGINT");
+}
+
+/** What the views say. */
+export async function testViews(context, url) {
+  const check = (name, link, options, body) => context.test(name, () => withTab(`${url}/${link}`, options, body));
+
+  const edit = (status) => {
+    status.questions.unreadable_block = 120;
+    status.bundles.unapproved = [status.bundles.proposed[0].digest];
+  };
+  await check(
+    "the dashboard shows incidents, the rollout and the cluster",
+    "",
+    { replies: incident({ edit }) },
+    async (tab) => {
+      await tab.shows('[data-cause="panic"]', "10 stuck", "The AVS's team must act", PANIC, "ship a fixed version");
+      await tab.shows('[data-cause="high-fees"]', "Unconfirmed");
+      assert.doesNotMatch(await tab.text('[data-cause="panic"]'), /Unconfirmed/);
+      assert.deepEqual(await tab.all(".incident", "data-cause"), ["panic", "high-fees"]);
+      await tab.shows(
+        "#rollout",
+        "50 % of the stake is ready, 77 % is needed",
+        "12 of 20 tasks",
+        "Node 1: waiting the secret api-key",
+      );
+      await tab.shows(
+        "#rollout",
+        "Trial: 37 of 128",
+        "Left behind, and not signing Node 4: down",
+        "because its publisher",
+        "plugin approve 0x",
+      );
+      await tab.shows(
+        "#proposals",
+        "thresholds: 67 -> 75",
+        "nodes 1, 3. It needs 1 more voter.",
+        `cluster approve ${hash(44)}`,
+      );
+      await tab.shows(
+        "main",
+        "release 9.8.7",
+        "it refuses eth_getLogs",
+        "the state of block 120: add an archive endpoint",
+      );
+      await tab.shows("#activity", "flights 1.2.0 activated at");
+      assert.equal((await tab.all("svg .activation", "tagName")).length, 3);
+      await tab.click('#activity [data-value="24h"]');
+      await tab.shows("#activity", "per 15 min");
+      await tab.picture("rollout");
+      const background = () => tab.page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+      const light = await background();
+      await tab.picture("rollout-dark", { scheme: "dark" });
+      assert.notEqual(await background(), light);
+    },
+  );
+
+  await check(
+    "a question's view decodes payloads, and shows failed work in red",
+    ANSWERED,
+    { replies: incident() },
+    async (tab) => {
+      await tab.shows("#payloads", "flight 2490, day 20817", "ecb = taskIndex 7, minutesLate -5");
+      await tab.shows('[data-node="3"]', "Observed -5");
+      await tab.shows(
+        '[data-node="4"]',
+        "Signed another result",
+        "TooEarly()",
+        `a = 0x01… (300 bytes, digest ${hash(22)})`,
+      );
+      const widths = await tab.all("#timing .meter > div > span", "offsetWidth");
+      assert.ok(Math.abs(widths[2] / widths[0] - 4) < 0.3, `the bars of 400 ms and 1600 ms have the widths ${widths}`);
+      await tab.click("#replay button");
+      await tab.shows("#replay button", /Copied|Selected/);
+      assert.equal(
+        await tab.page.evaluate(() => String(getSelection())),
+        `eigenshift plugin test --rpc URL --tx ${row(2).tx}`,
+      );
+      await tab.go(EXPIRED);
+      await tab.shows(
+        "main",
+        "was closed without an answer",
+        "6 attempts not recorded",
+        "Collecting signatures failed",
+      );
+      assert.deepEqual(await tab.all("main .good"), []);
+      await tab.picture("expired-dark", { scheme: "dark" });
+      await tab.go(`${DASHBOARD}/questions/%E0`);
+      await tab.shows("h1", "names no question");
+    },
+  );
+
+  const services = [{ id: "oracle", status: "Down", description: "plugin-refused: no such import" }];
+  const failed = { "/v1/avs": () => [], "/eigen/node/services": () => ({ services }) };
+  await check("a node without a running AVS says why", "", { replies: failed }, (tab) =>
+    tab.shows("main", "No AVS is running on this node", "oracle plugin-refused: no such import"),
+  );
+
+  const large = { ...incident({ avss: 100, members: 200 }), ...overview(100, "https://node.example.org") };
+  await check(
+    "100 AVSs, 200 members and 65,000 questions need few queries and rows",
+    "",
+    { replies: large },
+    async (tab) => {
+      await tab.shows("h1", "100 AVSs");
+      assert.deepEqual(tab.requestsTo("/status"), []);
+      await tab.page.type("#avss input", "flight\n");
+      await tab.shows("#operators", "Node 200", "Show all 200");
+      await tab.shows(".pager", "1–15 of 65,000");
+      await tab.click(".pager button:last-child");
+      await tab.has(`tr[data-id="${row(15).id}"]`);
+      assert.equal((await tab.all("tr[data-id]")).length, 15);
+
+      await signIn(tab);
+      const names = () => tab.all("tr[data-avs]", "data-avs");
+      assert.equal((await names()).length, 100);
+      assert.deepEqual((await names()).slice(0, 4), ["avs-001", "avs-003", "avs-002", "avs-005"]);
+      await tab.shows("h1", "4 of 100 AVSs need attention");
+      await tab.click('[data-sort="Gas paid"]');
+      await until("the most expensive AVS", async () => (await names())[0] === "avs-099");
+      await tab.page.type("#overview input", "panics");
+      await until("one AVS", async () => (await names()).length === 1);
+      assert.deepEqual(await tab.all("tbody a", "href"), ["https://node.example.org/#/avs/avs-001"]);
+    },
+  );
+
+  const poisoned = hostile({ ...incident(), ...overview(10, "javascript:alert(1)") });
+  for (const [screen, viewport] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+    await check(`hostile text stays text on a ${screen}`, DASHBOARD, { replies: poisoned, viewport }, async (tab) => {
+      const inspect = async (name, selector) => {
+        await tab.shows(selector, "<img src=x onerror=alert(1)>");
+        assert.deepEqual(await tab.all("img, #injected", "tagName"), []);
+        assert.doesNotMatch((await tab.all("main", "textContent"))[0], /(?!\n)[\p{Cc}\p{Bidi_Control}]/u);
+        await tab.picture(`hostile-${name}-${screen}`);
+      };
+      await tab.has("figure");
+      await inspect("dashboard", "#questions");
+      await tab.go(STUCK);
+      await inspect("question", "#outcomes");
+      assert.deepEqual(await tab.all("#replay"), [], "only a hash goes into a command");
+      await signIn(tab);
+      await inspect("admin", "#overview");
+      assert.deepEqual(await tab.all("tbody a"), []);
+    });
+  }
+}
+
+/** How the page reacts to keys, to time and to its node. */
+export async function testBehaviour(context, url) {
+  const check = (name, link, options, body) => context.test(name, () => withTab(`${url}/${link}`, options, body));
+
+  await check(
+    "the keyboard reaches everything, and polls keep the focus",
+    DASHBOARD,
+    { replies: incident() },
+    async (tab) => {
+      const { keyboard } = tab.page;
+      const tabTo = (label) =>
+        until(label, () => keyboard.press("Tab").then(async () => (await focused(tab)).includes(label)));
+      await tab.has("tr[data-id]");
+      await tab.has("figure");
+      await tabTo("Charts");
+      await keyboard.press("ArrowLeft");
+      await tab.shows("#activity", /Backlog at \d\d:\d\d/);
+
+      await keyboard.press("/");
+      await keyboard.type("a/b");
+      await until("the search", () =>
+        tab.requestsTo("/search").some(({ searchParams }) => searchParams.get("text") === "a/b"),
+      );
+      assert.match(await focused(tab), /^Search/);
+      assert.match(tab.page.url(), /\?text=a%2Fb$/);
+
+      await tabTo(row(1).id);
+      assert.equal(await tab.page.evaluate(() => getComputedStyle(document.activeElement).outlineStyle), "solid");
+      tab.replies[`${PATH}/questions/search`] = () => ({ rows: [row(3), row(2), row(0), row(1)], total: 4 });
+      await tab.shows(".pager", "of 4");
+      assert.equal(await focused(tab), row(1).id);
+      await keyboard.press("Enter");
+      await tab.shows("h1", "is stuck");
+      assert.equal(await tab.page.evaluate(() => document.activeElement.tagName), "MAIN");
+      await tab.page.goBack();
+      await until("the search's text", async () => (await tab.all("#questions input", "value"))[0] === "a/b");
+    },
+  );
+
+  await check("a hidden tab and an ended question cause no polls", ANSWERED, { replies: incident() }, async (tab) => {
+    const setHidden = (value) =>
+      tab.page.evaluate((isHidden) => {
+        Object.defineProperty(document, "hidden", { value: isHidden, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"));
+      }, value);
+    await tab.shows("#payloads", "flight 2490");
+    await setHidden(true);
+    await setHidden(false);
+    await until("a second status", () => tab.requestsTo("/status").length > 1);
+    assert.equal(tab.requestsTo("/explain").length, 1);
+
+    await setHidden(true);
+    await tab.go(DASHBOARD);
+    await tab.has("#questions");
+    // Longer than the table's interval. A slow machine can only make this pass.
+    await sleep(3500);
+    assert.deepEqual(tab.requestsTo("/search"), []);
+    await setHidden(false);
+    await tab.has("tr[data-id]");
+  });
+
+  await check(
+    "the page recovers when its node replies again",
+    DASHBOARD,
+    { replies: incident(), expectsFailures: true },
+    async (tab) => {
+      await tab.has("tr[data-id]");
+      tab.isOffline = true;
+      await tab.shows(".banner", "The node is not responding", "The state below is from");
+      await tab.picture("offline", { fullPage: false });
+      tab.isOffline = false;
+      await tab.shows("h1", "12 questions are stuck");
+    },
+  );
+}
