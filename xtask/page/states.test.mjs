@@ -218,6 +218,7 @@ export async function testBehaviour(context, url) {
       }, value);
     await tab.shows("#payloads", "flight 2490");
     await setHidden(true);
+    assert.match(await tab.page.title(), /^At \d\d:\d\d: Question/);
     await setHidden(false);
     await until("a second status", () => tab.requestsTo("/status").length > 1);
     assert.equal(tab.requestsTo("/explain").length, 1);
