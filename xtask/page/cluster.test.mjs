@@ -1,4 +1,4 @@
-// Real nodes in their own processes: an incident, and an operator with ten AVSs.
+// Real nodes in their own processes: an activation, an incident, and an operator with ten AVSs.
 import assert from "node:assert/strict";
 
 import { PHONE, until, withTab } from "./browser.mjs";
@@ -7,10 +7,21 @@ import { ORACLE, query, startCluster } from "./processes.mjs";
 const IDLE_AVSS = ["bridge", "coprocessor", "flights", "keeper", "lottery", "rollup", "squares", "weather"];
 
 export async function testCluster(context) {
-  const { nodes, token, command, configure } = await startCluster(context);
+  const { nodes, token, command, configure, deploy } = await startCluster(context);
   const [first] = nodes;
   const ask = (...args) => command("task", "send", "--avs", ORACLE, ...args);
-  await ask("--wait", "EUR/USD");
+  await ask("EUR/USD");
+
+  await context.test("an activation appears in the charts, and starts a trial", () =>
+    withTab(first.url, {}, async (tab) => {
+      await tab.has('tr[data-state="answered"]');
+      await deploy("0.2.0");
+      await tab.click('#activity [data-value="5m"]');
+      await tab.shows("#activity", "price-oracle 0.2.0 activated at");
+      await tab.shows("#rollout", "On trial", "Before: price-oracle 0.1.0");
+      await tab.picture("activation");
+    }),
+  );
 
   await context.test("an incident names its cause, who must act, and the next step", () =>
     withTab(first.url, {}, async (tab) => {
@@ -74,7 +85,8 @@ export async function testCluster(context) {
 
   await context.test("the public page lists the AVSs, and says when its node is gone", () =>
     withTab(first.url, { expectsFailures: true }, async (tab) => {
-      await tab.shows("#avss", ORACLE, "weather");
+      await tab.shows(`[data-avs="${ORACLE}"]`, "not being answered");
+      await tab.shows('[data-avs="lottery"]', "Not running");
       await tab.picture("list");
       await tab.click('#avss a[href$="/weather"]');
       await tab.has("#operators");

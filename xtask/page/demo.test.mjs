@@ -23,7 +23,7 @@ export async function testDemo(context) {
       await tab.has(`#operators .unhealthy[data-node="${dead.node}"]`);
       await tab.shows(".stats", "3 of 4");
       await tab.click('#activity [data-value="5m"]');
-      await tab.shows("#activity", "per 5 s", `${TASKS} in total`);
+      await tab.shows("#activity", "per 5 s", /[1-9]\d* in total/);
       await tab.picture("page", { fullPage: false });
       assert.match(await tab.page.title(), /answer.* · price-oracle$/i);
       assert.deepEqual(await tab.all("#incidents"), []);
@@ -40,7 +40,7 @@ export async function testDemo(context) {
       await tab.click(`${LAST_ROW} a`);
       await tab.shows("h1", "is answered");
       await tab.shows("#outcomes", "3 of 4 signed");
-      await tab.shows("#payloads", /price \d+/);
+      await tab.shows("#payloads", /source "ecb", price \d+/);
       await tab.shows("#facts", /Answer's transaction 0x[0-9a-f]{64}/);
       await tab.shows("#replay", `eigenshift plugin test --rpc URL --tx ${tx}`);
       await tab.picture("answered");

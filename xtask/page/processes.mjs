@@ -15,6 +15,8 @@ export const ORACLE = "price-oracle";
 /** The addresses at which `eigenshift devnet` deploys the contracts. */
 const SERVICE_MANAGER = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512";
 const REGISTRY = "0x5FbDB2315678afecb367f032d93F642f64180aa3";
+/** The account of operator 1. */
+const PUBLISHER = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8";
 
 /** Starts a program that ends with the test at the latest. Its output goes to `NAME.log`. */
 function start(context, name, program, args) {
@@ -87,6 +89,7 @@ quorums = [0]
 thresholds = [67]
 expiry = "8s"
 deadline = "1h"
+publishers = ["${PUBLISHER}"]
 `;
 
 /**
@@ -131,11 +134,21 @@ export async function startCluster(context) {
       return status?.members.filter(({ voter }) => voter).length === 3;
     });
   }
+  const command = (...args) => run(...args, "--config", first.config);
   return {
     nodes,
     token: (await readFile(join(folder, "data-1/admin.token"), "utf8")).trim(),
     /** Runs a command against the first node. */
-    command: (...args) => run(...args, "--config", first.config),
+    command,
+    /** Proposes the same plugin under another version number. */
+    async deploy(version) {
+      const plugin = join(EIGENSHIFT_COMPONENTS, ORACLE);
+      const manifest = join(folder, "avs.toml");
+      const original = await readFile(`${plugin}.avs.toml`, "utf8");
+      await writeFile(manifest, original.replace(/^version = .*/m, `version = "${version}"`));
+      const key = join(PAGE_KEYS, "operator-1.key");
+      await command("plugin", "deploy", `${plugin}.wasm`, "--manifest", manifest, "--publisher-key", key);
+    },
     /** Adds an AVS to the first node's configuration. Its contract emits no questions. */
     configure: (id, options) =>
       writeFile(first.config, avsSection({ id, rpc, number: 1, serviceManager: REGISTRY, ...options }), { flag: "a" }),

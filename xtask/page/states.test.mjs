@@ -119,7 +119,7 @@ export async function testViews(context, url) {
   const services = [{ id: "oracle", status: "Down", description: "plugin-refused: no such import" }];
   const failed = { "/v1/avs": () => [], "/eigen/node/services": () => ({ services }) };
   await check("a node without a running AVS says why", "", { replies: failed }, (tab) =>
-    tab.shows("main", "No AVS is running on this node", "oracle plugin-refused: no such import"),
+    tab.shows("main", "No AVS is running on this node", "oracle Plugin-refused: no such import"),
   );
 
   const large = { ...incident({ avss: 100, members: 200 }), ...overview(100, "https://node.example.org") };

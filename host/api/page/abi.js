@@ -57,7 +57,12 @@ function value(digits, type, offset) {
   }
   if (type === "bool") return String(number === 1n);
   if (type === "address") return `0x${head.slice(24)}`;
-  if (type.startsWith("bytes")) return `0x${head.slice(0, 2 * Number(type.slice(5)))}`;
+  if (type.startsWith("bytes")) {
+    const hex = `0x${head.slice(0, 2 * Number(type.slice(5)))}`;
+    // Contracts often keep a short name in a `bytes32`, padded with zeros.
+    const unpadded = hex.replace(/(00)+$/, "");
+    return type === "bytes32" && word(unpadded) !== unpadded ? JSON.stringify(word(unpadded)) : hex;
+  }
   return String(type.startsWith("int") ? BigInt.asIntN(256, number) : number);
 }
 

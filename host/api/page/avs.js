@@ -3,7 +3,7 @@ import { avsPath, get, usePoll } from "./api.js";
 import { Activity } from "./chart.js";
 import { Endpoints, Operators, Proposals } from "./cluster.js";
 import { Groups } from "./diagnosis.js";
-import { age, capitalized, clock, count, plural, version } from "./format.js";
+import { age, capitalized, clock, count, plural, splitHeadline, version } from "./format.js";
 import { html } from "./preact.js";
 import { Questions } from "./questions.js";
 import { Rollout, trialTasks } from "./rollout.js";
@@ -78,7 +78,8 @@ function Headline({ avs, poll: { data: status, error, updatedAtMs } }) {
   }
   if (!status) return html`<${Banner} tone="quiet" title="Asking the node…" subject=${avs} />`;
   const { progress, text } = status.questions.headline;
-  return html`<${Banner} tone=${PROGRESS_TONES[progress]} title=${capitalized(text)} subject=${avs} />`;
+  const [verdict, details] = splitHeadline(text);
+  return html`<${Banner} tone=${PROGRESS_TONES[progress]} title=${verdict} subject=${avs}>${details && html`<p>${details}</p>`}<//>`;
 }
 
 /** @param {{ questions: Status["questions"] }} props */

@@ -63,10 +63,10 @@ const SERIES = [
       return [duration(mean), `mean; slowest ${duration(max(timed, (point) => point.max_latency_ms ?? 0))}`];
     },
     draw(points, y) {
-      // A step without answers interrupts the line. The empty stroke draws a dot, so that a single step is visible.
+      // A step without answers interrupts the line. Each step has a flat part, so that a single one is visible.
       const mean = points.map(({ latency_ms }, x) => {
         if (latency_ms === null) return "";
-        return `${(points[x - 1]?.latency_ms ?? null) === null ? "M" : "L"}${x + 0.5} ${y(latency_ms)}h0`;
+        return `${(points[x - 1]?.latency_ms ?? null) === null ? "M" : "L"}${x + 0.3} ${y(latency_ms)}h.4`;
       });
       return html`<path class="slowest" d=${points.map((point, x) => bar(x, y(0), y(point.max_latency_ms ?? 0))).join("")} />
         <path class="mean" d=${mean.join("")} />`;

@@ -6,6 +6,8 @@ import { Card, Copyable, Icon, Quote, ShortHex, ShortList } from "./widgets.js";
 /** @import { Endpoint, Member, ProposedSettings, Status } from "./types.js" */
 
 const VISIBLE_MEMBERS = 8;
+/** Healthy members reply to each heartbeat, so shorter silences are noise. */
+const NOTABLE_SILENCE_MS = 2000;
 
 /** @param {{ status: Status }} props */
 export function Operators({ status }) {
@@ -23,7 +25,7 @@ export function Operators({ status }) {
         <p class="note">
           <${ShortHex} value=${operator} />
           ${release && html` · <bdi>release ${release}</bdi>`}
-          ${silent_ms !== null && ` · seen ${duration(silent_ms)} ago`}
+          ${silent_ms !== null && silent_ms >= NOTABLE_SILENCE_MS && ` · silent for ${duration(silent_ms)}`}
         </p>
         <p class=${trouble ? "note bad" : "offscreen"}>${capitalized(trouble ?? "healthy")}</p>
       </div>

@@ -22,6 +22,15 @@ export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
+/**
+ * Returns the first sentence without its full stop, and the rest.
+ * @param {string} text
+ */
+export function splitHeadline(text) {
+  const [first, ...rest] = text.split(". ");
+  return [capitalized(first.replace(/\.$/, "")), rest.join(". ")];
+}
+
 /** @param {number | null} ms */
 export function duration(ms) {
   if (ms === null) return NONE;

@@ -183,6 +183,9 @@ function describeResponse({ key, digest, payload, size }, schema) {
   );
 }
 
+/** @param {SignedResponse[]} responses */
+const digests = (responses) => responses.map(({ digest }) => digest).join();
+
 /** @param {{ story: Story, schema: string | null, observations: Observation[] }} props */
 function Outcomes({ story: { question, operators, certificates, is_running }, schema, observations }) {
   if (operators.length === 0) return null;
@@ -199,7 +202,7 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
         is_running && (cause === null || cause === "in-progress")
           ? ["quiet", "No response yet"]
           : ["bad", "No response"],
-      unknown: ["quiet", "No report"],
+      unknown: [question.state === "answered" ? "quiet" : "warn", "No report"],
     };
     const [tone, label] = states[state];
     return { ...outcome, uncertified, tone, label };
@@ -208,9 +211,12 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
   const order = ["bad", "warn", "quiet", "busy", "good"];
   const items = operators
     .map(describe)
-    .toSorted((a, b) => order.indexOf(a.tone) - order.indexOf(b.tone))
+    .toSorted((a, b) => order.indexOf(a.tone) - order.indexOf(b.tone) || (a.node ?? 0) - (b.node ?? 0))
     .map(({ node, operator, stake_percent, detail, uncertified, tone, label }, place, sorted) => {
-      const isRepeated = detail !== null && detail === sorted[place - 1]?.detail;
+      const previous = sorted[place - 1];
+      const isRepeated = detail !== null && detail === previous?.detail;
+      const responses = uncertified.map((response) => describeResponse(response, schema));
+      const isSameResponse = responses.length > 0 && digests(uncertified) === digests(previous?.uncertified ?? []);
       const observation = observations.find((candidate) => candidate.node === node);
       return html`<li key="${node} ${operator}" data-node=${node}>
         <div>
@@ -220,8 +226,8 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
             ${stake_percent !== null && html`<span class="note">${stake_percent} % stake</span>`}
             <${Badge} tone=${tone}>${label}<//>
           </div>
-          ${isRepeated ? html`<p class="note">The same error.</p>` : html`<${Quote} text=${detail} />`}
-          ${uncertified.map((response) => html`<${Quote} text=${describeResponse(response, schema)} />`)}
+          ${isRepeated ? html`<p class="note">The same error.</p>` : node !== null && html`<${Quote} text=${detail} />`}
+          ${isSameResponse ? html`<p class="note">The same response.</p>` : responses.map((text) => html`<${Quote} text=${text} />`)}
           ${observation && html`<p class="note">Observed <code>${observed(observation.value)}</code></p>`}
         </div>
       </li>`;
