@@ -54,7 +54,7 @@ fn reply(content_type: &'static str, content: &'static str) -> Response {
     (headers, content).into_response()
 }
 
-/// Shows the status page: operators, tasks and plugin.
+/// Shows the status page: diagnosis, history, questions, plugin and operators.
 #[utoipa::path(
     get,
     path = "/",

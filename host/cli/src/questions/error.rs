@@ -5,9 +5,10 @@
 pub(crate) enum LookupError {
     /// Most members that replied have no such question in their ledger.
     #[error(
-        "the cluster knows no question {name} ({members}). Its event may not be confirmed yet, or wait in the backlog; the \
-         plugin may not subscribe to it, or ignore it; or it ended too long ago. To see what the plugin does with a \
-         transaction, set RPC_URL to an endpoint of the AVS's chain, and run this in the plugin's project:\n{replay}"
+        "the cluster knows no question {name} ({members}). Its event may not be confirmed yet, or wait in the backlog \
+         (`eigenshift task questions` says why); the plugin may not subscribe to it, or ignore it; or it ended too long \
+         ago. To see what the plugin does with a transaction, set RPC_URL to an endpoint of the AVS's chain, and \
+         run this in the plugin's project:\n{replay}"
     )]
     UnknownQuestion { name: String, members: String, replay: String },
     /// The members that replied run release 0.3 or earlier, which has no search.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use eigenshift_types::{NodeId, OperatorRecord, OperatorSet, Quorums};
 
 use super::stakes::can_certify;
+use crate::chain::operator_sets::missing_stake;
 use crate::telemetry::causes::{Cause, Diagnosis, Owner, Party};
 use crate::telemetry::findings::{Fault, Report};
 
@@ -200,14 +201,21 @@ impl<'a> Roster<'a> {
         Some(Verdict::plain(Cause::DepartedStake, &detail))
     }
 
+    fn shortfall(&self, is_able: impl Fn(&Seat<'a>) -> bool) -> String {
+        let able = self.seats.iter().filter(|seat| is_able(seat)).map(|seat| seat.record.address);
+        missing_stake(self.set, self.quorums, able)
+            .map_or_else(String::new, |missing| format!("the others are too few: {missing}"))
+    }
+
     /// The main cause, if the members without a fault have too little stake.
     fn blocking<'b>(&'b self, fault_of: impl Fn(&'b Seat<'a>) -> Option<&'b Fault>) -> Option<Verdict> {
         let faults: BTreeMap<NodeId, &Fault> =
             self.seats.iter().filter_map(|seat| Some((seat.node?, fault_of(seat)?))).collect();
-        if self.can_certify(|seat| seat.node.is_some_and(|node| !faults.contains_key(&node))) {
+        let is_able = |seat: &Seat<'_>| seat.node.is_some_and(|node| !faults.contains_key(&node));
+        if self.can_certify(is_able) {
             return None;
         }
-        let groups = by_cause(self.own, faults.into_iter());
+        let groups = by_cause(self.own, faults.iter().map(|(node, fault)| (*node, *fault)));
         let rank = |group: &Witnesses<'_>| {
             let is_enough = self.needs(&group.nodes);
             let is_operators = group.fault.cause.owner() == Owner::Operators;
@@ -216,6 +224,9 @@ impl<'a> Roster<'a> {
         let Witnesses { fault, nodes } = groups.into_iter().min_by_key(rank)?;
         let is_confirmed = nodes.contains(&self.own) || nodes.len() > 1 || fault.cause == Cause::OperatorsDown;
         let mut verdict = Verdict::new(fault.clone(), self.own, &nodes, is_confirmed);
+        if fault.detail.is_empty() {
+            verdict.fault = Fault::new(fault.cause, &self.shortfall(is_able));
+        }
         if verdict.party == Party::Team && !self.needs(&nodes) {
             verdict.party = operators(self.own, &nodes);
         }

@@ -50,7 +50,8 @@ impl Fault {
     }
 
     pub fn of_call(error: &CallError) -> Self {
-        Self::new(Cause::of_call(error), &error.to_string())
+        // The sandbox has escaped the line breaks of a backtrace.
+        Self::new(Cause::of_call(error), &error.to_string().replace("\\u{a}", " "))
     }
 }
 

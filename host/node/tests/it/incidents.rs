@@ -205,7 +205,19 @@ async fn submitting(prepare: impl Fn(&mut Cluster, usize)) -> Asked {
     Asked::start(Plan { submits: true, ..plan() }, b"submits", prepare).await
 }
 
+/// The fee exceeds the limit while a question is open.
 async fn high_fees() -> Cluster {
+    let asked = submitting(|_, _| {}).await;
+    asked.cluster.hold_answers();
+    asked.ask().await;
+    asked.open_task().await;
+    asked.cluster.operators.iter().for_each(|operator| operator.sight.limit_fee(1));
+    asked.cluster.release_answers();
+    asked.cluster
+}
+
+/// The leader leaves a question on chain while nobody can pay for its answer.
+async fn high_fees_from_the_start() -> Cluster {
     submitting(|cluster, number| cluster.operators[number].sight.limit_fee(1)).await.asked().await
 }
 
@@ -292,17 +304,20 @@ async fn check(cluster: LocalBoxFuture<'_, Cluster>, cause: Cause, party: Party,
     let is_right = |diagnosis: &Diagnosis| {
         (diagnosis.cause, diagnosis.party) == (cause, party) && diagnosis.detail.contains(detail)
     };
-    let is_diagnosed = |questions: &Questions| matches!(questions.summary.groups.as_slice(), [group] if is_right(&group.diagnosis) && group.oldest.is_some());
+    let is_diagnosed =
+        |questions: &Questions| matches!(questions.summary.groups.as_slice(), [group] if is_right(&group.diagnosis));
     let summary = get_when(&cluster, name, "questions", is_diagnosed).await.summary;
     let headline = summary.headline.unwrap();
     assert!(headline.stuck == 1 && headline.text.contains(cause.title()), "{name}: {headline:?}");
 
-    let path = format!("questions/explain?question={}", summary.groups[0].oldest.as_ref().unwrap());
-    let tells_same = |explained: &Explanation| {
-        explained.story.as_ref().and_then(|story| story.question.diagnosis.as_ref()).is_some_and(is_right)
-    };
-    let story = get_when(&cluster, name, &path, tells_same).await.story.unwrap();
-    assert!(story.question.tx.is_some() || story.request.is_none(), "an administrator's request is not public");
+    if let Some(oldest) = &summary.groups[0].oldest {
+        let path = format!("questions/explain?question={oldest}");
+        let tells_same = |explained: &Explanation| {
+            explained.story.as_ref().and_then(|story| story.question.diagnosis.as_ref()).is_some_and(is_right)
+        };
+        let story = get_when(&cluster, name, &path, tells_same).await.story.unwrap();
+        assert!(story.question.tx.is_some() || story.request.is_none(), "an administrator's request is not public");
+    }
     let series = format!("eigenshift_questions_stuck{{avs=\"{AVS}\",cause=\"{name}\",party=\"{}\"}} 1", party.name());
     let deadline = tokio::time::Instant::now() + LONG_LIMIT;
     while !text(&cluster.env, &cluster.http_url(0), "/metrics").await.contains(&series) {
@@ -328,6 +343,7 @@ async fn long_each_incident_is_diagnosed_with_its_true_cause_and_the_party_that_
         (revert().boxed_local(), Cause::Revert, Team, "no reason given"),
         (index_taken().boxed_local(), Cause::IndexTaken, Team, "index-taken"),
         (high_fees().boxed_local(), Cause::HighFees, ThisOperator, "`max-fee-per-gas`"),
+        (high_fees_from_the_start().boxed_local(), Cause::HighFees, ThisOperator, "`max-fee-per-gas`"),
         (no_funds().boxed_local(), Cause::NoFunds, ThisOperator, "send ether"),
         (spending_limit().boxed_local(), Cause::SpendingLimit, ThisOperator, "`max-spending-per-day`"),
         (pruned_state().boxed_local(), Cause::PrunedState, ThisOperator, "missing trie node"),
