@@ -17,7 +17,7 @@ use eigenshift_testing::cluster::versions::keeper;
 use eigenshift_testing::cluster::{AVS, Cluster, LONG_LIMIT, Plan, keep_leader, until, wait};
 use eigenshift_testing::sandbox::guest::{Guest, manifest};
 use eigenshift_testing::wait::Wait;
-use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
+use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{Address, Amount, B256, Bundle, Bytes, TaskIndex, U256};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt, StreamExt, stream};
@@ -403,17 +403,28 @@ async fn extra_long_65_000_open_questions_get_few_groups_and_bounded_replies() {
     const QUESTIONS: usize = 65_000;
     let asked = Asked::with_contract(&FLOODER, Plan { running: 1, enrolled: 1, ..plan() }, b"", |_, _| {}).await;
     let cluster = &asked.cluster;
-    asked.fail_triggers(&CallError::Trap("\"".repeat(1024)));
-    for _ in 0..QUESTIONS / 5000 {
+    let flood = async |calls| {
         let call = TransactionRequest::call(asked.contract, Bytes::new());
-        setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner).run(&call).await.unwrap();
-    }
+        for _ in 0..calls {
+            setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner).run(&call).await.unwrap();
+        }
+    };
+    asked.fail_triggers(&CallError::Trap("\"".repeat(1024)));
+    flood(4).await;
     let handle = cluster.handle(0);
     let is_full = async || handle.read(State::is_intake_paused).then_some(());
     Wait { timeout: LONG_LIMIT * 4, interval: POLL_INTERVAL }.until_async("intake pauses", is_full).await.unwrap();
-    let is_counted = |status: &AvsStatus| status.questions.open == QUESTIONS;
+    // Valid questions now queue on chain behind the failing ones.
+    let last_failing = cluster.chain.head().await.unwrap().block.number;
+    cluster.operators[0].probe.on_triggers(move |trigger| {
+        let fails = matches!(trigger, Trigger::Event(event) if event.block.number <= last_failing);
+        fails.then(|| Err(CallError::Trap("\"".repeat(1024))))
+    });
+    cluster.blocks(1).await;
+    flood(10).await;
+    let is_counted = |status: &AvsStatus| status.questions.open >= QUESTIONS;
     let summary = get_when(cluster, "all are counted", "status", is_counted).await.questions;
-    assert_eq!(summary.groups.iter().map(|group| group.count).sum::<usize>(), QUESTIONS);
+    assert_eq!(summary.groups.iter().map(|group| group.count).sum::<usize>(), summary.open);
     assert_eq!(summary.groups[0].diagnosis.cause, Cause::Panic);
     assert!(summary.groups.len() <= 3, "{:?}", summary.groups);
 
