@@ -196,7 +196,7 @@ abstract contract AvsBase is Batches, NotesTables {
     }
 
     /// @dev A batch must not skip an answer that more gas would save, or a gas estimate would drop that answer.
-    function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool) {
+    function _runBatchCall(uint256 position, bytes calldata data) internal virtual override returns (bool) {
         uint256 startGas = gasleft();
         if (super._runBatchCall(position, data)) return true;
         bytes4 selector;

@@ -56,7 +56,7 @@ abstract contract Batches {
         bytes32[] calldata digests,
         bytes calldata proof,
         bytes[] calldata calls
-    ) external {
+    ) public virtual {
         if (_batch != 0) revert NestedBatch();
         _open(referenceBlock, quorumNumbers, digests, proof);
         bool anySucceeded;

@@ -73,10 +73,10 @@ abstract contract Membership is Owned, ICertificateChecker {
     mapping(uint8 quorum => History.Checkpoint[]) internal _apkVersions;
 
     /// @dev The keys of registered operators, in any order. `_position` has the index of each key in this list, plus 1.
-    bytes32[] private _registered;
-    mapping(bytes32 id => uint256) private _position;
+    bytes32[] internal _registered;
+    mapping(bytes32 id => uint256) internal _position;
     /// @dev Bit q is set while the key has stake in quorum q. Keys that are not registered have no bit set.
-    mapping(bytes32 id => uint256) private _quorumsOf;
+    mapping(bytes32 id => uint256) internal _quorumsOf;
 
     mapping(bytes32 id => mapping(uint8 quorum => History.Checkpoint[])) private _stakes;
     mapping(uint8 quorum => History.Checkpoint[]) private _totalStakes;
@@ -112,7 +112,7 @@ abstract contract Membership is Owned, ICertificateChecker {
     /// @param operator the operator's address
     /// @param quorums quorum numbers
     /// @param stakes its stake in each of them, in the AVS's own unit; 0 takes it out of the quorum
-    function setStakes(address operator, uint8[] calldata quorums, uint96[] calldata stakes) external onlyOwner {
+    function setStakes(address operator, uint8[] calldata quorums, uint96[] calldata stakes) public virtual onlyOwner {
         if (quorums.length != stakes.length) revert LengthMismatch(quorums.length, stakes.length);
         bytes32 id = _registeredId(operator);
         for (uint256 i = 0; i < quorums.length; i++) {
@@ -158,7 +158,7 @@ abstract contract Membership is Owned, ICertificateChecker {
     }
 
     /// @dev Registers `operator`. The caller has checked its key.
-    function _enter(address operator, bytes32 id) internal {
+    function _enter(address operator, bytes32 id) internal virtual {
         _holder[id] = operator;
         operatorId[operator] = id;
         _registered.push(id);
@@ -248,7 +248,7 @@ abstract contract Membership is Owned, ICertificateChecker {
         }
     }
 
-    function _setStake(bytes32 id, uint8 quorum, uint96 stake) private {
+    function _setStake(bytes32 id, uint8 quorum, uint96 stake) internal {
         uint96 before = _stakes[id][quorum].latest();
         if (stake == before) return;
         _stakes[id][quorum].set(stake);

@@ -16,9 +16,14 @@ interface Vm is Cheats {
     function assertLe(uint256 left, uint256 right) external pure;
     function cool(address account) external;
     function etch(address account, bytes calldata code) external;
+    function fee(uint256 baseFee) external;
     function lastCallGas() external view returns (Gas memory);
     function load(address account, bytes32 slot) external view returns (bytes32);
     function mockCall(address callee, bytes4 selector, bytes calldata reply) external;
+    function prank(address sender, address origin) external;
+    function revertToState(uint256 snapshot) external returns (bool);
+    function snapshotState() external returns (uint256);
+    function txGasPrice(uint256 price) external;
 }
 
 Vm constant vm = Vm(address(uint160(uint256(keccak256("hevm cheat code")))));

@@ -8,8 +8,15 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 4] =
-    ["contracts/avs/AvsBase.sol", "contracts/interfaces/IAvsConsumer.sol", "contracts/test", "contracts/testing"];
+const LINTED: [&str; 7] = [
+    "contracts/avs/AvsBase.sol",
+    "contracts/avs/Fees.sol",
+    "contracts/interfaces/IAvsConsumer.sol",
+    "contracts/launch",
+    "contracts/test",
+    "contracts/testing",
+    "testing/support/contracts/PaidSquares.sol",
+];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
 const PROJECTS: [&str; 4] = [
@@ -41,6 +48,9 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         // Foundry's default, with which the base and the kit must not exceed the stack.
         test(project, "false")?;
     }
+    let mut build = forge()?;
+    build.args(["build", "testing/support/contracts/PaidSquares.sol"]).env("FOUNDRY_OPTIMIZER", "false");
+    workspace::run(&mut build, "compiling `Fees` without the optimizer")?;
     crate::walkthroughs::foundry::follow(workspace)?;
     workspace::run(forge()?.args(["lint", "--deny", "notes"]).args(LINTED).args(PROJECTS), "forge lint")
 }

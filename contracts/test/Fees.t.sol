@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.28;
+
+import {AvsBase, Fees} from "../avs/Fees.sol";
+import {FeesKit, PaidService, Wallet} from "./FeesFixtures.sol";
+import {Proxy, Vm, vm} from "./Fixtures.sol";
+
+contract FeesTest is FeesKit {
+    function setUp() public {
+        _list(SENDER);
+        _setPrices(10 gwei, 1 gwei);
+        vm.deal(SENDER, 1);
+        vm.deal(OWNER, 1 ether);
+    }
+
+    function test_underpaymentIsRefused() public {
+        uint256 fee = avs.fee(100_000);
+        vm.assertEq(fee, 1_100_000 * 22 gwei);
+        vm.expectRevert(abi.encodeWithSelector(Fees.InsufficientFee.selector, fee - 1, fee));
+        avs.ask{value: fee - 1}(CONSUMER, 100_000);
+        vm.expectPartialRevert(Fees.FeeTooHigh.selector);
+        avs.ask{value: 1 << 72}(address(0), 0);
+    }
+
+    function test_onePaymentCannotPayTwoQuestions() public {
+        _ask(PAYER, 1 ether, 0);
+        vm.expectPartialRevert(Fees.PaymentNotReceived.selector);
+        avs.askTwice{value: 1 ether}();
+    }
+
+    function test_theSenderIsRefundedOnceAndThePayerGetsTheRest() public {
+        bytes memory data = _answerCall(_ask(PAYER, 1 ether, 0));
+        uint256 refund = _refund(data);
+        vm.assertTrue(refund > 0 && !_send(SENDER, data, 1e6));
+        vm.assertEq(PAYER.balance, 1 ether - refund);
+        vm.assertEq(address(avs).balance, 0);
+    }
+
+    function test_anUnlistedSenderGetsNothing() public {
+        vm.assertTrue(_send(CONSUMER, _answerCall(_ask(PAYER, 1 ether, 0)), 1e6));
+        vm.assertEq(PAYER.balance, 1 ether);
+    }
+
+    function test_openQuestionsKeepTheirTerms() public {
+        _setTerms(1_000_000, 0, 7);
+        _ask(PAYER, 1 ether, 0);
+        _setTerms(21_000, 5, 0.5 ether);
+        _ask(PAYER, 1 ether, 0);
+        vm.assertTrue(_refund(_answerCall(0)) > 30_000 * 11 gwei);
+        vm.assertEq(avs.credits(OWNER), 7);
+        vm.assertEq(_refund(_answerCall(1)), 21_000 * 11 gwei + 5 + 1);
+        vm.assertEq(avs.credits(OWNER), 0.5 ether + 7);
+    }
+
+    function test_noGasPriceRevertsAnAnswerOrExceedsTheEscrow(uint64 baseFee, uint56 tip) public {
+        uint256 fee = avs.fee(0);
+        bytes memory data = _answerCall(_ask(PAYER, fee, 0));
+        _setPrices(baseFee / 2, tip);
+        uint256 refund = _refund(data);
+        vm.assertEq(refund + PAYER.balance, fee);
+    }
+
+    function test_theFeeCoversAllCallbackGasAtTwiceTheBaseFee() public {
+        vm.etch(CONSUMER, BURNS_GAS);
+        _setTerms(150_000, 0, 0);
+        bytes memory data = _answerCall(_ask(PAYER, avs.fee(1_000_000), 1_000_000));
+        _setPrices(20 gwei, 2 gwei);
+        vm.assertTrue(_refund(data) > 1_040_000 * 22 gwei && PAYER.balance > 1);
+    }
+
+    function test_aTipAboveTheLimitIsNotRefunded() public {
+        _setTerms(21_000, 0, 0);
+        _setPrices(10 gwei, 500 gwei);
+        vm.assertEq(_refund(_answerCall(_ask(PAYER, 1 ether, 0))), 21_000 * 12 gwei + 1);
+    }
+
+    function test_aFailedCallOfABatchKeepsItsEscrow() public {
+        _ask(PAYER, 1 ether, 0);
+        _ask(PAYER, 2 ether, 0);
+        bytes[] memory responses = new bytes[](2);
+        responses[0] = "refuse";
+        uint256 refund = _refund(_batchCall(0, responses));
+        vm.assertEq(refund + PAYER.balance, 2 ether);
+        vm.assertEq(avs.escrowed(0), 1 ether);
+    }
+
+    function test_aSenderThatRefusesTheTransferIsCreditedAndPaidOnce() public {
+        Wallet wallet = new Wallet();
+        _list(address(wallet));
+        _ask(PAYER, 1 ether, 0);
+        bytes[] memory calls = new bytes[](1);
+        calls[0] = _answerCall(_ask(PAYER, 1 ether, 0));
+        wallet.forward(address(avs), calls);
+        uint256 credit = avs.credits(address(wallet));
+        vm.assertTrue(credit > 0 && credit == 1 ether - PAYER.balance);
+        avs.withdraw(address(wallet));
+        vm.assertEq(address(wallet).balance, credit);
+        vm.assertEq(address(avs).balance, 1 ether);
+    }
+
+    function test_aPayerThatRevertsBlocksNothingAndKeepsItsCredit() public {
+        vm.etch(PAYER, BURNS_GAS);
+        uint256 refund = _refund(_answerCall(_ask(PAYER, 1 ether, 0)));
+        vm.expectPartialRevert(Fees.WithdrawalFailed.selector);
+        avs.withdraw{gas: 1e6}(PAYER);
+        vm.assertEq(avs.credits(PAYER), 1 ether - refund);
+    }
+
+    function test_theFeeReturnsOnlyAfterTheLastSecondAndTheQuestionStaysUnanswered() public {
+        AvsBase.Question memory first = questionOf(avs, _ask(PAYER, 1 ether, 0));
+        AvsBase.Question memory second = questionOf(avs, _ask(address(0xB0B01), 1 ether, 0));
+        vm.warp(first.deadline);
+        vm.expectPartialRevert(Fees.ResponseWindowOpen.selector);
+        avs.reclaim(first);
+        answer(avs, 1, "", 100);
+        vm.warp(first.deadline + 1);
+        vm.expectPartialRevert(AvsBase.AlreadyAnswered.selector);
+        avs.reclaim(second);
+        avs.reclaim(first);
+        vm.assertEq(PAYER.balance, 1 ether);
+        vm.expectPartialRevert(Fees.NothingToReclaim.selector);
+        avs.reclaim(first);
+        vm.expectPartialRevert(AvsBase.ResponseWindowClosed.selector);
+        answer(avs, 0, "", 100);
+        vm.assertFalse(avs.isAnswered(0));
+    }
+
+    function test_anEarlierDeadlineCannotBeClaimed() public {
+        AvsBase.Question memory question = questionOf(avs, _ask(PAYER, 1 ether, 0));
+        question.deadline = 0;
+        vm.expectPartialRevert(AvsBase.UnknownRequest.selector);
+        avs.reclaim(question);
+    }
+
+    function test_sponsoredQuestionsStayWithinTheDailyLimit() public {
+        uint128 fee = uint128(avs.fee(0));
+        vm.prank(OWNER);
+        avs.sponsor{value: 1 ether}(fee);
+        uint256 refund = _refund(_answerCall(avs.askSponsored()));
+        vm.expectPartialRevert(Fees.SponsorshipExhausted.selector);
+        avs.askSponsored();
+        vm.expectPartialRevert(Fees.InsufficientFee.selector);
+        avs.ask(address(0), 0);
+        vm.expectPartialRevert(Fees.WithdrawalFailed.selector);
+        avs.withdraw(address(avs));
+        vm.warp(block.timestamp + 1 days);
+        avs.askSponsored();
+        vm.prank(OWNER);
+        avs.sponsor(0);
+        vm.assertEq(avs.credits(OWNER), 1 ether - refund - fee);
+    }
+
+    function test_onlyTheOwnerAdministersAlsoBehindAProxy() public {
+        avs = PaidService(address(new Proxy(address(avs))));
+        bytes[4] memory calls = [
+            abi.encodeCall(Fees.setRefundable, (SENDER, true)),
+            abi.encodeCall(Fees.setTerms, avs.terms()),
+            abi.encodeCall(Fees.sponsor, 1),
+            abi.encodeCall(Fees.transferOwnership, PAYER)
+        ];
+        for (uint256 i = 0; i < calls.length; i++) {
+            vm.assertTrue(!_send(PAYER, calls[i], 1e6) && _send(OWNER, calls[i], 1e6));
+        }
+        bytes32 slot = keccak256(abi.encode(uint256(keccak256("eigenshift.storage.Fees")) - 1)) >> 8 << 8;
+        vm.assertEq(uint256(vm.load(address(avs), bytes32(uint256(slot) + 1))), uint160(PAYER));
+        vm.assertTrue(avs.owner() == PAYER && !_send(OWNER, calls[0], 1e6));
+    }
+
+    function test_anEstimateAtPriceZeroSufficesAtAnyPrice(bool batched, bool exhausts) public {
+        _ask(PAYER, 1 ether, 0);
+        _ask(PAYER, 1 ether, 0);
+        _assertEstimateHolds(batched ? _batchCall(0, new bytes[](2)) : _answerCall(1), exhausts ? 1e18 : 1 gwei);
+    }
+
+    function test_anEstimateSufficesIfTheConsumerThenBurnsItsGas() public {
+        _setTerms(1_000_000, 0, 7);
+        vm.etch(PAYER, BURNS_GAS);
+        _assertEstimateHolds(_answerCall(_ask(PAYER, 1 ether, 500_000)), 1 gwei);
+    }
+
+    /// @dev Bisects like `eth_estimateGas`, and then sends with exactly that limit.
+    function _assertEstimateHolds(bytes memory data, uint256 baseFee) private {
+        _setPrices(0, 0);
+        uint256 high = 1 << 20;
+        for (uint256 low = 0; low + 1 < high;) {
+            uint256 middle = (low + high) / 2;
+            try this.simulate(data, middle) {}
+            catch (bytes memory reason) {
+                if (reason.length == 0) low = middle;
+                else high = middle;
+            }
+        }
+        _setPrices(baseFee, 1);
+        vm.etch(CONSUMER, BURNS_GAS);
+        vm.assertTrue(_send(SENDER, data, high) && avs.isAnswered(avs.count() - 1));
+    }
+
+    /// @dev Always reverts, to undo the call. The revert data is empty if the call failed.
+    function simulate(bytes calldata data, uint256 limit) external {
+        require(_send(SENDER, data, limit));
+        revert("succeeded");
+    }
+
+    function _setTerms(uint32 answerGas, uint56 dataFee, uint72 premium) private {
+        vm.prank(OWNER);
+        avs.setTerms(Fees.Terms(answerGas, 1 gwei, 2 gwei, dataFee, premium));
+    }
+
+    function _refund(bytes memory data) private returns (uint256) {
+        uint256 before = SENDER.balance;
+        vm.assertTrue(_send(SENDER, data, 3e6));
+        return SENDER.balance - before;
+    }
+}
+
+/// @dev Each call is a transaction of its own, with cold storage.
+/// forge-config: default.isolate = true
+contract RefundGasTest is FeesKit {
+    event log_named_uint(string key, uint256 value);
+
+    function setUp() public {
+        _list(SENDER);
+        vm.deal(SENDER, 1 ether);
+        vm.etch(CONSUMER, BURNS_GAS);
+    }
+
+    function test_aSingleAnswer() public {
+        _assertCovers(_answerCall(_ask(PAYER, 1 ether, 0)), 1);
+    }
+
+    function test_anAnswerWithACallbackForAContract() public {
+        _assertCovers(_answerCall(_ask(CONSUMER, 1 ether, 300_000)), 1);
+    }
+
+    function test_aBatch() public {
+        for (uint160 i = 0; i < 16; i++) {
+            _ask(address(uint160(PAYER) + i), 1 ether, i % 4 == 0 ? 50_000 : 0);
+        }
+        _assertCovers(_batchCall(0, new bytes[](16)), 16);
+    }
+
+    function test_aBatchOfOnePayer() public {
+        for (uint256 i = 0; i < 16; i++) {
+            _ask(CONSUMER, 1 ether, 0);
+        }
+        _assertCovers(_batchCall(0, new bytes[](16)), 16);
+    }
+
+    function test_paddingEarnsNothing() public {
+        _assertCovers(bytes.concat(_answerCall(_ask(PAYER, 1 ether, 0)), new bytes(3000)), 1);
+    }
+
+    function test_paddingABatchEarnsNothing() public {
+        _assertCovers(bytes.concat(_batchCall(_ask(PAYER, 1 ether, 0), new bytes[](1)), new bytes(3000)), 1);
+    }
+
+    function test_wrappingCallsEarnsNothing() public {
+        Wallet wallet = new Wallet();
+        _list(address(wallet));
+        bytes[] memory calls = new bytes[](8);
+        for (uint256 i = 0; i < calls.length; i++) {
+            calls[i] = _answerCall(_ask(PAYER, 1 ether, 0));
+        }
+        uint256 used = this.transact(address(wallet), abi.encodeCall(Wallet.forward, (address(avs), calls)));
+        vm.assertTrue(avs.credits(address(wallet)) > 0);
+        vm.assertLe(avs.credits(address(wallet)) / 1 gwei, used);
+    }
+
+    /// @dev Returns the gas that a receipt would show. Foundry resets the gas price for each isolated call.
+    function transact(address target, bytes memory data) external returns (uint256 used) {
+        _setPrices(0, 1 gwei);
+        vm.prank(SENDER, SENDER);
+        (bool succeeded,) = target.call(data);
+        Vm.Gas memory gas = vm.lastCallGas();
+        require(succeeded);
+        used = 21_000 + gas.used - uint64(gas.refunded);
+        for (uint256 i = 0; i < data.length; i++) {
+            used += data[i] == 0 ? 4 : 16;
+        }
+    }
+
+    function _assertCovers(bytes memory data, uint256 answers) private {
+        uint256 before = SENDER.balance;
+        uint256 used = this.transact(address(avs), data);
+        uint256 refunded = (SENDER.balance - before) / 1 gwei;
+        emit log_named_uint("used", used);
+        emit log_named_uint("refunded", refunded);
+        vm.assertLe(used, refunded);
+        vm.assertLe(refunded, used + answers * 600);
+    }
+}
