@@ -14,8 +14,6 @@ import (
 )
 
 const (
-	// maxVerified limits the certificates that are verified after each turn.
-	maxVerified  = 200
 	blockSeconds = 1
 	avsPath      = "/v1/avs/squaring"
 	// `eigenshift devnet` deploys the contracts to these addresses on a new chain.
@@ -23,15 +21,17 @@ const (
 	serviceManagerAddress = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"
 )
 
-// nodeConfig sets only addresses and files. Everything that affects speed has its default.
+// The configuration sets only addresses and files. Everything that affects speed has its default.
 const nodeConfig = `[node]
 data-dir = %q
 raft = %q
 http = %q
 admin = %q
+`
 
+const avsConfig = `
 [[avs]]
-id = "squaring"
+id = %q
 rpc = %q
 chain-id = 31337
 service-manager = %q
@@ -60,22 +60,38 @@ type eigenShiftCluster struct {
 type member struct {
 	process             *process
 	publicURL, adminURL string
-	dataDir             string
+	name, dataDir       string
 	token               string
 }
 
+func newMember(g *group, name string, listeners []string) *member {
+	return &member{name: name, publicURL: "http://" + listeners[1], adminURL: "http://" + listeners[2], dataDir: filepath.Join(g.dir, name)}
+}
+
+func (m *member) readToken() error {
+	token, err := os.ReadFile(filepath.Join(m.dataDir, "admin.token"))
+	m.token = strings.TrimSpace(string(token))
+	return err
+}
+
+func nodeSection(m *member, listeners []string) string {
+	return fmt.Sprintf(nodeConfig, m.dataDir, listeners[0], listeners[1], listeners[2])
+}
+
+func avsSection(o *options, m *member, id, rpcURL, component, ending string) string {
+	manifest := strings.TrimSuffix(o.plugin, ".wasm") + ".avs.toml"
+	key := filepath.Join(o.keys, m.name)
+	return fmt.Sprintf(avsConfig, id, rpcURL, serviceManagerAddress, registryAddress, component, manifest, key+".key", key+".bls", ending)
+}
+
+// startBaseline starts the same cluster with another program.
+func startBaseline(ctx context.Context, o *options, g *group) (cluster, error) {
+	baseline := *o
+	baseline.eigenshift = o.baseline
+	return startEigenShift(ctx, &baseline, g)
+}
+
 func startEigenShift(ctx context.Context, o *options, g *group) (cluster, error) {
-	for _, path := range []*string{&o.eigenshift, &o.plugin, &o.anvil, &o.keys} {
-		if *path == "" {
-			return nil, errors.New("-eigenshift, -plugin, -anvil and -keys are required")
-		}
-		// A node resolves relative paths against the folder of its configuration.
-		absolute, err := filepath.Abs(*path)
-		if err != nil {
-			return nil, err
-		}
-		*path = absolute
-	}
 	addresses, err := freeAddresses(1 + 3*clusterSize)
 	if err != nil {
 		return nil, err
@@ -95,11 +111,9 @@ func startEigenShift(ctx context.Context, o *options, g *group) (cluster, error)
 		}
 	}
 	for _, m := range c.members {
-		token, err := os.ReadFile(filepath.Join(m.dataDir, "admin.token"))
-		if err != nil {
+		if err := m.readToken(); err != nil {
 			return nil, err
 		}
-		m.token = strings.TrimSpace(string(token))
 	}
 	return c, nil
 }
@@ -122,13 +136,7 @@ func startChain(ctx context.Context, o *options, g *group, address string) ([]op
 	if err != nil {
 		return nil, err
 	}
-	err = g.await(ctx, "the contracts", func(context.Context) error {
-		if !devnet.hasExited() || !devnet.command.ProcessState.Success() {
-			return errors.New("`eigenshift devnet` has not finished")
-		}
-		return nil
-	})
-	if err != nil {
+	if err := g.await(ctx, "the contracts", devnet.succeeded); err != nil {
 		return nil, err
 	}
 	// Until now each transaction was mined at once, which shortens the deployment. Tasks refer to the block before the newest.
@@ -144,7 +152,7 @@ func startChain(ctx context.Context, o *options, g *group, address string) ([]op
 // startMember starts the next node, with the addresses of its Raft, public and admin listeners. The first node bootstraps the cluster.
 func (c *eigenShiftCluster) startMember(o *options, g *group, rpcURL string, listeners []string) error {
 	name := fmt.Sprintf("operator-%d", len(c.members)+1)
-	m := &member{publicURL: "http://" + listeners[1], adminURL: "http://" + listeners[2], dataDir: filepath.Join(g.dir, name)}
+	m := newMember(g, name, listeners)
 	file := m.dataDir + ".toml"
 	arguments := []string{"run", "--config", file}
 	membership := "[avs.cluster]"
@@ -153,10 +161,7 @@ func (c *eigenShiftCluster) startMember(o *options, g *group, rpcURL string, lis
 	} else {
 		membership = fmt.Sprintf("join = [%q]", c.members[0].publicURL)
 	}
-	manifest := strings.TrimSuffix(o.plugin, ".wasm") + ".avs.toml"
-	key := filepath.Join(o.keys, name)
-	config := fmt.Sprintf(nodeConfig, m.dataDir, listeners[0], listeners[1], listeners[2], rpcURL,
-		serviceManagerAddress, registryAddress, o.plugin, manifest, key+".key", key+".bls", membership)
+	config := nodeSection(m, listeners) + avsSection(o, m, "squaring", rpcURL, o.plugin, membership)
 	err := os.WriteFile(file, []byte(config), 0o600)
 	if err != nil {
 		return err
@@ -205,20 +210,13 @@ func (c *eigenShiftCluster) nodes() []*process {
 	return processes
 }
 
-func (c *eigenShiftCluster) killLeader() {
-	c.members[0].process.kill()
+func (c *eigenShiftCluster) leaveLeader() func() {
+	leader := c.members[0]
 	c.members = c.members[1:]
+	return leader.process.kill
 }
 
-// finish verifies a sample of the certificates. Doing so while tasks run would take CPU time from the nodes.
 func (c *eigenShiftCluster) finish(s *samples) error {
 	httpClient.CloseIdleConnections()
-	// Counting from the end includes the certificate that followed the leader's death.
-	for i := len(c.results) - 1; i >= 0; i -= 1 + len(c.results)/maxVerified {
-		if err := c.results[i].verify(c.operators); err != nil {
-			return fmt.Errorf("invalid certificate %+v: %w", c.results[i], err)
-		}
-		s.verified++
-	}
-	return nil
+	return verifySample(c.results, c.operators, s)
 }

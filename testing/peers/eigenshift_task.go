@@ -22,7 +22,18 @@ type taskStatus struct {
 	Certificates []certificate
 }
 
+// task retries transient refusals and closed connections, with the same idempotency key.
 func (c *eigenShiftCluster) task(ctx context.Context, number uint64) error {
+	for {
+		err := c.attempt(ctx, number)
+		isTransient := hasStatus(err, http.StatusServiceUnavailable) || wasClosed(err)
+		if !isTransient || sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
+}
+
+func (c *eigenShiftCluster) attempt(ctx context.Context, number uint64) error {
 	c.inFlight.Add(1)
 	defer c.inFlight.Add(-1)
 	task, err := c.request(ctx, number)
@@ -42,31 +53,26 @@ func (c *eigenShiftCluster) task(ctx context.Context, number uint64) error {
 	return nil
 }
 
-// request creates a task, and asks the node to wait for its certificate. It retries transient failures with the same idempotency key.
+// request creates a task, and asks the node to wait for its certificate.
 func (c *eigenShiftCluster) request(ctx context.Context, number uint64) (taskStatus, error) {
 	entry := c.members[0]
 	header := http.Header{"Authorization": {"Bearer " + entry.token}, "Idempotency-Key": {fmt.Sprint(number)}}
 	body := map[string]hexBytes{"payload": word(new(big.Int).SetUint64(number))}
-	for {
-		var reply struct {
-			Outcome string
-			Index   uint32
-			Task    *taskStatus
-		}
-		err := call(ctx, entry.adminURL+avsPath+"/tasks?wait=20", header, body, &reply)
-		if hasStatus(err, http.StatusServiceUnavailable) && sleep(ctx, retryInterval) == nil {
-			continue
-		}
-		switch {
-		case err != nil:
-			return taskStatus{}, err
-		case reply.Task != nil:
-			return *reply.Task, nil
-		case reply.Outcome == "task":
-			return taskStatus{Index: reply.Index}, nil
-		default:
-			return taskStatus{}, fmt.Errorf("unexpected outcome %q", reply.Outcome)
-		}
+	var reply struct {
+		Outcome string
+		Index   uint32
+		Task    *taskStatus
+	}
+	err := call(ctx, entry.adminURL+avsPath+"/tasks?wait=20", header, body, &reply)
+	switch {
+	case err != nil:
+		return taskStatus{}, err
+	case reply.Task != nil:
+		return *reply.Task, nil
+	case reply.Outcome == "task":
+		return taskStatus{Index: reply.Index}, nil
+	default:
+		return taskStatus{}, fmt.Errorf("unexpected outcome %q", reply.Outcome)
 	}
 }
 

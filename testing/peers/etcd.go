@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
@@ -16,6 +17,10 @@ import (
 
 // etcdNodeCommand is the subcommand with which this program runs as a member of etcd.
 const etcdNodeCommand = "etcd-node"
+
+// etcdRetryTimeout limits a write during a failover. A follower forwards writes to the dead leader, and reports their loss only after
+// seconds. Retrying sooner favours etcd: a client of EigenShift waits for its reply.
+const etcdRetryTimeout = 100 * time.Millisecond
 
 // The values have the sizes of EigenShift's request, and of its result with digest, signature and signers.
 var (
@@ -29,7 +34,8 @@ type etcdCluster struct {
 	processes []*process
 	clients   []*clientv3.Client
 	// entry is the client for tasks. Writing to the leader saves a hop.
-	entry *clientv3.Client
+	entry   *clientv3.Client
+	retries bool
 }
 
 // runEtcdNode runs a member with etcd's default settings, which include fsync.
@@ -108,20 +114,35 @@ func (c *etcdCluster) findLeader(ctx context.Context) error {
 }
 
 func (c *etcdCluster) task(ctx context.Context, number uint64) error {
-	if _, err := c.entry.Put(ctx, fmt.Sprintf("task/%d", number), etcdRequest); err != nil {
+	if err := c.put(ctx, fmt.Sprintf("task/%d", number), etcdRequest); err != nil {
 		return err
 	}
-	_, err := c.entry.Put(ctx, fmt.Sprintf("certificate/%d", number), etcdCertificate)
-	return err
+	return c.put(ctx, fmt.Sprintf("certificate/%d", number), etcdCertificate)
+}
+
+func (c *etcdCluster) put(ctx context.Context, key, value string) error {
+	if !c.retries {
+		_, err := c.entry.Put(ctx, key, value)
+		return err
+	}
+	for {
+		attempt, cancel := context.WithTimeout(ctx, etcdRetryTimeout)
+		_, err := c.entry.Put(attempt, key, value)
+		cancel()
+		if err == nil || sleep(ctx, retryInterval) != nil {
+			return err
+		}
+	}
 }
 
 func (c *etcdCluster) nodes() []*process {
 	return c.processes
 }
 
-func (c *etcdCluster) killLeader() {
-	c.processes[0].kill()
+func (c *etcdCluster) leaveLeader() func() {
 	c.entry = c.clients[1]
+	c.retries = true
+	return c.processes[0].kill
 }
 
 func (c *etcdCluster) finish(*samples) error {

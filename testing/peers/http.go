@@ -10,6 +10,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"syscall"
 )
 
 // httpClient keeps a connection for each concurrent client, and ignores proxy variables.
@@ -27,6 +28,11 @@ func (e statusError) Error() string {
 func hasStatus(err error, status int) bool {
 	var failure statusError
 	return errors.As(err, &failure) && failure.status == status
+}
+
+// wasClosed reports whether the server closed the connection without a reply, as a node does beyond its limit on connections.
+func wasClosed(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // call sends a GET request, or a POST request with JSON if body is not nil, and decodes the JSON reply.

@@ -1,4 +1,4 @@
-// Command peers measures EigenShift and etcd in turns, each as four processes with durable storage, and prints one figure per line.
+// Command peers measures EigenShift, a central aggregator and etcd in turns, as real processes, and prints one figure per line.
 package main
 
 import (
@@ -9,6 +9,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -26,8 +27,6 @@ type cluster interface {
 	findLeader(context.Context) error
 	// nodes returns the processes whose CPU time and memory count, the leader first.
 	nodes() []*process
-	// killLeader sends SIGKILL to the leader, and directs later tasks to a surviving node. No task may be running.
-	killLeader()
 	// finish checks the results that the cluster has returned, and releases the client's connections.
 	finish(*samples) error
 }
@@ -38,16 +37,19 @@ type system struct {
 	clients int
 	start   func(context.Context, *options, *group) (cluster, error)
 	samples samples
+	// isEigenShift selects the phase overload.
+	isEigenShift bool
 }
 
 type options struct {
-	eigenshift, plugin, anvil, keys string
+	eigenshift, baseline, plugin, anvil, keys string
 
 	dir       string
 	keep      bool
 	pids      bool
 	phases    []string
 	rounds    int
+	hosting   int
 	idleTasks int
 	loadTime  time.Duration
 	timeout   time.Duration
@@ -56,9 +58,14 @@ type options struct {
 func main() {
 	log.SetFlags(0)
 	log.SetPrefix("peers: ")
+	nodes := map[string]func([]string) error{
+		etcdNodeCommand:          runEtcdNode,
+		centralAggregatorCommand: runCentralAggregator,
+		centralOperatorCommand:   runCentralOperator,
+	}
 	var err error
-	if len(os.Args) > 1 && os.Args[1] == etcdNodeCommand {
-		err = runEtcdNode(os.Args[2:])
+	if len(os.Args) > 1 && nodes[os.Args[1]] != nil {
+		err = nodes[os.Args[1]](os.Args[2:])
 	} else {
 		err = run()
 	}
@@ -74,10 +81,18 @@ func run() error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	if o.hosting > 0 {
+		return hosting(ctx, o, os.Stdout)
+	}
+	phases := slices.DeleteFunc(slices.Clone(o.phases), func(name string) bool { return name == "overload" })
 	for round := 1; round <= o.rounds; round++ {
 		for _, s := range systems {
 			log.Printf("round %d of %d: %s", round, o.rounds, s.name)
-			err := turn(ctx, o, s)
+			err := turn(ctx, o, s, phases)
+			// Overload has its own cluster, so that all systems have the same history in the other phases.
+			if err == nil && s.isEigenShift && slices.Contains(o.phases, "overload") {
+				err = turn(ctx, o, s, []string{"overload"})
+			}
 			if ctx.Err() != nil {
 				return errors.New("interrupted")
 			}
@@ -93,17 +108,12 @@ func run() error {
 }
 
 // turn starts a fresh cluster, measures it, and stops it, so that only one system runs at a time.
-func turn(ctx context.Context, o *options, s *system) (err error) {
+func turn(ctx context.Context, o *options, s *system, phases []string) (err error) {
 	g, err := newGroup(o.dir)
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil && ctx.Err() == nil {
-			g.printLogs()
-		}
-		g.close(o.keep)
-	}()
+	defer func() { g.end(ctx, err, o.keep) }()
 	c, err := s.start(ctx, o, g)
 	if err != nil {
 		return err
@@ -116,13 +126,17 @@ func turn(ctx context.Context, o *options, s *system) (err error) {
 		log.Printf("pids of %s, the leader first: %s", s.name, strings.Join(pids, ","))
 	}
 	m := measurement{options: o, group: g, cluster: c, clients: s.clients, samples: &s.samples}
-	return errors.Join(m.run(ctx), c.finish(&s.samples))
+	return errors.Join(m.run(ctx, phases), c.finish(&s.samples))
 }
 
 func parseFlags() (*options, []*system, error) {
 	o := &options{}
-	systems := []*system{{name: "eigenshift", start: startEigenShift}, {name: "etcd", start: startEtcd}}
+	eigenshift := &system{name: "eigenshift", start: startEigenShift, isEigenShift: true}
+	baseline := &system{name: "baseline", start: startBaseline, isEigenShift: true}
+	central := &system{name: "central", start: startCentral}
+	etcd := &system{name: "etcd", start: startEtcd}
 	flag.StringVar(&o.eigenshift, "eigenshift", "", "`path` of a release build of eigenshift")
+	flag.StringVar(&o.baseline, "baseline", "", "`path` of another eigenshift, such as an earlier release, to measure as a further system")
 	flag.StringVar(&o.plugin, "plugin", "", "`path` of incredible-squaring.wasm, with its manifest beside it")
 	flag.StringVar(&o.anvil, "anvil", "", "`path` of anvil")
 	flag.StringVar(&o.keys, "keys", "", "`folder` with the operators' keys: examples/price-oracle/keys")
@@ -130,28 +144,70 @@ func parseFlags() (*options, []*system, error) {
 	flag.BoolVar(&o.keep, "keep", false, "keep the nodes' data and logs")
 	flag.BoolVar(&o.pids, "pids", false, "print the nodes' process ids, to attach a profiler")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of turns of each system")
+	flag.IntVar(&o.hosting, "hosting", 0, "instead of the comparison, measure one node with this `number` of AVSs, each with a distinct variant of the plugin")
 	flag.IntVar(&o.idleTasks, "idle-tasks", 150, "tasks in the idle phase of each turn")
-	flag.DurationVar(&o.loadTime, "load-time", 10*time.Second, "duration of the load phase of each turn")
+	flag.DurationVar(&o.loadTime, "load-time", 10*time.Second, "duration of the phases load and overload, and of the idle measurement of -hosting")
 	flag.DurationVar(&o.timeout, "timeout", 10*time.Second, "time after which a task without a result is lost")
-	// Both systems batch, so more clients raise their throughput. EigenShift allows 256 open tasks, and 256 connections per listener.
-	flag.IntVar(&systems[0].clients, "eigenshift-clients", 200, "concurrent clients of EigenShift under load")
-	flag.IntVar(&systems[1].clients, "etcd-clients", 800, "concurrent clients of etcd under load")
-	systemList := flag.String("systems", "eigenshift,etcd", "systems to measure")
-	phaseList := flag.String("phases", "idle,load,failover", "phases to run")
+	// EigenShift and etcd batch, so more clients raise their throughput. EigenShift allows 256 open tasks, and 256 connections per listener.
+	flag.IntVar(&eigenshift.clients, "eigenshift-clients", 200, "concurrent clients of EigenShift under load")
+	flag.IntVar(&central.clients, "central-clients", 200, "concurrent clients of the central aggregator under load")
+	flag.IntVar(&etcd.clients, "etcd-clients", 800, "concurrent clients of etcd under load")
+	systemList := flag.String("systems", "eigenshift,baseline,central,etcd", "systems to measure; baseline runs only with -baseline")
+	phaseList := flag.String("phases", "idle,load,failover,overload", "phases to run")
 	flag.Parse()
 
 	if flag.NArg() > 0 {
 		return nil, nil, fmt.Errorf("unexpected argument %q", flag.Arg(0))
 	}
-	if min(o.rounds, o.idleTasks, systems[0].clients, systems[1].clients) < 1 || min(o.loadTime, o.timeout) <= 0 {
+	if min(o.rounds, o.idleTasks, eigenshift.clients, central.clients, etcd.clients) < 1 || min(o.loadTime, o.timeout) <= 0 {
 		return nil, nil, errors.New("counts and durations must be positive")
 	}
+	if o.hosting < 0 || o.hosting == 1 {
+		return nil, nil, errors.New("-hosting needs at least 2 AVSs")
+	}
+	baseline.clients = eigenshift.clients
 	names, err := selection("systems", *systemList)
 	if err != nil {
 		return nil, nil, err
 	}
-	o.phases, err = selection("phases", *phaseList)
-	return o, slices.DeleteFunc(systems, func(s *system) bool { return !slices.Contains(names, s.name) }), err
+	if o.phases, err = selection("phases", *phaseList); err != nil {
+		return nil, nil, err
+	}
+	if slices.Contains(o.phases, "overload") && !slices.Contains(o.phases, "load") {
+		return nil, nil, errors.New("the phase overload takes its rate from the phase load: select both")
+	}
+	systems := slices.DeleteFunc([]*system{eigenshift, baseline, central, etcd}, func(s *system) bool {
+		return !slices.Contains(names, s.name) || s == baseline && o.baseline == ""
+	})
+	if len(systems) == 0 {
+		return nil, nil, errors.New("the system baseline needs -baseline")
+	}
+	if o.hosting > 0 || systems[0].isEigenShift {
+		err = o.resolvePaths()
+	}
+	return o, systems, err
+}
+
+// resolvePaths makes the paths absolute: a node resolves relative paths against the folder of its configuration.
+func (o *options) resolvePaths() error {
+	paths := []*string{&o.eigenshift, &o.plugin, &o.anvil, &o.keys}
+	if o.baseline != "" {
+		paths = append(paths, &o.baseline)
+	}
+	for _, path := range paths {
+		if *path == "" {
+			return errors.New("-eigenshift, -plugin, -anvil and -keys are required")
+		}
+		absolute, err := filepath.Abs(*path)
+		if err != nil {
+			return err
+		}
+		if _, err := os.Stat(absolute); err != nil {
+			return err
+		}
+		*path = absolute
+	}
+	return nil
 }
 
 // selection splits the value of a flag whose default lists all valid names.

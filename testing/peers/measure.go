@@ -17,9 +17,6 @@ const (
 	warmUpTasks = 20
 	// idlePause is the mean pause between idle tasks. It varies by a quarter, so that tasks do not lock step with heartbeats.
 	idlePause = 100 * time.Millisecond
-	// probeInterval is the time between new tasks after the leader is killed, and thus the resolution of the failover time.
-	probeInterval   = 50 * time.Millisecond
-	failoverTimeout = 60 * time.Second
 )
 
 // A measurement runs the phases on one cluster.
@@ -35,7 +32,7 @@ type measurement struct {
 	mutex sync.Mutex
 }
 
-func (m *measurement) run(ctx context.Context) error {
+func (m *measurement) run(ctx context.Context, selected []string) error {
 	for range warmUpTasks {
 		if _, err := m.task(ctx, startTimeout); err != nil {
 			return fmt.Errorf("warm-up: %w", err)
@@ -44,9 +41,9 @@ func (m *measurement) run(ctx context.Context) error {
 	phases := []struct {
 		name string
 		run  func(context.Context) error
-	}{{"idle", m.idle}, {"load", m.load}, {"failover", m.failover}}
+	}{{"idle", m.idle}, {"load", m.load}, {"failover", m.failover}, {"overload", m.overload}}
 	for _, phase := range phases {
-		if slices.Contains(m.phases, phase.name) {
+		if slices.Contains(selected, phase.name) {
 			// Load can cause an election.
 			if err := m.group.await(ctx, "a leader", m.cluster.findLeader); err != nil {
 				return err
@@ -126,31 +123,6 @@ func (m *measurement) load(ctx context.Context) error {
 	m.samples.loadCPU += after.cpu - before.cpu
 	m.samples.residentBytes = append(m.samples.residentBytes, after.residentBytes)
 	return nil
-}
-
-// failover kills the leader, and times the first result. It keeps starting tasks: one that was forwarded to the dead leader may
-// hang for longer than the election takes.
-func (m *measurement) failover(ctx context.Context) error {
-	var probes sync.WaitGroup
-	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
-	defer cancel()
-	var first sync.Once
-	err := fmt.Errorf("no result within %v", failoverTimeout)
-	start := time.Now()
-	m.cluster.killLeader()
-	for ; ctx.Err() == nil; _ = sleep(ctx, probeInterval) {
-		probes.Go(func() {
-			if _, failure := m.task(ctx, failoverTimeout); failure == nil {
-				first.Do(func() {
-					m.samples.failover = append(m.samples.failover, time.Since(start))
-					err = nil
-					cancel()
-				})
-			}
-		})
-	}
-	probes.Wait()
-	return err
 }
 
 // sleep returns an error if ctx ends first.

@@ -74,7 +74,11 @@ func (g *group) start(name, program string, arguments ...string) (*process, erro
 
 // await repeats probe until it succeeds. It gives up as soon as a process of the group has failed.
 func (g *group) await(ctx context.Context, what string, probe func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	return g.awaitWithin(ctx, startTimeout, what, probe)
+}
+
+func (g *group) awaitWithin(ctx context.Context, timeout time.Duration, what string, probe func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		err := probe(ctx)
@@ -101,8 +105,11 @@ func (g *group) printLogs() {
 	}
 }
 
-// close kills the processes, and removes the folder unless keep is set.
-func (g *group) close(keep bool) {
+// end prints the logs after a failure, kills the processes, and removes the folder unless keep is set.
+func (g *group) end(ctx context.Context, failure error, keep bool) {
+	if failure != nil && ctx.Err() == nil {
+		g.printLogs()
+	}
 	for _, p := range g.processes {
 		p.kill()
 	}
@@ -124,6 +131,14 @@ func (p *process) hasExited() bool {
 	default:
 		return false
 	}
+}
+
+// succeeded is a probe for the process's successful exit.
+func (p *process) succeeded(context.Context) error {
+	if !p.hasExited() || !p.command.ProcessState.Success() {
+		return fmt.Errorf("%s has not finished", p.command)
+	}
+	return nil
 }
 
 // kill sends SIGKILL to the process and its children, and waits for its exit.

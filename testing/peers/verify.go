@@ -12,7 +12,11 @@ import (
 	"golang.org/x/crypto/sha3"
 )
 
-const thresholdPercent = 67
+const (
+	thresholdPercent = 67
+	// maxVerified limits the certificates that are verified after each turn.
+	maxVerified = 200
+)
 
 type certificate struct {
 	Payload, Digest, Signers, Signature hexBytes
@@ -23,6 +27,18 @@ type result struct {
 	number      uint64
 	index       uint32
 	certificate certificate
+}
+
+// verifySample verifies some of the results. Doing so while tasks run would take CPU time from the nodes.
+func verifySample(results []result, operators []operator, s *samples) error {
+	// Counting from the end includes the certificate that followed the leader's death.
+	for i := len(results) - 1; i >= 0; i -= 1 + len(results)/maxVerified {
+		if err := results[i].verify(operators); err != nil {
+			return fmt.Errorf("invalid certificate %+v: %w", results[i], err)
+		}
+		s.verified++
+	}
+	return nil
 }
 
 // verify checks the square, the digest, the signers' stake and the aggregate signature. It shares no code with EigenShift: the curve
@@ -38,15 +54,14 @@ func (r result) verify(operators []operator) error {
 	}
 
 	var aggregateKey bn254.G2Affine
-	var signedStake, totalStake big.Int
+	var signedStake big.Int
 	for i, operator := range operators {
-		totalStake.Add(&totalStake, operator.stake)
 		if bitmap := r.certificate.Signers; i/8 < len(bitmap) && bitmap[i/8]>>(i%8)&1 == 1 {
 			aggregateKey.Add(&aggregateKey, &operator.key)
 			signedStake.Add(&signedStake, operator.stake)
 		}
 	}
-	if signedStake.Mul(&signedStake, big.NewInt(100)).Cmp(totalStake.Mul(&totalStake, big.NewInt(thresholdPercent))) < 0 {
+	if !reachesThreshold(&signedStake, operators) {
 		return errors.New("too little stake")
 	}
 
@@ -54,10 +69,22 @@ func (r result) verify(operators []operator) error {
 	if _, err := signature.SetBytes(r.certificate.Signature); err != nil {
 		return fmt.Errorf("malformed signature: %w", err)
 	}
-	// e(H(digest), key) = e(signature, generator)
+	return checkSignature(hashToG1(r.certificate.Digest), signature, aggregateKey)
+}
+
+func reachesThreshold(signed *big.Int, operators []operator) bool {
+	var total big.Int
+	for _, operator := range operators {
+		total.Add(&total, operator.stake)
+	}
+	return new(big.Int).Mul(signed, big.NewInt(100)).Cmp(total.Mul(&total, big.NewInt(thresholdPercent))) >= 0
+}
+
+// checkSignature checks that e(message, key) = e(signature, generator).
+func checkSignature(message, signature bn254.G1Affine, key bn254.G2Affine) error {
 	_, _, _, generator := bn254.Generators()
-	points := []bn254.G1Affine{hashToG1(r.certificate.Digest), *signature.Neg(&signature)}
-	isValid, err := bn254.PairingCheck(points, []bn254.G2Affine{aggregateKey, generator})
+	points := []bn254.G1Affine{message, *signature.Neg(&signature)}
+	isValid, err := bn254.PairingCheck(points, []bn254.G2Affine{key, generator})
 	if err == nil && !isValid {
 		return errors.New("wrong signature")
 	}

@@ -24,15 +24,17 @@ const BENCHES: [(&str, &str, &[&str]); 7] = [
 
 type Bench = fn(&Workspace) -> Result<()>;
 /// Benchmark groups that are not measured by an example, but by other programs.
-const OTHER_BENCHES: [(&str, Bench); 9] = [
+const OTHER_BENCHES: [(&str, Bench); 11] = [
     ("node", node::bench),
     ("rounds", sim::rounds),
     ("mcl", mcl::bench),
     ("peers", peers::bench),
+    ("hosting-node", peers::hosting),
     ("rpc-idle-1", |workspace| geth::bench(workspace, "idle_with_one_avs")),
     ("rpc-idle-10", |workspace| geth::bench(workspace, "idle_with_ten_avss")),
     ("rpc-questions", |workspace| geth::bench(workspace, "requests_per_question")),
     ("rpc-backlog", |workspace| geth::bench(workspace, "backlog_throughput")),
+    ("answers-per-block", |workspace| geth::bench_release(workspace, "answers_per_block")),
     ("timing", timing),
 ];
 

@@ -1,6 +1,7 @@
 //! The stage `geth` and the `rpc-` benchmarks: real nodes on a production client without archive state.
 //!
 //! Both run the debug build, or the program in `EIGENSHIFT_PROGRAM`. `EIGENSHIFT_GETH` names an existing geth.
+//! The benchmark `answers-per-block` depends on speed, so it runs the release build.
 
 use std::path::PathBuf;
 
@@ -10,6 +11,7 @@ use eigenshift_testing::nodes::Geth;
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
+use crate::node;
 use crate::suite::{Group, Options, Suite};
 
 /// Needs Go 1.25. Go's checksum database verifies the download.
@@ -23,6 +25,15 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
 /// Runs the benchmark whose function has this name.
 pub fn bench(workspace: &Workspace, function: &str) -> Result<()> {
     let options = options(workspace)?;
+    Suite::build(workspace)?.run_group(Group::GethBench, |test| test.ends_with(function), &options)
+}
+
+/// As [`bench()`], with the release build unless `EIGENSHIFT_PROGRAM` is set.
+pub fn bench_release(workspace: &Workspace, function: &str) -> Result<()> {
+    let mut options = options(workspace)?;
+    if std::env::var_os("EIGENSHIFT_PROGRAM").is_none() {
+        options.variables.push(("EIGENSHIFT_PROGRAM", node::build_release(workspace)?));
+    }
     Suite::build(workspace)?.run_group(Group::GethBench, |test| test.ends_with(function), &options)
 }
 

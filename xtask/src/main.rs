@@ -10,7 +10,7 @@
 //! - `geth`: builds geth, and tests and measures real nodes on it.
 //! - `contracts`: compiles the Solidity contracts.
 //! - `bench`: runs the benchmarks. `node` measures a node alone, `mcl` the library that the curve arithmetic is compared with, and `scale`
-//!   draws how costs grow with the number of operators. `peers` compares EigenShift with etcd.
+//!   draws how costs grow with the number of operators. `peers` compares EigenShift with a central aggregator and etcd.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
 //! - `openapi`: checks a real node against its OpenAPI documents.
@@ -118,7 +118,8 @@ enum Command {
     Page,
     /// Run `bench scale`, and draw its figures for docs/benchmarks.md
     Scale,
-    /// Run `bench peers`, and draw its figures for docs/benchmarks.md; needs Go 1.26. `cargo xtask peers -- -help` lists its flags
+    /// Run `bench peers`, and draw its figures for docs/benchmarks.md; needs Go 1.26. `--baseline PATH` adds an earlier release.
+    /// `cargo xtask peers -- -help` lists its flags
     Peers {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         flags: Vec<String>,

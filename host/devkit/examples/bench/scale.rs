@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use eigenshift_aggregation::{Operators, check_certificate};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_env::Env;
-use eigenshift_ledger::State;
-use eigenshift_ledger::settings::Policy;
+use eigenshift_ledger::{Settings, State};
 use eigenshift_testing::usage;
 
 use crate::cluster::{Cluster, Outcome, request, wait};
@@ -19,11 +18,12 @@ const JOINS: usize = 3;
 /// Iterations of the reference measurement.
 const RUNS: u32 = 50;
 
-/// Measures one cluster while it grows.
+/// Measures one cluster while it grows. It has the default settings, so each task has another aggregator.
 pub async fn bench(env: &Env) -> Outcome<()> {
     let max = SIZES.last().map_or(0, |last| last + JOINS);
     let mut cluster =
-        Cluster::prepare(env, max, |settings| settings.rotation.policy = Policy::Sticky, default_timers).await?;
+        Cluster::prepare(env, max, |settings| *settings = Settings::recommended(settings.registry), default_timers)
+            .await?;
     let mut next = 0;
     for size in SIZES {
         let missing = size.saturating_sub(cluster.local.size());

@@ -1,14 +1,13 @@
-//! `cargo xtask bench hosting`: measures many AVSs on one host. Prints one figure on each line: `name value unit`.
+//! `cargo xtask bench hosting`: measures task latency among many AVSs. Prints one figure on each line: `name value unit`.
 //!
 //! Three nodes run in this process, over mutual TLS on loopback, with their files on disk and an embedded chain. Each
 //! node runs the same AVSs. The AVSs use three plugins in turn: incredible-squaring, price-oracle with its contracts on
 //! the chain, and a hand-written one. On request, the hand-written plugin loops for ever or fills its memory. Each AVS
 //! has its own contracts, operator keys and Raft group. Each node leads a third of the groups.
 //!
-//! A figure for one node is the figure of this process divided by three. It includes the chain and the benchmark
-//! itself. A task's time runs from its creation to its end, as its leader applies them. A price-oracle task ends when
-//! its transaction is in a block, so its time includes the wait for blocks. During the attack, every task of the last
-//! AVS is an attack.
+//! A task's time runs from its creation to its end, as its leader applies them. A price-oracle task ends when its
+//! transaction is in a block, so its time includes the wait for blocks. During the attack, every task of the last AVS is
+//! an attack. For a node's memory, idle CPU time and start time, see `cargo xtask bench hosting-node`.
 //!
 //! Arguments: number of AVSs (default 100), tasks per second over all AVSs (5), seconds of each load (60).
 #![allow(
@@ -23,34 +22,15 @@ mod load;
 mod stage;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use eigenshift_env::Env;
-use eigenshift_testing::usage;
 
 use load::{Load, Times};
-use stage::{Kind, NODES, Stage};
-
-/// How long the idle nodes' processor time is measured.
-const IDLE_DURATION: Duration = Duration::from_secs(20);
-/// Delay before that measurement.
-const SETTLE_DELAY: Duration = Duration::from_secs(5);
+use stage::{Kind, Stage};
 
 fn print(name: &str, value: f64, unit: &str) {
     println!("hosting_{name} {value:.2} {unit}");
-}
-
-fn mib(bytes: u64) -> f64 {
-    bytes as f64 / f64::from(1 << 20)
-}
-
-/// Returns the processor time of an idle node, in percent of one core.
-async fn idle_percent() -> f64 {
-    tokio::time::sleep(SETTLE_DELAY).await;
-    let start = Instant::now();
-    let before = usage::cpu();
-    tokio::time::sleep(IDLE_DURATION).await;
-    (usage::cpu() - before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0 / NODES as f64
 }
 
 fn print_times(prefix: &str, times: &Times) {
@@ -66,26 +46,14 @@ fn print_times(prefix: &str, times: &Times) {
 async fn bench(count: usize, rate: f64, seconds: u64) {
     let env = Env::real();
     let mut stage = Stage::set(&env, count).await;
-    let base = usage::resident();
-    print("base_rss_mib_per_node", mib(base) / NODES as f64, "MiB");
-    print("base_idle_cpu_percent", idle_percent().await, "%");
-    let start = Instant::now();
     stage.start().await;
-    print("start_seconds", start.elapsed().as_secs_f64(), "s");
     print("avs_count", count as f64, "AVSs");
-    let idle = idle_percent().await;
-    let per_avs = |resident: u64| mib(resident.saturating_sub(base)) / (NODES * count) as f64;
-    let resident = usage::resident();
-    print("rss_mib_per_node", mib(resident) / NODES as f64, "MiB");
-    print("rss_mib_per_avs_and_node", per_avs(resident), "MiB");
-    print("idle_cpu_percent", idle, "%");
     print("tasks_per_second", rate, "1/s");
     let load = Load::new(&stage, rate, Duration::from_secs(seconds));
     // The first load opens connections and fills caches. Its times do not count.
     load.run("warm-up").await;
     let quiet = load.run("quiet").await;
     print_times("", &quiet);
-    print("loaded_rss_mib_per_avs_and_node", per_avs(usage::resident()), "MiB");
     let attack = load::Attack::start(&stage).await;
     let attacked = load.run("attacked").await;
     print("attack_calls_failed", attack.stop() as f64, "calls");

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use eigenshift_devkit::demo::contracts;
 use eigenshift_devkit::demo::prices::Prices;
 
-pub const NODES: usize = 3;
+const NODES: usize = 3;
 
 /// The argument with which this program is started to compile a plugin.
 pub const COMPILE: &str = "compile-plugin";

@@ -125,3 +125,36 @@ fn backlog_throughput() {
     });
     println!("rpc_backlog_loss {:.0} %", 100.0 * (1.0 - distant / near));
 }
+
+/// Counts the answers that the contract accepts from four nodes in blocks of 12 seconds, while questions are waiting.
+#[test]
+#[ignore = "a benchmark: `cargo xtask bench answers-per-block`"]
+fn answers_per_block() {
+    const QUESTIONS: usize = 2560;
+    const WARM_UP_BLOCKS: u32 = 3;
+    const MAX_BLOCKS: usize = 8;
+    for (name, batch) in [("single", SINGLE), ("batched", BATCHES_OF_16)] {
+        let (mut rig, _proxies) = start(4, 1, batch, Duration::from_secs(12));
+        rig.ask(QUESTIONS);
+        rig.chain.wait_for_clock();
+        // The questions came in quick blocks. They are confirmed now, and the nodes learn the block time again.
+        rig.wait_blocks(WARM_UP_BLOCKS);
+        let mut answers = Vec::new();
+        while answers.len() < MAX_BLOCKS {
+            let before = rig.unanswered();
+            rig.wait_blocks(1);
+            let after = rig.unanswered();
+            // The block that empties the backlog could have held more.
+            if after == 0 {
+                break;
+            }
+            answers.push(before - after);
+        }
+        let total: usize = answers.iter().sum();
+        assert!(total > 0, "no block was measured with answers: {} questions are open", rig.unanswered());
+        println!("answers_per_block_{name} {:.1} answers/block", total as f64 / answers.len() as f64);
+        println!("answers_per_block_{name}_max {} answers/block", answers.iter().max().unwrap());
+        println!("answers_per_block_{name}_blocks {} blocks", answers.len());
+        println!("answers_per_block_{name}_reverts {} transactions", rig.reverts());
+    }
+}
