@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Heartbeater;
+use super::failover::Failover;
 use super::network::GroupClient;
 use crate::applier::Raft;
 use crate::peers::Peer;
@@ -32,6 +33,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct ElectionCheck {
     pub(crate) client: Arc<GroupClient>,
     pub(super) raft: Raft,
+    pub(super) failover: Arc<Failover>,
     pub(crate) heartbeater: Arc<Heartbeater>,
     pub(super) voters: watch::Receiver<Vec<NodeId>>,
     /// Term and node of the last leader that the voters confirmed.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_types::{AvsId, NodeId};
+use eigenshift_types::{AvsId, NodeId, NodePublicKey};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{
@@ -13,6 +13,7 @@ use openraft::raft::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::failover::SUSPECTS_LEADER;
 use super::{ElectionCheck, LogCheck, NO, Proposer, REACHES_VOTERS, YES};
 use crate::applier::Raft;
 use crate::error::ProposeError;
@@ -129,6 +130,10 @@ impl Handler for Endpoint {
         self.elections.callers()
     }
 
+    fn connection_closed(&self, key: Option<&NodePublicKey>) {
+        self.elections.failover.connection_closed(key);
+    }
+
     fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult> {
         Box::pin(self.serve(from, call))
     }
@@ -166,8 +171,9 @@ impl Endpoint {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
                 self.check_vote(from, call.vote)?;
-                let bypasses_lease =
-                    self.has_pre_voted_for(from) || (call.transfer && self.is_transfer_target(from).await);
+                let bypasses_lease = self.has_pre_voted_for(from)
+                    || self.elections.failover.has_abandoned_leader()
+                    || (call.transfer && self.is_transfer_target(from).await);
                 let mut request = vote_request(call);
                 if bypasses_lease {
                     // openraft waives the lease only if the request names this node's current vote.
@@ -178,7 +184,11 @@ impl Endpoint {
             }
             Call::PreVote(call) => {
                 self.check_vote(from, call.vote)?;
-                let response = self.raft.pre_vote(vote_request(call)).await.map_err(stopped)?;
+                let mut response = self.raft.pre_vote(vote_request(call.clone())).await.map_err(stopped)?;
+                if !response.vote_granted {
+                    response.vote_granted =
+                        self.elections.failover.supports(&call, response.last_log_id.map(Into::into));
+                }
                 if response.vote_granted {
                     *self.last_pre_vote.lock() = Some((from, self.proposer.env.clock.monotonic()));
                 }
@@ -196,6 +206,10 @@ impl Endpoint {
             })),
             Call::Ask { kind, .. } if kind == REACHES_VOTERS => {
                 let reply = if self.elections.reaches_voters().await { YES } else { NO };
+                Ok(CallReply::Ask(Bytes::from_static(reply)))
+            }
+            Call::Ask { kind, body } if kind == SUSPECTS_LEADER => {
+                let reply = if self.elections.failover.suspects_leader_of(&body).await { YES } else { NO };
                 Ok(CallReply::Ask(Bytes::from_static(reply)))
             }
             Call::Ask { kind, body } => self.ask(from, kind, body).await,

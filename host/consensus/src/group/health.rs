@@ -1,10 +1,11 @@
 //! The state of a group, as one node sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_types::NodeId;
 use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Group;
 use super::membership::progress;
@@ -42,9 +43,17 @@ pub struct PeerHealth {
 }
 
 impl Group {
+    /// The members whose hosts have repeatedly refused this node's connections, which shows that their processes have ended. A member that
+    /// is merely silent is not included. Only a leader calls all members regularly.
+    #[must_use]
+    pub fn stopped_members(&self) -> BTreeSet<NodeId> {
+        self.0.client.stopped_members()
+    }
+
     #[must_use]
     pub fn health(&self) -> Health {
-        let metrics = self.metrics();
+        let receiver = self.0.raft.metrics();
+        let metrics = receiver.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters: Vec<u64> = membership.voter_ids().collect();
         let members = membership.nodes().map(|(id, _)| {

@@ -35,6 +35,10 @@ impl Heartbeater {
         self.heard.lock().is_some_and(|heard| self.env.clock.monotonic() < heard + span)
     }
 
+    pub(super) fn has_heard_since(&self, time: Duration) -> bool {
+        self.heard.lock().is_some_and(|heard| heard > time)
+    }
+
     pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}

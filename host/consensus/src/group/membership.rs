@@ -152,7 +152,8 @@ impl Group {
     /// leader.
     #[eigenshift_env::boxed]
     pub async fn finish_change(&self) -> Result<(), MembershipError> {
-        if is_half_done(&self.metrics()) { self.begin_change().await.map(drop) } else { Ok(()) }
+        let is_due = is_half_done(&self.0.raft.metrics().borrow_watched());
+        if is_due { self.begin_change().await.map(drop) } else { Ok(()) }
     }
 
     pub(super) async fn begin_change(&self) -> Result<(MutexGuard<'_, ()>, Metrics), MembershipError> {

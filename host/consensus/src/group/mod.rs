@@ -2,6 +2,7 @@
 
 mod election_check;
 mod endpoint;
+mod failover;
 mod health;
 mod heartbeater;
 mod leadership;
@@ -10,6 +11,7 @@ mod membership;
 mod membership_check;
 mod network;
 mod propose;
+mod refusals;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
@@ -37,6 +39,7 @@ use crate::transport::{CallError, Lane, Transport};
 pub(crate) use election_check::ElectionCheck;
 pub use endpoint::AskHandler;
 use endpoint::Endpoint;
+use failover::Failover;
 pub use health::{Health, PeerHealth, Role};
 pub(crate) use heartbeater::Heartbeater;
 pub use leadership::Leadership;
@@ -63,7 +66,7 @@ pub struct Timing {
 }
 
 impl Default for Timing {
-    /// Suits operators on different continents: a failed leader is replaced within five seconds. A heartbeat reply counts only if it
+    /// Suits operators on different continents: a silent leader is replaced within six seconds. A heartbeat reply counts only if it
     /// arrives before the next heartbeat, so the round trip may take almost half a second.
     fn default() -> Self {
         let ms = Duration::from_millis;
@@ -257,6 +260,7 @@ impl Group {
             recheck_members: Arc::clone(&recheck_members),
             snapshot_refused: Notify::new(),
             claims: parking_lot::Mutex::default(),
+            refusals: parking_lot::Mutex::default(),
             metrics: std::sync::OnceLock::new(),
             stop: stop_receiver.clone(),
             env: env.clone(),
@@ -278,7 +282,10 @@ impl Group {
             machine: machine.clone(),
         };
         let heartbeater = Arc::new(Heartbeater::new(raft.clone(), env.clone(), timing.heartbeat));
+        let failover =
+            Arc::new(Failover::new(Arc::clone(&client), raft.clone(), Arc::clone(&heartbeater), voters.clone()));
         let elections = ElectionCheck {
+            failover: Arc::clone(&failover),
             client: Arc::clone(&client),
             raft: raft.clone(),
             heartbeater: Arc::clone(&heartbeater),
@@ -318,6 +325,7 @@ impl Group {
             poll_interval: timing.election_max,
         };
         env.spawn(check.run(stop_receiver.clone()));
+        env.spawn(failover.run(stop_receiver.clone()));
         env.spawn(heartbeater.run(stop_receiver.clone()));
         env.spawn(renew_snapshots(raft.clone(), Arc::clone(&client), stop_receiver));
         Ok(Self(Arc::new(GroupInner {
@@ -413,7 +421,9 @@ impl Group {
             Ok(CallReply::Propose(ProposeReply::Stopped)) => Err(ProposeError::Stopped),
             Ok(CallReply::Propose(ProposeReply::TooLarge)) => Err(ProposeError::TooLarge { bytes: command.len() }),
             Ok(CallReply::Propose(ProposeReply::Invalid { why })) => Err(ProposeError::Invalid { why }),
-            Err(CallError::Unreachable(why)) => Err(ProposeError::Unreachable { leader, why }),
+            Err(CallError::Unreachable(why) | CallError::NotListening(why)) => {
+                Err(ProposeError::Unreachable { leader, why })
+            }
             Err(CallError::Refused(refusal)) => Err(ProposeError::Unreachable { leader, why: refusal.message }),
             Ok(_) | Err(CallError::Timeout(_) | CallError::Broken(_)) => Err(ProposeError::Uncertain),
         }
@@ -421,7 +431,7 @@ impl Group {
 
     /// Looks up a member in the log's current membership, and falls back to the [`PeerBook`].
     fn member(&self, node: NodeId) -> Option<Member> {
-        let in_log = self.metrics().membership_config.get_node(&node.0).cloned();
+        let in_log = self.0.raft.metrics().borrow_watched().membership_config.get_node(&node.0).cloned();
         in_log.or_else(|| self.0.endpoint.book.get(node).map(Into::into))
     }
 
@@ -436,7 +446,9 @@ impl Group {
         match self.0.client.call(to, &member, Lane::Application, call, timeout).await {
             Ok(CallReply::Ask(reply)) => Ok(reply),
             Ok(_) => Err(AskError::NoAnswer { node: to, why: "the reply does not belong to the request".into() }),
-            Err(CallError::Unreachable(why)) => Err(AskError::Unreachable { node: to, why }),
+            Err(CallError::Unreachable(why) | CallError::NotListening(why)) => {
+                Err(AskError::Unreachable { node: to, why })
+            }
             Err(CallError::Refused(Refusal { code, message })) => match code.as_str() {
                 code::UNKNOWN_GROUP | code::NO_HANDLER => Err(AskError::Unreachable { node: to, why: message }),
                 _ => Err(AskError::Refused { node: to, code, message }),

@@ -1,6 +1,6 @@
 //! Carries openraft's messages over the [`Transport`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::Timing;
+use super::refusals::Refusals;
 use crate::peers::PeerBook;
 use crate::raft::{LogId, LogPayload, Member, MetricsWatch, Snapshot, Types, Vote};
 use crate::record::{EntryRecord, StoredMembershipRecord, VoteRecord};
@@ -74,6 +75,7 @@ pub(crate) struct GroupClient {
     pub(crate) snapshot_refused: Notify,
     /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
+    pub(crate) refusals: Mutex<Refusals>,
     /// Set once openraft has started.
     pub(crate) metrics: OnceLock<MetricsWatch>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -81,6 +83,11 @@ pub(crate) struct GroupClient {
 }
 
 impl GroupClient {
+    /// The members whose hosts keep refusing connections.
+    pub(super) fn stopped_members(&self) -> BTreeSet<NodeId> {
+        self.refusals.lock().stopped(self.env.clock.monotonic())
+    }
+
     /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote in that term for node 0, which does not exist,
     /// or `None` if the rate limit applies.
     ///
@@ -129,6 +136,14 @@ impl GroupClient {
         };
         let redirected = self.book.redirected(to).map(|url| Member { url, key: member.key });
         let reply = self.transport.call(redirected.as_ref().unwrap_or(member), lane, &request, timeout).await;
+        match &reply {
+            Ok(_) => self.refusals.lock().replied(to),
+            // A refusal on another lane proves less: heartbeats may still pass over an older connection.
+            Err(CallError::NotListening(_)) if lane == Lane::Control => {
+                self.refusals.lock().refused(to, self.env.clock.monotonic());
+            }
+            Err(_) => {}
+        }
         if let Err(CallError::Refused(refusal)) = &reply {
             match refusal.code.as_str() {
                 code::REMOVED => self.recheck_members.notify_one(),
@@ -182,7 +197,9 @@ type RpcResult<T> = Result<T, RPCError<Types>>;
 /// After `Unreachable`, openraft backs off. After a `NetworkError`, it retries immediately.
 fn rpc_error(error: &CallError) -> RPCError<Types> {
     match error {
-        CallError::Unreachable(_) | CallError::Refused(_) => Unreachable::from_string(error).into(),
+        CallError::Unreachable(_) | CallError::NotListening(_) | CallError::Refused(_) => {
+            Unreachable::from_string(error).into()
+        }
         CallError::Timeout(_) | CallError::Broken(_) => NetworkError::from_string(error).into(),
     }
 }

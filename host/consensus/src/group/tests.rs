@@ -29,14 +29,14 @@ use crate::store::Store;
 use crate::transport::rpc::{AppendCall, AppendReply, Call, CallReply, SnapshotChunk, VoteCall, code};
 use crate::transport::{CallError, Lane, Security, Transport, TransportOptions};
 
-const TIMING: Timing = Timing {
+pub(super) const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
     election_min: Duration::from_millis(800),
     election_max: Duration::from_millis(1600),
 };
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message or a thread's work takes. With zero, a retry loop could stop the paused clock.
-const LATENCY: Duration = Duration::from_millis(1);
+pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 struct Approved {
@@ -118,7 +118,7 @@ async fn start_groups<const N: usize>(
 }
 
 /// Three voters whose members are approved. The first leads.
-async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
+pub(super) async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
     let nodes = [start(1, world, told).await, start(2, world, told).await, start(3, world, told).await];
     let peers: Vec<Peer> = nodes.iter().map(|(_, peer)| peer.clone()).collect();
     let [(leader, first), (second, _), (third, _)] = &nodes;
@@ -143,7 +143,7 @@ async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
 }
 
 /// Waits until somebody else leads than node 1, as one of these groups sees it.
-async fn another_leads(group: &Group) -> Leadership {
+pub(super) async fn another_leads(group: &Group) -> Leadership {
     let others = |seen: &Leadership| seen.leader.is_some_and(|leader| leader != NodeId(1));
     *tokio::time::timeout(TIMEOUT * 2, group.leadership().wait_for(others)).await.expect("node 1 still leads").unwrap()
 }

@@ -1,8 +1,9 @@
 //! Connections to peers. They are opened on demand and shared by all groups.
 //!
-//! Pings check each connection, even when it is idle. An unresponsive connection is closed, and the next call opens a new one.
+//! Pings check each connection, even when it is idle. An unresponsive connection is closed, and the next call opens a new one. A host with
+//! many peers also closes the connections that it does not use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +60,9 @@ pub(crate) enum CallError {
     /// The peer has not seen the request.
     #[error("unreachable: {0}")]
     Unreachable(String),
+    /// Like `Unreachable`, and the peer's host has refused the TCP connection.
+    #[error("unreachable: {0}")]
+    NotListening(String),
     #[error("no reply within {0:?}")]
     Timeout(Duration),
     /// The peer may have seen the request.
@@ -71,6 +75,12 @@ pub(crate) enum CallError {
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 /// A connection that is being opened, or is open. Several callers can wait for it.
 type Connection = Shared<BoxFuture<'static, Result<Sender, Arc<ConnectionError>>>>;
+
+struct Pooled {
+    connection: Connection,
+    /// Whether a call has used it since the last [`Client::close_unused`].
+    is_used: bool,
+}
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Destination {
@@ -99,7 +109,7 @@ pub(super) struct Client {
     env: Env,
     /// `None` in insecure mode.
     credentials: Option<Arc<Credentials>>,
-    connections: Arc<Mutex<BTreeMap<Destination, Connection>>>,
+    connections: Arc<Mutex<BTreeMap<Destination, Pooled>>>,
     /// The pending heartbeat batch for each peer.
     batches: Arc<Mutex<BTreeMap<Destination, Batch>>>,
     /// Connections that outbound-only peers have opened to this host.
@@ -215,7 +225,12 @@ impl Client {
         // The existing connection may turn out to be closed. The second attempt opens a new one.
         for _ in 0..2 {
             let connected = self.connection(to, lane).await;
-            let mut sender = connected.map_err(|error| CallError::Unreachable(error.to_string()))?;
+            let mut sender = connected.map_err(|error| match &*error {
+                ConnectionError::Io(cause) if cause.kind() == std::io::ErrorKind::ConnectionRefused => {
+                    CallError::NotListening(error.to_string())
+                }
+                _ => CallError::Unreachable(error.to_string()),
+            })?;
             if sender.ready().await.is_ok() {
                 return Ok(sender);
             }
@@ -232,20 +247,37 @@ impl Client {
         };
         let mut connections = self.connections.lock();
         let destination = Destination::new(to, lane);
-        match connections.get(&destination) {
-            Some(connection) if is_usable(connection) => connection.clone(),
+        match connections.get_mut(&destination) {
+            Some(pooled) if is_usable(&pooled.connection) => {
+                pooled.is_used = true;
+                pooled.connection.clone()
+            }
             _ => {
                 if connections.len() >= PRUNE_THRESHOLD {
-                    connections.retain(|_, connection| is_usable(connection));
+                    connections.retain(|_, pooled| is_usable(&pooled.connection));
                 }
                 let connection = self.open(to.clone());
                 if lane == Lane::Discovery {
                     self.close_soon(destination.clone());
                 }
-                connections.insert(destination, connection.clone());
+                connections.insert(destination, Pooled { connection: connection.clone(), is_used: true });
                 connection
             }
         }
+    }
+
+    /// Closes the connections that no call has used since this was last called. Requests in flight keep theirs open. A peer that gets
+    /// heartbeats keeps its [`Lane::Log`] too, so that the next entry does not cost a leader a handshake with every member.
+    pub(super) fn close_unused(&self) {
+        let mut connections = self.connections.lock();
+        let with_heartbeats: BTreeSet<NodePublicKey> = connections
+            .iter()
+            .filter(|(to, pooled)| to.lane == Lane::Control && pooled.is_used)
+            .map(|(to, _)| to.key)
+            .collect();
+        connections.retain(|to, pooled| {
+            std::mem::take(&mut pooled.is_used) || (to.lane == Lane::Log && with_heartbeats.contains(&to.key))
+        });
     }
 
     /// Closes a connection after [`DISCOVERY_CONNECTION_TTL`]. Requests in flight keep it open.
@@ -383,6 +415,26 @@ mod tests {
             assert!(closed, "the connection should close when the peer does not reply to pings");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unused_connections_are_closed_except_the_log_lane_of_a_peer_that_gets_heartbeats() {
+        let world = World::steady(Duration::from_millis(1));
+        let _listener = Env::simulated(&world, 2).net.listen("127.0.0.1:7002".parse().unwrap()).await.unwrap();
+        let to = Member { url: "http://127.0.0.1:7002".into(), key: NodeKey::from_seed(&[2; 32]).public() };
+        let client = Client::new(Env::simulated(&world, 1), None);
+        let lanes_after_sweep = || {
+            client.close_unused();
+            client.connections.lock().keys().map(|to| to.lane).collect::<Vec<_>>()
+        };
+        let lanes = [Lane::Control, Lane::Log, Lane::Application];
+        for lane in lanes {
+            client.ready_connection(&to, lane).await.unwrap();
+        }
+        assert_eq!(lanes_after_sweep(), lanes);
+        client.ready_connection(&to, Lane::Control).await.unwrap();
+        assert_eq!(lanes_after_sweep(), [Lane::Control, Lane::Log]);
+        assert!(lanes_after_sweep().is_empty());
     }
 
     #[tokio::test]

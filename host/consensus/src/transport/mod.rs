@@ -32,6 +32,11 @@ use rpc::{Call, CallReply, CallResult, Refusal, Request, code};
 use server::Server;
 use tls::Credentials;
 
+/// A host whose groups have at most this many distinct members keeps its idle connections, so that no task waits for a handshake.
+const MAX_MESH_HOSTS: usize = 32;
+/// A host with more peers closes a connection that it has not used during a whole such interval.
+const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(15);
+
 /// How hosts authenticate each other.
 pub enum Security<'a> {
     /// Mutual TLS 1.3 with this node key. Only keys in the groups' [`PeerBook`]s are accepted.
@@ -80,6 +85,8 @@ pub(crate) trait Handler: Send + Sync {
     fn hears_leader(&self) -> bool;
     /// Returns the members that may need to call this node. An outbound-only node keeps a reversed connection open to each of them.
     fn callers(&self) -> Vec<Member>;
+    /// Reports that a connection which a peer opened has closed. The key is `None` in insecure mode.
+    fn connection_closed(&self, key: Option<&NodePublicKey>);
     /// Handles a call from an authenticated member.
     fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult>;
 }
@@ -103,6 +110,21 @@ impl Routes {
             }
         }
         is_known
+    }
+
+    /// Whether the groups have more than [`MAX_MESH_HOSTS`] distinct members.
+    fn has_many_hosts(&self) -> bool {
+        let mut hosts = BTreeSet::new();
+        self.groups.read().values().any(|endpoint| {
+            hosts.extend(endpoint.book().members().into_iter().map(|peer| peer.key));
+            hosts.len() > MAX_MESH_HOSTS
+        })
+    }
+
+    fn connection_closed(&self, key: Option<&NodePublicKey>) {
+        for endpoint in self.groups.read().values() {
+            endpoint.connection_closed(key);
+        }
     }
 
     /// Returns the peers that may need to call this host, each with all URLs that the groups have for it.
@@ -148,6 +170,20 @@ impl Routes {
     }
 }
 
+/// Runs until the transport stops. Without this, rotating aggregators would leave each member connected to all others.
+async fn close_idle_connections(env: Env, client: Client, routes: Arc<Routes>, mut stop: watch::Receiver<bool>) {
+    loop {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => return,
+            () = env.clock.sleep(IDLE_SWEEP_INTERVAL) => {}
+        }
+        if routes.has_many_hosts() {
+            client.close_unused();
+        }
+    }
+}
+
 impl Transport {
     /// Starts listening for connections from peers.
     #[eigenshift_env::boxed]
@@ -170,6 +206,7 @@ impl Transport {
         let (stop, stopped) = watch::channel(false);
         let secure = credentials.is_some();
         let client = Client::new(env.clone(), credentials);
+        env.spawn(close_idle_connections(env.clone(), client.clone(), Arc::clone(&routes), stopped.clone()));
         let reversed_connections = Arc::clone(&client.reversed_connections);
         let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), acceptor, stopped, reversed_connections));
         let listening = Mutex::new(Some(env.spawn(server.run(listener))));
@@ -182,6 +219,7 @@ impl Transport {
         let routes = Arc::new(Routes::default());
         let (stop, stopped) = watch::channel(false);
         let client = Client::new(env.clone(), Some(Arc::clone(&credentials)));
+        env.spawn(close_idle_connections(env.clone(), client.clone(), Arc::clone(&routes), stopped.clone()));
         let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), None, stopped.clone(), Arc::default()));
         let dialer = Arc::new(Dialer { env: env.clone(), routes: Arc::clone(&routes), server, credentials });
         let listening = Mutex::new(Some(env.spawn(dialer.run(stopped))));

@@ -145,7 +145,10 @@ impl Server {
         };
         tokio::select! {
             () = host.closed() => Err(ConnectionError::Evicted),
-            ended = serving => ended,
+            ended = serving => {
+                self.routes.connection_closed(key.as_ref());
+                ended
+            }
         }
     }
 

@@ -249,14 +249,15 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Creates a machine. `number` must be unique within the world. Machines 1 to 254 get the addresses 127.0.0.1 to 127.0.0.254.
+    /// Creates a machine. `number` must be unique within the world. It is added to 127.0.0.0 to give the address.
     #[must_use]
     pub fn new(world: &World, number: u64) -> Self {
         let seed = world.0.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(number);
+        let [high, low] = u16::try_from(number).unwrap_or(u16::MAX).to_be_bytes();
         Self {
             world: world.clone(),
             life: Life { machine: number, life: 0 },
-            ip: IpAddr::V4(Ipv4Addr::new(127, 0, 0, u8::try_from(number).unwrap_or(255))),
+            ip: IpAddr::V4(Ipv4Addr::new(127, 0, high, low)),
             random: Dice::new(seed),
             clock: SimClock::new(world, number),
             disk: SimDisk::new(world, number),
@@ -285,16 +286,16 @@ impl Machine {
     /// not. Code that still runs with an earlier [`Machine::env`] loses its disk and network.
     pub fn kill_processes(&mut self) {
         self.world.note(("kill", self.life.machine));
-        self.world.end_life(self.life);
+        self.world.end_life(self.life, true);
         self.life.life += 1;
         self.disk = self.disk.after_process_kill();
     }
 
-    /// Cuts the power and reboots. The machine's connections break, and any part of the unsynced writes can be lost.
+    /// Cuts the power and reboots. Peers notice only when they write to a connection, and any part of the unsynced writes can be lost.
     /// Code that still runs with an earlier [`Machine::env`] loses its disk and network.
     pub fn crash(&mut self) {
         self.world.note(("crash", self.life.machine));
-        self.world.end_life(self.life);
+        self.world.end_life(self.life, false);
         self.life.life += 1;
         self.disk = self.disk.crash(&self.random);
     }

@@ -39,6 +39,13 @@ pub(super) struct Life {
     pub life: u64,
 }
 
+/// What a machine has sent and received. A message is one write to a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
 type Incoming = (Box<dyn Stream>, SocketAddr);
 
 #[derive(Clone)]
@@ -60,6 +67,8 @@ pub(super) struct State {
     messages: u64,
     ended: BTreeSet<Life>,
     pipes: Vec<Weak<Mutex<Pipe>>>,
+    /// Keyed by machine.
+    traffic: BTreeMap<u64, Traffic>,
 }
 
 /// One direction of a connection.
@@ -73,6 +82,8 @@ struct Pipe {
     ended: bool,
     /// The connection is broken, or the reader is gone.
     broken: bool,
+    /// The writer's machine has lost power, so the reader gets neither data nor an end.
+    silent: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -102,6 +113,21 @@ impl World {
         };
     }
 
+    /// Returns the traffic of each machine since the last call.
+    #[must_use]
+    pub fn take_traffic(&self) -> BTreeMap<u64, Traffic> {
+        std::mem::take(&mut self.0.net.lock().traffic)
+    }
+
+    fn count_message(&self, from: Life, to: Life, bytes: usize) {
+        let mut state = self.0.net.lock();
+        for machine in [from.machine, to.machine] {
+            let traffic = state.traffic.entry(machine).or_default();
+            traffic.messages += 1;
+            traffic.bytes += bytes as u64;
+        }
+    }
+
     /// Sets the packet loss on all links, per 1,000 packets.
     pub fn set_loss(&self, loss: u64) {
         self.0.net.lock().loss = loss;
@@ -116,12 +142,18 @@ impl World {
         });
     }
 
-    pub(super) fn end_life(&self, life: Life) {
+    /// The kernel resets the connections of a killed process. After a power failure, a peer learns nothing until it writes.
+    pub(super) fn end_life(&self, life: Life, has_power: bool) {
         let mut state = self.0.net.lock();
         state.ended.insert(life);
         state.listeners.retain(|_, listening| listening.owner != life);
+        let pipes: Vec<Arc<Mutex<Pipe>>> = state.pipes.iter().filter_map(Weak::upgrade).collect();
         drop(state);
-        self.break_pipes(|pipe| pipe.from == life || pipe.to == life);
+        for pipe in pipes {
+            let mut pipe = pipe.lock();
+            pipe.silent |= !has_power && pipe.from == life;
+        }
+        self.break_pipes(|pipe| pipe.to == life || (has_power && pipe.from == life));
     }
 
     fn break_pipes(&self, wanted: impl Fn(&Pipe) -> bool) {
@@ -194,11 +226,17 @@ impl World {
             bytes: 0,
             ended: false,
             broken: false,
+            silent: false,
             reader: None,
             writer: None,
         }));
         let mut state = self.0.net.lock();
-        state.pipes.retain(|pipe| pipe.strong_count() > 0);
+        // Pruning at each connection would take quadratic time in a large cluster.
+        if state.pipes.len() == state.pipes.capacity() {
+            state.pipes.retain(|pipe| pipe.strong_count() > 0);
+            let open = state.pipes.len();
+            state.pipes.reserve(open);
+        }
         state.pipes.push(Arc::downgrade(&pipe));
         pipe
     }
@@ -228,6 +266,9 @@ impl AsyncRead for End {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
             pipe.reader = Some(cx.waker().clone());
+            if pipe.silent {
+                return Poll::Pending;
+            }
             let now = Instant::now();
             let Some((due, _)) = pipe.packets.front() else {
                 return if pipe.ended { Poll::Ready(Ok(())) } else { Poll::Pending };
@@ -263,7 +304,7 @@ impl AsyncRead for End {
 impl AsyncWrite for End {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let mut pipe = self.output.lock();
-        if pipe.broken || pipe.ended {
+        if pipe.broken || pipe.ended || pipe.silent {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         if pipe.bytes >= WINDOW_BYTES {
@@ -274,6 +315,7 @@ impl AsyncWrite for End {
         let due = pipe.packets.back().map_or(due, |(last, _)| due.max(*last));
         pipe.bytes += data.len();
         pipe.packets.push_back((due, Bytes::copy_from_slice(data)));
+        self.world.count_message(pipe.from, pipe.to, data.len());
         self.world.note(("bytes", pipe.from, pipe.to, digest(data)));
         if let Some(reader) = pipe.reader.take() {
             reader.wake();

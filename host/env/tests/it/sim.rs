@@ -78,13 +78,28 @@ async fn a_link_that_is_cut_in_one_direction_delivers_when_it_is_restored() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reader_notices_a_killed_process_but_not_a_power_failure() {
+    for is_killed in [true, false] {
+        let world = World::default();
+        let first = Machine::new(&world, 1);
+        let mut second = Machine::new(&world, 2);
+        let (near, mut far) = connect(&first.env(), &second.env()).await;
+        let end: fn(&mut Machine) = if is_killed { Machine::kill_processes } else { Machine::crash };
+        end(&mut second);
+        drop(near);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(60), far.read_u8()).await.is_ok(), is_killed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn connections_break_when_a_machine_crashes() {
     let world = World::default();
     let first = Machine::new(&world, 1);
     let mut second = Machine::new(&world, 2);
     let (mut near, mut far) = connect(&first.env(), &second.env()).await;
     second.crash();
-    assert!(far.read_u8().await.is_err() && near.write_all(b"x").await.is_err());
+    assert!(near.read_u8().await.is_err() && near.write_all(b"x").await.is_err());
+    assert!(far.write_all(b"x").await.is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,303 @@
+//! Replaces a leader whose process has ended, without waiting for its lease.
+//!
+//! 1. A voter *suspects* its leader when a connection from the leader closes and the leader's host refuses new ones. Silence is no evidence.
+//! 2. It *abandons* the leader when a majority of voters suspects it. It then votes and grants pre-votes despite the lease.
+//! 3. The voters take turns at a pre-vote. The first that a majority supports starts an election.
+//!
+//! Any message from the leader ends the suspicion. openraft's lease is waived for single requests and never dropped, because openraft could
+//! not restore it within the same term.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use eigenshift_types::{NodeId, NodePublicKey};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+
+use super::network::GroupClient;
+use super::refusals::REDIAL_INTERVAL;
+use super::{Heartbeater, YES};
+use crate::applier::Raft;
+use crate::raft::Member;
+use crate::record::{LogIdRecord, VoteRecord};
+use crate::transport::rpc::{Call, CallReply, VoteCall};
+use crate::transport::{CallError, Lane};
+
+/// The [`Call::Ask`] kind that asks whether a voter suspects the leader of a term. The body is the term, as 8 big-endian bytes. Releases
+/// up to 0.3 refuse it, which counts as no.
+pub(super) const SUSPECTS_LEADER: &str = "suspects-leader";
+
+/// The kernel closes the sockets of a killed process one by one, so the first dials may still succeed or break.
+const MAX_DIALS: usize = 6;
+/// How long a voter that is asked about the leader waits for evidence of its own.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A turn lasts this long, plus the time that the voters took to agree, which reflects their distance.
+const MIN_TURN: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy)]
+struct Suspicion {
+    leader: VoteRecord,
+    /// Monotonic.
+    since: Duration,
+    /// Whether a majority of voters shares it.
+    is_shared: bool,
+}
+
+pub(crate) struct Failover {
+    client: Arc<GroupClient>,
+    raft: Raft,
+    heartbeater: Arc<Heartbeater>,
+    voters: watch::Receiver<Vec<NodeId>>,
+    connection_closed: Notify,
+    suspicion: watch::Sender<Option<Suspicion>>,
+    /// When this node last granted a pre-vote despite the lease (monotonic).
+    supported_at: Mutex<Option<Duration>>,
+}
+
+impl Failover {
+    pub(super) fn new(
+        client: Arc<GroupClient>,
+        raft: Raft,
+        heartbeater: Arc<Heartbeater>,
+        voters: watch::Receiver<Vec<NodeId>>,
+    ) -> Self {
+        Self {
+            client,
+            raft,
+            heartbeater,
+            voters,
+            connection_closed: Notify::new(),
+            suspicion: watch::Sender::new(None),
+            supported_at: Mutex::default(),
+        }
+    }
+
+    /// Reports that a connection from a peer has closed. In insecure mode the peer is unknown, and may be the leader.
+    pub(super) fn connection_closed(&self, key: Option<&NodePublicKey>) {
+        let leader = self.client.book.get(NodeId(self.vote().node));
+        if leader.is_some_and(|leader| key.is_none_or(|key| *key == leader.key)) {
+            self.connection_closed.notify_one();
+        }
+    }
+
+    /// Whether this node and a majority of voters have evidence that the leader's process has ended.
+    pub(super) fn has_abandoned_leader(&self) -> bool {
+        self.current_suspicion().is_some_and(|suspicion| suspicion.is_shared)
+    }
+
+    /// Answers a [`SUSPECTS_LEADER`] request.
+    pub(super) async fn suspects_leader_of(&self, term: &[u8]) -> bool {
+        let mut changes = self.suspicion.subscribe();
+        let suspects = async {
+            while self.current_suspicion().is_none_or(|known| known.leader.term.to_be_bytes().as_slice() != term) {
+                if changes.changed().await.is_err() {
+                    return false;
+                }
+            }
+            true
+        };
+        self.client.env.timeout(EVIDENCE_TIMEOUT, suspects).await.unwrap_or(false)
+    }
+
+    /// Whether to grant a pre-vote that openraft has refused, because only the lease of an abandoned leader stands against it.
+    pub(super) fn supports(&self, candidate: &VoteCall, own_last: Option<LogIdRecord>) -> bool {
+        let supports =
+            self.has_abandoned_leader() && candidate.vote.term > self.vote().term && candidate.last >= own_last;
+        if supports {
+            *self.supported_at.lock() = Some(self.now());
+        }
+        supports
+    }
+
+    pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
+        let watching = async {
+            loop {
+                self.connection_closed.notified().await;
+                // Boxed, because this task is idle nearly all the time.
+                let check = Box::pin(self.check_leader());
+                // After this time, the lease has expired and openraft's own timer takes over.
+                self.client.env.timeout(self.client.timing.election_max, check).await;
+                self.client.env.clock.sleep(REDIAL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = watching => {}
+        }
+    }
+
+    async fn check_leader(&self) {
+        let own = self.client.identity.node;
+        let leader = self.vote();
+        let voters = self.voters.borrow().clone();
+        // The vote may be uncommitted: with rotation, a node is often killed before its first append as leader has arrived.
+        let is_following = leader.node != own.0 && voters.contains(&own);
+        if !is_following || !self.has_stopped(NodeId(leader.node)).await {
+            return;
+        }
+        let since = self.now();
+        self.suspicion.send_replace(Some(Suspicion { leader, since, is_shared: false }));
+        let body = Bytes::copy_from_slice(&leader.term.to_be_bytes());
+        let question = Call::Ask { kind: SUSPECTS_LEADER.to_owned(), body };
+        let agrees = |reply: CallReply| matches!(reply, CallReply::Ask(reply) if reply.as_ref() == YES);
+        if !self.majority_agrees(&voters, leader, &question, agrees).await {
+            return;
+        }
+        self.suspicion.send_replace(Some(Suspicion { leader, since, is_shared: true }));
+        tracing::info!(group = %self.client.group, "the leader, node {}, refuses connections from a majority of voters", leader.node);
+        let turn = MIN_TURN + self.now().saturating_sub(since);
+        let mut candidates = voters.clone();
+        candidates.retain(|voter| voter.0 != leader.node);
+        candidates.sort_unstable();
+        // The first voter waits a turn too, so that the others have abandoned the leader by then.
+        for candidate in candidates.into_iter().cycle() {
+            self.client.env.clock.sleep(turn).await;
+            if !self.has_abandoned_leader() {
+                return;
+            }
+            if candidate == own && self.wins_pre_vote(&voters, leader, turn).await {
+                // An error means that the group has stopped, which is reported separately.
+                let _ = self.raft.trigger().elect(false).await;
+                return;
+            }
+        }
+    }
+
+    /// Dials a member until it replies, is silent, or has refused repeatedly.
+    async fn has_stopped(&self, node: NodeId) -> bool {
+        let Some(member) = self.client.book.get(node).map(Member::from) else { return false };
+        let timeout = self.client.timing.election_min;
+        for _ in 0..MAX_DIALS {
+            match self.client.call(node, &member, Lane::Control, Call::LastVote, timeout).await {
+                Ok(_) | Err(CallError::Refused(_) | CallError::Timeout(_)) => return false,
+                Err(CallError::NotListening(_)) if self.client.stopped_members().contains(&node) => return true,
+                Err(_) => {}
+            }
+            self.client.env.clock.sleep(REDIAL_INTERVAL).await;
+        }
+        false
+    }
+
+    /// Runs a pre-vote, which openraft would skip during the lease. Yields to a rival that this node has just supported, so that two voters
+    /// do not start the same term.
+    async fn wins_pre_vote(&self, voters: &[NodeId], leader: VoteRecord, turn: Duration) -> bool {
+        let recently = self.now().saturating_sub(turn);
+        let has_rival = || self.supported_at.lock().is_some_and(|at| at > recently);
+        if has_rival() {
+            return false;
+        }
+        let vote =
+            VoteRecord { term: leader.term.saturating_add(1), node: self.client.identity.node.0, committed: false };
+        let last: Option<LogIdRecord> = self.raft.data_metrics().borrow_watched().last_log.map(Into::into);
+        let request = Call::PreVote(VoteCall { vote, last, transfer: false });
+        let grants = |reply: CallReply| matches!(reply, CallReply::Vote { granted: true, .. });
+        self.majority_agrees(voters, leader, &request, grants).await && !has_rival() && self.has_abandoned_leader()
+    }
+
+    /// Whether this node, and the voters whose reply `agrees`, are a majority. The leader is not asked.
+    async fn majority_agrees(
+        &self,
+        voters: &[NodeId],
+        leader: VoteRecord,
+        request: &Call,
+        agrees: fn(CallReply) -> bool,
+    ) -> bool {
+        let client = &self.client;
+        let mut replies = FuturesUnordered::new();
+        for voter in voters {
+            let Some(peer) = client.book.get(*voter) else { continue };
+            if peer.node != client.identity.node && peer.node.0 != leader.node {
+                replies.push(async move {
+                    let node = peer.node;
+                    let member = Member::from(peer);
+                    client.call(node, &member, Lane::Control, request.clone(), client.timing.election_min).await
+                });
+            }
+        }
+        let mut agreeing = 1;
+        while agreeing * 2 <= voters.len() {
+            let Some(reply) = replies.next().await else { return false };
+            agreeing += usize::from(reply.is_ok_and(agrees));
+        }
+        true
+    }
+
+    /// The last suspicion, unless this node has voted or heard from its leader since.
+    fn current_suspicion(&self) -> Option<Suspicion> {
+        let last = *self.suspicion.borrow();
+        last.filter(|known| known.leader == self.vote() && !self.heartbeater.has_heard_since(known.since))
+    }
+
+    fn vote(&self) -> VoteRecord {
+        self.raft.server_metrics().borrow_watched().vote.into()
+    }
+
+    fn now(&self) -> Duration {
+        self.client.env.clock.monotonic()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_env::sim::World;
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+    use crate::group::tests::{LATENCY, TIMING, Told, another_leads, three};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_killed_leader_is_replaced_before_an_election_timeout_and_is_known_to_have_stopped() {
+        let world = World::steady(LATENCY);
+        let [(leader, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
+        let before = *second.leadership().borrow();
+        let start = Instant::now();
+        leader.kill();
+        leader.0.client.transport.shutdown().await;
+        world.break_connections(1, 2);
+        world.break_connections(1, 3);
+        let after = another_leads(&second).await;
+        assert!(start.elapsed() < TIMING.election_min, "{:?}", start.elapsed());
+        assert_eq!(after.term, before.term + 1);
+        assert!(second.stopped_members().contains(&NodeId(1)) && third.stopped_members().contains(&NodeId(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_leader_keeps_its_lease() {
+        let world = World::steady(LATENCY);
+        let [_leader, (second, _), _third] = three(&world, &Told::default()).await;
+        let start = Instant::now();
+        for follower in [2, 3] {
+            world.cut(1, follower, true);
+            world.cut(follower, 1, true);
+            world.break_connections(1, follower);
+        }
+        another_leads(&second).await;
+        assert!(start.elapsed() > TIMING.election_max, "{:?}", start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_voter_gets_no_vote_from_a_follower_that_alone_is_refused_by_the_leader() {
+        let world = World::steady(LATENCY);
+        let [(leader, _), (_follower, second), (byzantine, _)] = three(&world, &Told::default()).await;
+        let before = *leader.leadership().borrow();
+        world.firewall(1, true);
+        world.break_connections(1, 2);
+        let vote = VoteRecord { term: before.term + 1, node: 3, committed: false };
+        let last = Some(LogIdRecord { term: before.term, node: 3, index: u64::MAX });
+        let request = VoteCall { vote, last, transfer: false };
+        let member = Member::from(second);
+        for _ in 0..50 {
+            for call in [Call::PreVote(request.clone()), Call::Vote(request.clone())] {
+                let reply = byzantine.0.client.call(NodeId(2), &member, Lane::Control, call, TIMING.election_max).await;
+                assert!(matches!(reply, Ok(CallReply::Vote { granted: false, .. })), "{reply:?}");
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(*leader.leadership().borrow(), before);
+    }
+}
