@@ -2,7 +2,7 @@
 
 use eigenshift_bls::any::verify;
 use eigenshift_bls::{DecodeError, PublicKey, Signature};
-use eigenshift_types::{Address, B256, Bytes, Certificate, Quorums, Stake};
+use eigenshift_types::{Address, B256, Bitmap, Bytes, Certificate, Quorums, Stake};
 
 use crate::operators::Operator;
 use crate::quorums::{QuorumStake, Shortfall};
@@ -96,12 +96,35 @@ fn check_resolved(
     {
         return Err(CertificateError::BelowThreshold { quorum, signed, total, threshold });
     }
+    let keys = sum_by_subtraction(operators, quorums, &certificate.signers, keys.len()).unwrap_or(keys);
     let signatures = operators.scheme().split(&keys, &certificate.signature)?;
     if signatures.iter().any(|(key, _)| key.is_identity()) {
         return Err(CertificateError::IdentityKey);
     }
     let stakes = quorums.stakes(&signed).collect();
     Ok(CertificateCheck { signatures, digest: certificate.digest, stakes })
+}
+
+/// Returns weighted keys with the same sum as the signers' keys: each quorum's total, and the negated keys of the non-signers.
+/// None if the totals do not apply, or if these keys would not be fewer than `signer_count`.
+fn sum_by_subtraction(
+    operators: &Operators,
+    quorums: &TaskQuorums,
+    signers: &Bitmap,
+    signer_count: usize,
+) -> Option<Vec<(PublicKey, u64)>> {
+    // An operator of a table counts once, however many quorums it is in.
+    let is_table = operators.get(0)?.table_index.is_some();
+    if (is_table && quorums.count() > 1) || quorums.count() + operators.len() >= 2 * signer_count {
+        return None;
+    }
+    let totals = quorums.indices().map(|index| operators.key_sum(index).map(|total| (total, 1)));
+    let mut keys: Vec<(PublicKey, u64)> = totals.collect::<Option<_>>()?;
+    for (_, operator) in operators.all().iter().enumerate().filter(|(position, _)| !signers.contains(*position)) {
+        let PublicKey::Bn254(key) = operator.public_key else { return None };
+        keys.push((PublicKey::Bn254(-key), quorums.multiplicity(operator)));
+    }
+    Some(keys)
 }
 
 /// One signature of an ECDSA certificate.

@@ -54,6 +54,8 @@ pub struct Operators {
     scheme: Scheme,
     quorums: Vec<Quorum>,
     operators: Vec<Operator>,
+    /// For each quorum, the sum of the verification keys of the operators with stake in it. Empty unless the curve is BN254.
+    key_sums: Vec<PublicKey>,
 }
 
 impl Operators {
@@ -92,7 +94,16 @@ impl Operators {
                 return Err(Error::AggregateKey { quorum: found.number });
             }
         }
-        Ok(Self { digest: set.digest, scheme, quorums, operators })
+        let key_sums = match scheme {
+            Scheme::Bls(Curve::Bn254) => (0..quorums.len()).map(|index| key_sum(&operators, index)).collect(),
+            Scheme::Bls(Curve::Bls12381) | Scheme::Ecdsa => Vec::new(),
+        };
+        Ok(Self { digest: set.digest, scheme, quorums, operators, key_sums })
+    }
+
+    /// Returns the sum of the verification keys in the quorum at this position. None unless the curve is BN254.
+    pub(crate) fn key_sum(&self, index: usize) -> Option<PublicKey> {
+        self.key_sums.get(index).copied()
     }
 
     #[must_use]
@@ -225,6 +236,11 @@ fn decode(scheme: Scheme, records: &[OperatorRecord], quorums: usize) -> Result<
     let keys: Vec<(ContractKey, PublicKey)> =
         operators.iter().filter(|operator| operator.can_sign()).map(Operator::keys).collect();
     if all_match(&keys) { Ok(operators) } else { Err(Error::KeysDiffer) }
+}
+
+fn key_sum(operators: &[Operator], index: usize) -> PublicKey {
+    let has_stake = |operator: &&Operator| operator.stakes.get(index).is_some_and(|stake| *stake != Stake::default());
+    PublicKey::weighted_sum(Curve::Bn254, operators.iter().filter(has_stake).map(|operator| (operator.public_key, 1)))
 }
 
 fn quorum_totals(

@@ -35,6 +35,25 @@ fn a_valid_certificate_verifies_and_its_check_has_the_stakes(curve: Curve) {
     assert_eq!((check.signatures[0].0, check.digest), (expected, digest(5)));
 }
 
+fn the_aggregate_key_is_the_signers_sum_however_few_did_not_sign(curve: Curve) {
+    let stakes: [&[u128]; 8] = [&[1, 1], &[1, 0], &[0, 1], &[1, 1], &[1, 0], &[1, 1], &[0, 0], &[1, 1]];
+    let cluster = Cluster::on(curve, &stakes);
+    for thresholds in [&[1_u8][..], &[1, 1][..]] {
+        let weight = |position: usize| stakes[position][..thresholds.len()].iter().filter(|stake| **stake > 0).count();
+        let staked: Vec<(usize, u64)> = (0..8)
+            .filter(|position| weight(*position) > 0)
+            .map(|position| (position, weight(position) as u64))
+            .collect();
+        for absent in 0..staked.len() {
+            let signers = &staked[absent..];
+            let certificate = cluster.certificate(signers, 5);
+            let check = check_certificate(&cluster.operators, &quorums(thresholds), &certificate).unwrap();
+            let keys = signers.iter().map(|(position, weight)| (cluster.secrets[*position].public_key(), *weight));
+            assert_eq!(check.signatures[0].0, PublicKey::weighted_sum(curve, keys), "{signers:?}");
+        }
+    }
+}
+
 fn a_batch_of_certificates_names_the_invalid_one(curve: Curve) {
     let cluster = cluster(curve);
     let mut wrong = valid(&cluster);
@@ -219,6 +238,7 @@ fn eigenlayer_arguments_need_matching_indices() {
 both_curves! {
     a_signature_that_is_no_point_is_refused,
     a_valid_certificate_verifies_and_its_check_has_the_stakes,
+    the_aggregate_key_is_the_signers_sum_however_few_did_not_sign,
     a_batch_of_certificates_names_the_invalid_one,
     a_bitmap_that_does_not_fit_the_set_is_refused,
     a_bit_of_an_operator_without_stake_in_the_task_is_refused,
