@@ -276,6 +276,11 @@ function overviewRow(index) {
     tasks_signed: 997 * index,
     pending_approvals: index === 5 ? 1 : 0,
     gas_paid_wei: String(BigInt(index) * 13_700_000_000_000_000n),
+    gas_refunded_wei: String(BigInt(index) * 13_100_000_000_000_000n),
+    rewards_submitted:
+      index % 2 === 1
+        ? { until_block: 9000, tokens: [{ token: hash(7, 40), amount: "12500000", decimals: 6 }] }
+        : null,
     sender: hash(index, 40),
     balance_wei: "1250000000000000000",
     days_left: index === 0 ? null : 3.5 * index,

@@ -146,6 +146,8 @@ export async function testViews(context, url) {
       await until("the most expensive AVS", async () => (await names())[0] === "avs-099");
       await tab.page.type("#overview input", "panics");
       await until("one AVS", async () => (await names()).length === 1);
+      await tab.shows('tbody [data-label="Refunds"]', "0.0131 ETH");
+      await tab.shows('tbody [data-label="Rewards submitted"]', "12.5");
       assert.deepEqual(await tab.all("tbody a", "href"), ["https://node.example.org/#/avs/avs-001"]);
     },
   );

@@ -69,7 +69,7 @@ impl Group {
             Some(Self::Languages)
         } else if test.starts_with("openapi::") {
             Some(Self::OpenApi)
-        } else if test.starts_with("shipping::") {
+        } else if test.starts_with("shipping::") || test.starts_with("launch::") {
             Some(Self::Shipping)
         } else if test.starts_with("geth::bench::") {
             Some(Self::GethBench)

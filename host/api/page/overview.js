@@ -6,7 +6,7 @@ import { avsLink } from "./route.js";
 import { Advice, Badge, Banner, Card, PROGRESS_TONES, Search, Stat, Switch, useKeptFocus } from "./widgets.js";
 
 /** @import { View } from "./preact.js" */
-/** @import { Overview, OverviewRow, Tone, Usage } from "./types.js" */
+/** @import { Overview, OverviewRow, TokenReward, Tone, Usage } from "./types.js" */
 
 const LOW_BALANCE_DAYS = 7;
 /** @type {Tone[]} */
@@ -51,6 +51,7 @@ function withHealth(row) {
  * @property {string} name
  * @property {(row: Row) => number | null} value The sort key. Rows without one come last.
  * @property {(value: number) => string} format
+ * @property {(row: Row) => string} [text] Replaces the formatted value.
  * @property {(row: Row) => boolean} [warns]
  * @property {(row: Row) => string} [hint]
  * @property {keyof Usage} [shared] Its field in the usage that belongs to no single AVS.
@@ -59,6 +60,29 @@ function withHealth(row) {
 
 /** @param {Row} row */
 const since = ({ since_ms }) => (since_ms > 0 ? `Since ${new Date(since_ms).toLocaleString()}` : "");
+
+const TOKEN_AMOUNT = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
+
+/** @param {TokenReward} reward */
+const tokenAmount = ({ amount, decimals }) =>
+  TOKEN_AMOUNT.format(Number(amount) / 10 ** (decimals ?? 0)) + (decimals === null ? " units" : "");
+
+/** @param {Row} row */
+function rewardsText({ rewards_submitted }) {
+  const [first, ...others] = rewards_submitted?.tokens ?? [];
+  if (!first) return "0";
+  return others.length > 0 ? plural(others.length + 1, "token") : tokenAmount(first);
+}
+
+/**
+ * Names tokens by address, because anybody can deploy one with a well-known symbol.
+ * @param {Row} row
+ */
+const rewardsHint = ({ rewards_submitted }) =>
+  [
+    "Submitted, not claimed, and before your stakers' share",
+    ...(rewards_submitted?.tokens ?? []).map((reward) => `${tokenAmount(reward)} of token ${reward.token}`),
+  ].join("\n");
 
 /** @type {Column[]} */
 const COLUMNS = [
@@ -77,6 +101,16 @@ const COLUMNS = [
     warns: (row) => row.pending_approvals > 0,
   },
   { name: "Gas paid", value: (row) => Number(row.gas_paid_wei), format: ether, hint: since },
+  { name: "Refunds", value: (row) => Number(row.gas_refunded_wei), format: ether, hint: since },
+  {
+    name: "Rewards submitted",
+    // Amounts of different tokens can be neither compared nor added.
+    value: (row) => row.rewards_submitted?.tokens.length ?? null,
+    format: count,
+    text: rewardsText,
+    hint: rewardsHint,
+    hasNoTotal: true,
+  },
   {
     name: "Balance",
     value: (row) => (row.balance_wei === null ? null : Number(row.balance_wei)),
@@ -206,9 +240,9 @@ function Table({ rows, shared, base }) {
     </th>`;
   };
   /** @type {(column: Column, value: number | null, row?: Row) => View} */
-  const cell = ({ name, format, warns, hint }, value, row) =>
+  const cell = ({ name, format, text, warns, hint }, value, row) =>
     html`<td class="number ${row && warns?.(row) ? "warn" : value ? "" : "quiet"}" data-label=${name} title=${(row && hint?.(row)) ?? ""}>
-      ${value === null ? NONE : format(value)}
+      ${value === null ? NONE : row && text ? text(row) : format(value)}
     </td>`;
   /** @type {(label: string, value: (column: Column) => number | null) => View} */
   const footer = (label, value) =>

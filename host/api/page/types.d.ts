@@ -225,6 +225,12 @@ export interface Usage {
   disk_bytes: number;
 }
 
+export interface TokenReward {
+  token: Hex;
+  amount: string;
+  decimals: number | null;
+}
+
 export interface OverviewRow extends Usage {
   avs: string;
   phase: "starting" | "running" | "stopping" | "paused" | "failed";
@@ -237,6 +243,8 @@ export interface OverviewRow extends Usage {
   tasks_signed: number;
   pending_approvals: number;
   gas_paid_wei: string;
+  gas_refunded_wei: string;
+  rewards_submitted: { until_block: number; tokens: TokenReward[] } | null;
   sender: Hex | null;
   balance_wei: string | null;
   days_left: number | null;

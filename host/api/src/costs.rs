@@ -15,18 +15,40 @@ pub struct Costs {
 }
 
 /// The costs of one AVS. [`AvsOverview`](crate::admin::AvsOverview) says what each figure includes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct AvsCosts {
     pub since_ms: u64,
     pub tasks: u64,
     pub tasks_signed: u64,
     pub gas_paid: Amount,
-    /// The recent average. Zero while the totals are too young to tell.
+    pub gas_refunded: Amount,
+    pub rewards: Option<SubmittedRewards>,
+    /// The recent average, less refunds. Zero while the totals are too young to tell.
     pub gas_wei_per_day: f64,
     pub rpc_requests: u64,
     pub cpu_ms: u64,
     pub memory_bytes: u64,
     pub disk_bytes: u64,
+}
+
+/// The rewards that the AVS has submitted to EigenLayer for this operator. They include the stakers' share, and may be unclaimed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SubmittedRewards {
+    /// The last block that is counted, on the chain where operators register. Only finalized blocks count.
+    pub until_block: u64,
+    /// At most 16, in the order of their first submission.
+    pub tokens: Vec<TokenReward>,
+}
+
+/// The sum of the submissions in one token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TokenReward {
+    #[schema(value_type = String)]
+    pub token: Address,
+    /// In the token's smallest unit, in decimal.
+    pub amount: String,
+    /// As the token reports them. Null if it does not.
+    pub decimals: Option<u8>,
 }
 
 /// What the node uses beyond the figures of its AVSs.

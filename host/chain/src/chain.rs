@@ -48,6 +48,13 @@ impl SignedTransaction {
         Some((Fees { max: decoded.max_fee_per_gas(), tip: decoded.priority_fee_or_price() }, decoded.gas_limit()))
     }
 
+    /// Returns the address that the transaction calls. `None` for a deployment, or if `raw` is not an Ethereum transaction.
+    #[must_use]
+    pub fn recipient(&self) -> Option<Address> {
+        let decoded = TxEnvelope::decode_2718(&mut self.raw.as_ref()).ok()?;
+        Transaction::to(&decoded)
+    }
+
     /// Checks that `hash` is the hash of `raw`. Otherwise the caller would never find the receipt.
     pub(crate) fn check_hash(&self) -> Result<(), Error> {
         if keccak256(&self.raw) == self.hash {

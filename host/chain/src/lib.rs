@@ -11,6 +11,7 @@
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
 //! - [`source`]: a further chain that the AVS reads, and the block at which all operators read it.
 //! - [`batch`]: the digest and the call of a batch of answers.
+//! - [`refunds`], [`rewards`]: what an operator earns, read from receipts and from EigenLayer's events.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
@@ -42,8 +43,10 @@ pub mod embedded;
 pub mod error;
 pub mod ethereum;
 mod fees;
+pub mod refunds;
 pub mod registry;
 pub mod revert;
+pub mod rewards;
 pub mod signer;
 pub mod source;
 pub mod wallet;

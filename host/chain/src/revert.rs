@@ -27,7 +27,8 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("ActivelyDelegated()", "the account delegates its stake to an operator, so it cannot become one"),
     ("OperatorNotRegistered()", "the operator is not registered"),
     ("NotRegistered()", "the operator is not registered"),
-    ("InvalidPermissions()", "the account may not do this for the operator"),
+    ("InvalidPermissions()", "the account may not do this for the operator or AVS: send it from an admin"),
+    ("InvalidCaller()", "the account may not do this for the operator or AVS: send it from an admin"),
     ("CurrentlyPaused()", "EigenLayer or the AVS has paused this function"),
     ("OperatorAlreadyRegistered()", "the operator has already registered a key for this operator set"),
     ("OperatorSetNotConfigured()", "the AVS has not set the curve of the operator set's keys"),
@@ -89,6 +90,7 @@ const OWN_ERRORS: &str = "
     InvalidThreshold(uint8) InvalidTimestamp(uint256) InvalidWindow() LengthMismatch(uint256,uint256) ModExpFailed()
     NamedByAnother(address,address) NoData(uint80) NoPrice(bytes32) NoQuorums() NoSigners() NonSignersNotAscending()
     NotAllowed(address) NotAnOperator(address) NotOnCurve() NotOwner(address) NotRegistered(address) NotTaskCreator(address)
+    NoKeyRegistered(address) NotAllocationManager(address) OtherOperatorSet()
     AllCallsFailed() BatchBlockOutOfRange(uint32,uint32) BatchOutOfGas(uint256) NestedBatch() NotInBatch(bytes32)
     OtherBlock(uint32) OtherQuorums() SignatureRefused() AlreadyAttested(bytes32) MessageTooLong(uint256)
     IncompleteAnswer(uint256,uint256) TableSuperseded(uint32,uint32) StakesTooOld(uint32) WrongMessage(bytes32,bytes32)

@@ -32,7 +32,7 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
         print_instructions(path, &write_draft(&node.config.node, avs, path, args.bootstrap).await?, "");
         return Ok(());
     };
-    let authorization = add_signature(avs, path, &signature)?;
+    let authorization = add_signature(avs, path, &signature).await?;
     let is_configured = read_configured(avs).is_ok_and(|configured| configured == Some(authorization));
     let name = path.display();
     println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });
@@ -49,6 +49,7 @@ pub fn print_instructions(path: &Path, join: &Join, flags: &str) {
     println!(
         "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator authorize {name}{flags} --signature 0x..."
     );
+    println!("With an operator set or the middleware, the operator's admin or its --join-signer may sign instead.");
     println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
     println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
 }

@@ -34,6 +34,7 @@ mod shutdown;
 mod status;
 mod systemd;
 mod task;
+mod team;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -101,6 +102,11 @@ enum Command {
         #[command(subcommand)]
         command: plugin::PluginCommand,
     },
+    /// Launch an AVS on chain, admit and eject its operators, and pay them.
+    Team {
+        #[command(subcommand)]
+        command: team::TeamCommand,
+    },
     /// Register the configured operator with EigenLayer and with its AVS.
     Operator {
         #[command(subcommand)]
@@ -162,6 +168,12 @@ pub(crate) enum CliError {
     Descriptor(#[from] eigenshift_release::DescriptorError),
     #[error("{code}: {0}", code = .0.code())]
     Edit(#[from] EditError),
+    #[error("{code}: {0}", code = .0.code())]
+    Team(#[from] eigenshift_team::TeamError),
+    #[error("{code}: {0}", code = .0.code())]
+    Roster(#[from] eigenshift_team::operators::RosterError),
+    #[error("{code}: {0}", code = .0.code())]
+    Rewards(#[from] eigenshift_team::rewards::RewardsError),
     /// Holds one line for each configuration error.
     #[error("{}", .0.join("\neigenshift: "))]
     InvalidConfig(Vec<String>),
@@ -237,6 +249,7 @@ async fn command() -> ExitCode {
         Command::HelpFiles(args) => help::write(&args),
         Command::Avs { command } => avs::run(command).await,
         Command::Plugin { command } => plugin::run(command).await,
+        Command::Team { command } => team::run(command).await,
         Command::Operator { command } => operator::run(command).await,
         Command::Keys { command } => tokio::task::block_in_place(|| keys::run(command)),
         Command::Cluster { command } => members::run(command).await,

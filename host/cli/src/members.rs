@@ -20,7 +20,7 @@ pub enum ClusterCommand {
     /// Transfer leadership to the next operator. If the aggregator role rotates (`rotation-mode = "assignment"`), assign the next task to
     /// the next aggregator instead.
     Rotate(AvsArgs),
-    /// Remove a member whose operator has left the AVS. A majority of the voters must confirm that it is no longer registered.
+    /// Remove a member whose operator has left the AVS, or has revoked the signer of its join. A majority of the voters must confirm that.
     Remove(RemoveArgs),
     /// Replace the cluster with a new one (its successor) after more than half of its voters have permanently lost their disks. One
     /// surviving member runs this with --bootstrap, then the others run it with --join. Operators that lost their data join last, as

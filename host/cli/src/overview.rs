@@ -1,7 +1,7 @@
 //! The table of all AVSs that `eigenshift status` prints.
 
 use eigenshift_api::admin::{AvsOverview, Overview};
-use eigenshift_api::costs::SharedCosts;
+use eigenshift_api::costs::{SharedCosts, TokenReward};
 use eigenshift_engine::status::{Party, Progress};
 use eigenshift_node::Phase;
 use eigenshift_service::config;
@@ -10,9 +10,22 @@ use eigenshift_service::join::one_line;
 use crate::CliError;
 use crate::client::{AdminClient, AvsArgs, NodeArgs};
 
-const COLUMNS: usize = 11;
-const HEADER: [&str; COLUMNS] =
-    ["AVS", "STATE", "OPEN", "SIGNED", "APPROVALS", "GAS (ETH)", "DAYS LEFT", "RPC", "CPU", "MEMORY", "DISK"];
+const COLUMNS: usize = 13;
+const HEADER: [&str; COLUMNS] = [
+    "AVS",
+    "STATE",
+    "OPEN",
+    "SIGNED",
+    "APPROVALS",
+    "GAS (ETH)",
+    "REFUNDS",
+    "REWARDS",
+    "DAYS LEFT",
+    "RPC",
+    "CPU",
+    "MEMORY",
+    "DISK",
+];
 /// The columns after these hold numbers, and are aligned to the right.
 const TEXT_COLUMNS: usize = 2;
 
@@ -64,6 +77,11 @@ fn render(overview: &Overview) -> String {
     };
     let mut lines: Vec<String> =
         rows.iter().map(|row| row.iter().zip(widths).enumerate().map(align).collect::<Vec<_>>().join("  ")).collect();
+    let rewards: Vec<String> = overview.avss.iter().flat_map(reward_lines).collect();
+    if !rewards.is_empty() {
+        lines.push("\nRewards submitted for you (not claimed, and before your stakers' share):".to_owned());
+        lines.extend(rewards);
+    }
     let notes: Vec<String> = overview.avss.iter().filter_map(attention).collect();
     if !notes.is_empty() {
         lines.push("\nNeeds attention (`eigenshift status --avs NAME` has the details):".to_owned());
@@ -74,6 +92,7 @@ fn render(overview: &Overview) -> String {
 
 fn cells(row: &AvsOverview) -> [String; COLUMNS] {
     let none = || "-".to_owned();
+    let ether = |wei: &str| wei.parse::<f64>().ok().map_or_else(none, |wei| format!("{:.6}", wei / 1e18));
     // Rounded down, so that 100% means that no task was missed.
     let signed_percent = row.tasks_signed.saturating_mul(100).checked_div(row.tasks);
     [
@@ -82,7 +101,9 @@ fn cells(row: &AvsOverview) -> [String; COLUMNS] {
         row.open_questions.to_string(),
         signed_percent.map_or_else(none, |percent| format!("{percent}%")),
         row.pending_approvals.to_string(),
-        row.gas_paid_wei.parse::<f64>().ok().map_or_else(none, |wei| format!("{:.6}", wei / 1e18)),
+        ether(&row.gas_paid_wei),
+        ether(&row.gas_refunded_wei),
+        row.rewards_submitted.as_ref().map_or_else(none, |rewards| reward_cell(&rewards.tokens)),
         row.days_left.map_or_else(none, days),
         row.rpc_requests.to_string(),
         cpu_time(row.cpu_ms),
@@ -91,12 +112,34 @@ fn cells(row: &AvsOverview) -> [String; COLUMNS] {
     ]
 }
 
+fn reward_cell(tokens: &[TokenReward]) -> String {
+    match tokens {
+        [] => "0".to_owned(),
+        [only] => token_amount(only),
+        several => format!("{} tokens", several.len()),
+    }
+}
+
+/// Names tokens by address, because anybody can deploy one with a well-known symbol.
+fn reward_lines(row: &AvsOverview) -> Vec<String> {
+    let line = |reward: &TokenReward| format!("  {}: {} of token {}", row.avs, token_amount(reward), reward.token);
+    row.rewards_submitted.iter().flat_map(|rewards| &rewards.tokens).map(line).collect()
+}
+
+fn token_amount(reward: &TokenReward) -> String {
+    let units = reward.amount.parse::<f64>().unwrap_or_default();
+    let amount = units / 10_f64.powi(i32::from(reward.decimals.unwrap_or(0)));
+    let number = if amount < 1e12 { format!("{amount:.4}") } else { format!("{amount:.3e}") };
+    if reward.decimals.is_some() { number } else { format!("{number} units") }
+}
+
 fn shared_cells(shared: SharedCosts) -> [String; COLUMNS] {
     let rpc = shared.rpc_requests.to_string();
     let cpu = cpu_time(shared.cpu_ms);
     let memory = size(shared.memory_bytes);
     let disk = size(shared.disk_bytes);
-    ["(shared)", "", "", "", "", "", "", rpc.as_str(), cpu.as_str(), memory.as_str(), disk.as_str()].map(str::to_owned)
+    ["(shared)", "", "", "", "", "", "", "", "", rpc.as_str(), cpu.as_str(), memory.as_str(), disk.as_str()]
+        .map(str::to_owned)
 }
 
 fn state(row: &AvsOverview) -> &'static str {
@@ -166,8 +209,21 @@ mod tests {
             "avs": avs, "phase": "running", "problems": [], "open_questions": 2, "tasks": 1000, "tasks_signed": 999,
             "headline": { "progress": "answering", "text": "Questions are being answered.", "stuck": 0 },
             "pending_approvals": 0, "gas_paid_wei": "1310000000000000", "days_left": 41.2, "rpc_requests": 4392,
-            "cpu_ms": 800, "memory_bytes": 0, "disk_bytes": 3_145_728, "since_ms": 0,
+            "cpu_ms": 800, "memory_bytes": 0, "disk_bytes": 3_145_728, "since_ms": 0, "gas_refunded_wei": "1300000000000000",
         })
+    }
+
+    #[test]
+    fn rewards_are_listed_by_token_address_and_scaled_only_by_known_decimals() {
+        let token = format!("0x{}", "11".repeat(20));
+        let scaled = json!({ "token": token, "amount": "12500000", "decimals": 6 });
+        let raw = json!({ "token": token, "amount": "3000000000000000000" });
+        let mut paid = row("prices");
+        paid["rewards_submitted"] = json!({ "until_block": 9, "tokens": [scaled, raw] });
+        let paid: AvsOverview = serde_json::from_value(paid).unwrap();
+        assert!(cells(&paid).contains(&"2 tokens".to_owned()));
+        let lines = ["12.5000", "3.000e18 units"].map(|amount| format!("  prices: {amount} of token {token}"));
+        assert_eq!(reward_lines(&paid), lines);
     }
 
     #[test]
@@ -181,7 +237,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[..4].iter().all(|line| line.len() == lines[0].len()), "{text}");
         let words: Vec<&str> = lines[1].split_whitespace().collect();
-        assert_eq!(words.join(" "), "prices answering 2 99% 0 0.001310 41 4392 0.8 s 0.0 MiB 3.0 MiB");
+        assert_eq!(words.join(" "), "prices answering 2 99% 0 0.001310 0.001300 - 41 4392 0.8 s 0.0 MiB 3.0 MiB");
         assert_eq!(lines[6..], ["  weather: bad; \\u{1b}[2J; the sender's balance lasts 2.5 days"]);
     }
 }

@@ -4,7 +4,7 @@ use clap::Subcommand;
 use eigenshift_api::admin::ApproveRequest;
 use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, mistyped_addresses};
-use eigenshift_engine::settings::{Proposal, SettingsError, deadline_key, keys};
+use eigenshift_engine::settings::{Proposal, SettingsError, deadline_key, keys, threshold_key};
 use eigenshift_engine::status::{AvsStatus, ProposedSettings};
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Rules, Settings};
@@ -138,10 +138,11 @@ fn describe_durable_questions(has_deadline: bool) {
 }
 
 /// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` if the ledger version is below 4: those versions have no
-/// deadline, and earlier releases do not know the key.
+/// deadline, and earlier releases do not know the key. For the same reason, it omits a `publisher-threshold` of 1.
 fn all_keys(current: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
     let deadline = current.deadline_ms.filter(|_| current.settings.rules().has_question_queue()).map(deadline_key);
-    keys(&current.settings).into_iter().chain(deadline).collect()
+    let threshold = current.publisher_threshold.filter(|threshold| *threshold > 1).map(threshold_key);
+    keys(&current.settings).into_iter().chain(deadline).chain(threshold).collect()
 }
 
 /// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. If the cluster has an older ledger version, the
@@ -162,7 +163,8 @@ async fn fetch_current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let settings = status.settings.clone().ok_or(ChangeError::NoSettings)?;
     let deadline_ms = Some(status.questions.deadline_ms.unwrap_or_default());
-    let current = Proposal { revision: status.settings_revision, settings, deadline_ms };
+    let publisher_threshold = Some(status.publishers().threshold);
+    let current = Proposal { revision: status.settings_revision, settings, deadline_ms, publisher_threshold };
     Ok((status, current))
 }
 
@@ -269,13 +271,14 @@ fn apply_changes(current: &Proposal, changes: &[String]) -> Result<Proposal, Cha
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
         current.settings.clone();
     let deadline = config.deadline();
+    let publisher_threshold = Some(config.publisher_threshold());
     let new = config.settings(registry, curve)?;
     if let Some(why) = contradiction(&new).filter(|_| contradiction(&current.settings).is_none()) {
         return Err(ChangeError::Contradiction(why));
     }
     let deadline_ms = Some(deadline.millis(&new));
     let settings = Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new };
-    Ok(Proposal { revision: current.revision + 1, settings, deadline_ms }.as_change_of(current))
+    Ok(Proposal { revision: current.revision + 1, settings, deadline_ms, publisher_threshold }.as_change_of(current))
 }
 
 /// Restores the quotes that the shell stripped from a value.
@@ -303,7 +306,12 @@ mod tests {
     }
 
     fn propose(current: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
-        let current = Proposal { revision: 0, settings: current.clone(), deadline_ms: Some(deadline_ms) };
+        let current = Proposal {
+            revision: 0,
+            settings: current.clone(),
+            deadline_ms: Some(deadline_ms),
+            publisher_threshold: Some(1),
+        };
         apply_changes(&current, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
             .map_err(|error| error.to_string())
     }
@@ -321,6 +329,22 @@ mod tests {
             assert_eq!(propose(&current, before, changes).map(|proposal| proposal.deadline_ms), Ok(after), "{changes}");
         }
         assert!(propose(&current, 0, "deadline=1h expiry-blocks=50").unwrap_err().contains("set expiry too"));
+    }
+
+    #[test]
+    fn a_proposal_names_the_publisher_threshold_only_if_it_changes_and_keeps_it_reachable() {
+        let publishers = [1, 2, 3].map(Address::repeat_byte).to_vec();
+        let settings = Settings { publishers, ..Settings::new(Address::repeat_byte(1)) };
+        let current = Proposal { revision: 0, settings, deadline_ms: Some(0), publisher_threshold: Some(2) };
+        let threshold = |change: &str| {
+            let proposal = apply_changes(&current, &[change.to_owned()]);
+            proposal.map(|proposal| proposal.publisher_threshold).map_err(|error| error.to_string())
+        };
+        assert_eq!(threshold("expiry=5m"), Ok(None));
+        assert_eq!(threshold("publisher-threshold=1"), Ok(Some(1)));
+        for change in ["publisher-threshold=0", "publisher-threshold=4", &format!("publishers=[{ACCOUNT}]")] {
+            assert!(threshold(change).unwrap_err().contains("number of distinct publishers"), "{change}");
+        }
     }
 
     #[test]
@@ -343,7 +367,12 @@ mod tests {
     fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
         for ledger_version in LEDGER_VERSIONS {
             let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
-            let text = format_section(&Proposal { revision: 0, settings: settings.clone(), deadline_ms: Some(0) });
+            let text = format_section(&Proposal {
+                revision: 0,
+                settings: settings.clone(),
+                deadline_ms: Some(0),
+                publisher_threshold: Some(1),
+            });
             assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
             let config: ClusterConfig = from_str(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
             assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));

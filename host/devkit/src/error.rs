@@ -53,7 +53,8 @@ pub enum Error {
     #[error("--from {from} with --tasks {tasks} needs {needed} rows, the prices have {rows}: choose a lower number")]
     TooFewRows { from: u32, tasks: u32, needed: usize, rows: usize },
     #[error(
-        "EigenLayer's contracts are not part of this program: run `cargo xtask demo -- --eigenlayer` in the repository"
+        "EigenLayer's contracts are not part of this program: set EIGENSHIFT_EIGENLAYER to the path that `cargo xtask eigenlayer` prints in \
+         the repository"
     )]
     NoEigenLayer,
     #[error("EigenLayer's contracts: {0}")]
@@ -72,6 +73,9 @@ pub enum Error {
     #[error("the contracts are not at the addresses in the example configurations: start a fresh chain")]
     UnexpectedAddresses,
 
+    // `eigenshift team rehearse`.
+    #[error("the endpoint is not a local anvil ({0}): start `anvil`, and pass its URL as --rpc")]
+    NotAnvil(eigenshift_chain::Error),
     // `eigenshift dev`.
     #[error("cannot serve the chain: {0}")]
     Listen(io::Error),

@@ -6,6 +6,7 @@
 //! - [`demo`]: `eigenshift demo` and `eigenshift devnet`.
 //! - [`dev`]: `eigenshift dev` runs a plugin with three operators.
 //! - [`author`]: `eigenshift plugin new`, `build`, and `test`, and the report of `inspect`.
+//! - [`rehearsal`]: `eigenshift team rehearse` plays EigenLayer on a local chain.
 //! - [`cluster`]: operators in this process, with a chain.
 //!
 //! # Not here
@@ -21,6 +22,7 @@ pub mod cluster;
 pub mod demo;
 pub mod dev;
 mod error;
+pub mod rehearsal;
 
 pub use error::Error;
 

@@ -61,6 +61,7 @@ contract TableAvs {
     function getOperatorSetWeights(OperatorSet calldata set)
         public
         view
+        virtual
         returns (address[] memory operators, uint256[][] memory weights)
     {
         operators = allocations.getMembers(set);
@@ -121,5 +122,24 @@ contract TableAvs {
             mstore(table, count)
         }
         return abi.encode(table);
+    }
+}
+
+/// @title A table calculator that adds the stakes of all strategies into one weight, as Eigen Labs' calculators do
+contract SummingCalculator is TableAvs {
+    constructor(IAllocationManager allocations_, IKeyRegistrar keys_) TableAvs(allocations_, keys_) {}
+
+    function getOperatorSetWeights(OperatorSet calldata set)
+        public
+        view
+        override
+        returns (address[] memory operators, uint256[][] memory weights)
+    {
+        (operators, weights) = super.getOperatorSetWeights(set);
+        for (uint256 i = 0; i < operators.length; i++) {
+            uint256[] memory sum = new uint256[](1);
+            for (uint256 k = 0; k < weights[i].length; k++) sum[0] += weights[i][k];
+            weights[i] = sum;
+        }
     }
 }

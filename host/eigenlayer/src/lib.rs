@@ -1,10 +1,11 @@
-//! Deploys EigenLayer's own contracts on a local chain, for `eigenshift demo --eigenlayer` and for tests.
+//! Deploys EigenLayer's own contracts on a local chain, for `eigenshift demo --eigenlayer`, `team rehearse` and tests.
 //!
 //! # Layout
 //! - [`code`]: the contracts' creation code, and proxies.
 //! - [`core`]: staking: delegation, strategies, allocations.
 //! - [`middleware`]: an AVS on the middleware: registry coordinator, service manager, task manager.
 //! - [`tables`]: an AVS with operator sets, and the transport of their tables.
+//! - [`network`]: everything that a team finds on a public network before its launch.
 //!
 //! # Guarantees
 //! The crate contains none of EigenLayer's bytecode. It reads a file that `cargo xtask eigenlayer` writes.
@@ -17,6 +18,7 @@ pub mod code;
 pub mod core;
 mod error;
 pub mod middleware;
+pub mod network;
 pub mod tables;
 
 pub use code::Contracts;

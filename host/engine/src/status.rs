@@ -15,7 +15,7 @@ use eigenshift_chain::source::SourceStatus;
 use eigenshift_ledger::apply::bundles::dissents;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::Settings;
-use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
+use eigenshift_ledger::{Member, Phase, Publishers, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, Epoch, NodeId, OperatorId, OperatorSet, Outcome, Quorums,
@@ -125,9 +125,10 @@ pub(crate) fn members(
     now: Duration,
 ) -> Vec<MemberStatus> {
     let set = state.latest_set.and_then(|digest| state.sets.get(&digest));
+    let records = set.map(|set| set.address_index()).unwrap_or_default();
     let stake = |operator: Address| {
         let set = set?;
-        let own = set.operators.iter().find(|record| record.address == operator)?.stakes.first()?;
+        let own = records.get(&operator)?.stakes.first()?;
         Some(own.percent_of(set.quorums.first()?.total_stake))
     };
     let status = |(node, member): (&NodeId, &Member)| MemberStatus {
@@ -395,6 +396,15 @@ pub struct ProposedSettings {
     pub waits: Option<String>,
 }
 
+impl AvsStatus {
+    /// The publishers that the cluster's settings require.
+    #[must_use]
+    pub fn publishers(&self) -> Publishers {
+        let accounts = self.settings.as_ref().map(|settings| settings.publishers.clone()).unwrap_or_default();
+        Publishers { accounts, threshold: self.publisher_threshold.unwrap_or(1) }
+    }
+}
+
 /// One AVS on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AvsStatus {
@@ -417,6 +427,9 @@ pub struct AvsStatus {
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
     pub settings: Option<Settings>,
+    /// How many of the settings' publishers must sign a release. Absent if one is enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publisher_threshold: Option<u32>,
     /// Number of times that the settings have changed.
     #[serde(default)]
     pub settings_revision: u64,

@@ -213,6 +213,15 @@ pub enum Command {
     },
     /// The active bundle has failed on the author's node, in a way that counts toward a rollback.
     BundleFailure(Box<FailureReport>),
+    /// Like [`Command::ClusterSettings`], but also replaces [`State::publisher_threshold`], and the deadline if one is given.
+    SettingsWithThreshold {
+        settings: Box<Settings>,
+        deadline_ms: Option<u64>,
+        publisher_threshold: u32,
+        revision: u64,
+        /// Voters with their signatures over [`Claim::SettingsWithThreshold`].
+        approvals: Vec<(NodeId, NodeSignature)>,
+    },
 }
 
 /// A question's next attempt, under today's bundle, operator table and settings.
@@ -323,7 +332,10 @@ impl Command {
             }
             | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
             Self::UpdateQueue { update, .. } => update.since(),
-            Self::Attempt { .. } | Self::Verified { .. } | Self::BundleFailure(_) => 5,
+            Self::Attempt { .. }
+            | Self::Verified { .. }
+            | Self::BundleFailure(_)
+            | Self::SettingsWithThreshold { .. } => 5,
         }
     }
 }
@@ -455,12 +467,14 @@ pub struct Publication {
     /// If set, each member first compares the bundle's responses with those of the active bundle, and reports it ready only if the
     /// differences are within the limit.
     pub shadow: Option<Shadow>,
-    /// The publisher's ECDSA signature over [`activation_hash`] or, if `shadow` is set, over [`shadow_hash`].
+    /// The publisher's ECDSA signature over [`activation_hash`] or, if `shadow` is set, over [`shadow_hash`]. From version 5, it may
+    /// instead hold [several signatures](crate::publishers).
     pub signature: Bytes,
 }
 
 impl Publication {
-    /// Recovers the account that signed this publication for a bundle. Rejects malleable signatures (high `s`).
+    /// Recovers the account that signed this publication for a bundle. Rejects malleable signatures (high `s`), and the typed form,
+    /// which [`Publication::signers`] reads.
     #[must_use]
     pub fn publisher(&self, service: &Service, digest: B256) -> Option<Address> {
         let hash = match self.shadow {
@@ -498,6 +512,16 @@ pub struct Bootstrap {
     /// From version 4: the publication that activated the bundle in the predecessor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publication: Option<Publication>,
+    /// From version 5: see [`State::publisher_threshold`]. Only [`SignedCommand::command`] decodes it.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub publisher_threshold: Option<u32>,
+}
+
+/// The fields that release 0.3 ignores, whatever they hold. They are decoded separately, because all releases must
+/// agree on whether a command decodes.
+#[derive(Deserialize)]
+enum LaterFields {
+    Bootstrap { publisher_threshold: Option<u32> },
 }
 
 /// The trigger of an on-chain task creation, with what the plugin needs to build the transaction. The ledger does not store the call
@@ -653,7 +677,13 @@ impl SignedCommand {
 
     /// Decodes the command in `body`.
     pub fn command(&self) -> Result<Command, frame::FrameError> {
-        frame::from_canonical(&self.body)
+        let mut command: Command = frame::from_canonical(&self.body)?;
+        if let Command::Bootstrap(bootstrap) = &mut command
+            && let Ok(LaterFields::Bootstrap { publisher_threshold }) = frame::from_canonical::<LaterFields>(&self.body)
+        {
+            bootstrap.publisher_threshold = publisher_threshold;
+        }
+        Ok(command)
     }
 }
 
@@ -691,6 +721,12 @@ pub enum Claim<'a> {
     Replaceable(TaskId),
     /// The voter derives this task itself, and sees why the former attempt cannot simply be repeated.
     Attempt(&'a Attempt),
+    SettingsWithThreshold {
+        revision: u64,
+        digest: B256,
+        deadline_ms: Option<u64>,
+        publisher_threshold: u32,
+    },
 }
 
 impl Claim<'_> {
@@ -707,6 +743,17 @@ impl Claim<'_> {
         match deadline_ms {
             Some(deadline_ms) => Self::SettingsWithDeadline { revision, digest, deadline_ms },
             None => Self::Settings { revision, digest },
+        }
+    }
+
+    /// Like [`Claim::settings`], with or without a new publisher threshold.
+    #[must_use]
+    pub fn settings_with(settings: &Settings, deadline_ms: Option<u64>, threshold: Option<u32>, revision: u64) -> Self {
+        match threshold {
+            Some(publisher_threshold) => {
+                Self::SettingsWithThreshold { revision, digest: settings.digest(), deadline_ms, publisher_threshold }
+            }
+            None => Self::settings(settings, deadline_ms, revision),
         }
     }
 

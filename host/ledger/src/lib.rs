@@ -9,6 +9,7 @@
 //! - [`state`]: the state and its parts; [`rotation`]: which operator leads or aggregates next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
 //! - [`durable`]: what lets a question outlive its attempts; [`verified`]: which ended tasks the voters have checked.
+//! - [`publishers`]: who signed a release, and whether that is enough.
 //! - [`failure`]: a member's report that the active bundle fails.
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
@@ -51,6 +52,7 @@ pub mod durable;
 mod entry;
 pub mod failure;
 pub mod machine;
+pub mod publishers;
 pub mod queue;
 pub mod reply;
 pub mod rotation;
@@ -62,6 +64,7 @@ pub mod window;
 
 pub use command::{Command, SignedCommand};
 pub use machine::{Halt, LedgerEntry, Machine, Payload, RestoreError};
+pub use publishers::Publishers;
 pub use reply::{Accepted, Refusal, Reply};
 pub use rules::{Rules, majority};
 pub use settings::Settings;

@@ -76,12 +76,13 @@ pub fn ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMember> {
 
 /// Returns the members in the operator set that are up and satisfy `is_eligible`, ascending by operator id.
 fn members(state: &State, set: &OperatorSet, is_eligible: impl Fn(NodeId) -> bool) -> Vec<RingMember> {
+    let records = set.address_index();
     let mut ring: Vec<RingMember> = state
         .members
         .iter()
         .filter(|(node, member)| !member.down && is_eligible(**node))
         .filter_map(|(node, member)| {
-            let record = set.by_address(member.operator())?;
+            let record = records.get(&member.operator())?;
             let stake = record.stakes.first().map_or(U256::ZERO, |stake| stake.get());
             Some(RingMember { operator: record.id, node: *node, stake })
         })

@@ -91,6 +91,10 @@ rules! {
         bounds_automatic_rollback,
         /// A bundle may declare that its calls take minutes, and every member extends its timeouts accordingly.
         allows_long_calls,
+        /// Releases may be signed as EIP-712 data, and the settings may require several publishers.
+        allows_publisher_thresholds,
+        /// A join may be authorized by an account that acts for the operator on chain.
+        allows_delegated_joins,
     }
 }
 

@@ -93,11 +93,14 @@ pub struct Member {
     pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// The command ids that the member has used.
     pub commands: Window,
+    /// The [join's block](Self::join_block), if a delegate has changed the URLs since. None before version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pinned_block: Option<u64>,
 }
 
 impl Member {
     pub(crate) const fn new(join: SignedJoin, joined_at: u64, commands: Window) -> Self {
-        Self { join, joined_at, down: false, obstacles: BTreeMap::new(), commands }
+        Self { join, joined_at, down: false, obstacles: BTreeMap::new(), commands, pinned_block: None }
     }
 
     #[must_use]
@@ -110,10 +113,19 @@ impl Member {
         &self.join.join.node_key
     }
 
+    /// The block number that orders this member among its operator's joins. A delegate's new URLs do not change it.
+    #[must_use]
+    pub const fn join_block(&self) -> u64 {
+        match self.pinned_block {
+            Some(number) => number,
+            None => self.join.join.block.number,
+        }
+    }
+
     /// Whether this member's join authorization refers to a later block than `other`.
     #[must_use]
     pub const fn supersedes(&self, other: &Join) -> bool {
-        self.join.join.block.number > other.block.number
+        self.join_block() > other.block.number
     }
 }
 
@@ -373,6 +385,10 @@ pub struct State {
     /// Empty before version 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub departures: Departures,
+    /// How many publishers must sign a proposal, if more than one. It is a setting, but [`Settings`] cannot gain fields, because embedders
+    /// construct it. None before version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publisher_threshold: Option<u32>,
 }
 
 /// Marks the indexes that the cluster assigns while a contract assigns the others.
@@ -510,7 +526,11 @@ impl State {
     pub fn approved_digest(&self) -> B256 {
         let joins: BTreeMap<NodeId, &SignedJoin> =
             self.members.iter().map(|(node, member)| (*node, &member.join)).collect();
-        keccak256(frame::canonical(&(&self.cluster, &self.settings, self.settings_revision, joins, self.bundle)))
+        let digest =
+            keccak256(frame::canonical(&(&self.cluster, &self.settings, self.settings_revision, joins, self.bundle)));
+        let pinned = self.members.iter().filter_map(|(node, member)| Some((*node, member.pinned_block?)));
+        let digest = pinned.fold(digest, |digest, pin| keccak256(frame::canonical(&(digest, pin))));
+        self.publisher_threshold.map_or(digest, |threshold| keccak256(frame::canonical(&(digest, threshold))))
     }
 
     /// Returns a publisher's permission for a proposed, active or previously active bundle.

@@ -41,6 +41,13 @@ pub trait Source: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns the replacement for [`AvsOptions::publishers`] together with [`AvsSetup::publisher_threshold`]. The node calls this method
+    /// after [`Source::provided`] has returned a value. With `None`, the AVS takes the accounts from that value, and keeps its threshold.
+    #[cfg(feature = "wasm")]
+    async fn publishers(&self, _avs: &AvsId) -> Result<Option<crate::Publishers>, NodeError> {
+        Ok(None)
+    }
+
     /// Makes this node the bootstrap node of the AVS: the options returned from now on must use
     /// [`Entrance::bootstrap`](crate::Entrance::bootstrap).
     fn found(&self, avs: &AvsId);

@@ -420,6 +420,7 @@ impl Inner {
             });
             let Some((bundles, handle, ended)) = plugin else { return Ok(()) };
             let Some(mut provided) = source.provided(&slot.avs).await? else { return Ok(()) };
+            let publishers = source.publishers(&slot.avs).await?;
             if let Some(limits) = source.plugin_limits(&slot.avs).await? {
                 bundles.set_limits(limits);
             }
@@ -431,7 +432,10 @@ impl Inner {
             }
             node.totals.add_chains(&slot.avs, provided.source_chains.values().cloned().collect());
             bundles.provide(provided.grants, provided.options, provided.source_chains);
-            handle.configuration_changed(provided.publishers, provided.first_bundle);
+            match publishers {
+                Some(publishers) => handle.trust_changed(publishers, provided.first_bundle),
+                None => handle.configuration_changed(provided.publishers, provided.first_bundle),
+            }
             tracing::info!("reread the plugin's configuration");
             Ok(())
         }))

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use eigenshift_chain::rewards;
 use eigenshift_consensus::{Group, GroupOptions, Peer, PeerBook};
 use eigenshift_engine::avs::StartError;
 use eigenshift_engine::avs::succession::Succession;
@@ -13,6 +14,7 @@ use eigenshift_engine::logic::versions::BundleStore;
 use eigenshift_engine::settings::deadline_problem;
 use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, LedgerClient, Replica};
 use eigenshift_env::Env;
+use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use eigenshift_types::{AvsId, NodeId};
@@ -27,6 +29,7 @@ use crate::identity::{self, Predecessor, Record};
 use crate::membership::{Applicant, StartOfLedger};
 use crate::node::{AvsOptions, Entrance, Inner, Logic};
 use crate::recovery::{self, RecoveryPlan, Role};
+use crate::rewards::Earner;
 use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
 
@@ -140,8 +143,11 @@ impl Start {
             events_only,
             deadline,
             first_bundle,
+            publisher_threshold,
+            cluster_publisher_threshold,
             source_chains,
             retired_keys,
+            rewards_coordinator,
             #[cfg(feature = "wasm")]
             plugin_limits,
         } = setup;
@@ -223,6 +229,9 @@ impl Start {
                 if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
                     return Err(NodeError::Settings(why));
                 }
+                if let Some(why) = threshold_problem(settings, cluster_publisher_threshold) {
+                    return Err(NodeError::Settings(why));
+                }
                 let start = StartOfLedger {
                     settings: settings.as_ref().clone(),
                     bundle_digest: callbacks.bundle_digest(),
@@ -248,11 +257,24 @@ impl Start {
         resources.replica = Some(replica.clone());
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
-            let (queue, publication) = match plan.map(|plan| plan.role) {
-                Some(Role::Bootstrap(succession)) => (succession.queue, succession.publication),
-                _ => (Queue { deadline_ms: deadline.millis(&start.settings), ..Queue::default() }, None),
+            let (queue, publication, threshold) = match plan.map(|plan| plan.role) {
+                Some(Role::Bootstrap(succession)) => {
+                    (succession.queue, succession.publication, succession.publisher_threshold)
+                }
+                _ => (
+                    Queue { deadline_ms: deadline.millis(&start.settings), ..Queue::default() },
+                    None,
+                    Some(cluster_publisher_threshold).filter(|threshold| *threshold > 1),
+                ),
             };
-            self.unless_cancelled(applicant.start_ledger(&record, &ledger, start, queue, publication)).await?;
+            self.unless_cancelled(applicant.start_ledger(&record, &ledger, start, queue, publication, threshold))
+                .await?;
+        }
+        let chain_id = source.chain_id();
+        let coordinator = rewards_coordinator.or(rewards::rewards_coordinator(chain_id));
+        if let Some((coordinator, set)) = coordinator.zip(options.entrance.registry().tables()) {
+            let earner = Earner { chain_id, coordinator, set, operator: options.wallet.address() };
+            node.totals.add_rewards(&options.service.avs, Arc::clone(&source), earner);
         }
         let engine = eigenshift_engine::AvsOptions {
             service: options.service,
@@ -267,7 +289,7 @@ impl Start {
             source,
             callbacks,
             bundles,
-            publishers: options.publishers,
+            publishers: Publishers { accounts: options.publishers, threshold: publisher_threshold },
             first_bundle,
             urls: node.urls.clone(),
             group,

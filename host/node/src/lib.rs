@@ -76,7 +76,7 @@
 //! - [`identity`]: a node's persistent identity and memberships.
 //! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
 //!   requests that a plugin cannot decode. `load_failure` decides whether a version that does not load waits or is refused.
-//! - `totals`: what each AVS has cost, across restarts.
+//! - `totals`: what each AVS has cost, across restarts. `rewards`: what it has submitted for this operator.
 //! - [`applications`]: the listener through which applications request tasks.
 //! - [`native`]: native Rust callbacks instead of a plugin.
 //! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
@@ -119,6 +119,7 @@ pub mod plugins;
 mod recovery;
 #[cfg(feature = "wasm")]
 mod requests;
+mod rewards;
 mod setup;
 pub mod statement;
 mod totals;
@@ -130,7 +131,7 @@ pub use eigenshift_api::avss::{AvsEntry, Phase};
 pub use eigenshift_api::hosting::{RecoverRequest, Recovering};
 pub use eigenshift_bls::{Curve, Scheme};
 pub use eigenshift_engine::{BlsKey, BlsSigner};
-pub use eigenshift_ledger::Settings;
+pub use eigenshift_ledger::{Publishers, Settings};
 pub use error::NodeError;
 pub use local::OperatorKeys;
 pub use node::{AvsOptions, Entrance, JoinMode, Logic, Node, NodeOptions, Snapshots, TransactionOptions};

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use eigenshift_chain::registry::permissions;
 use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{Chain, Signer, registry};
 use eigenshift_consensus::Peer;
@@ -15,7 +16,7 @@ use eigenshift_ledger::command::{Bootstrap, Publication};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Refusal, Settings};
-use eigenshift_types::{B256, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin};
+use eigenshift_types::{Address, B256, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::Record;
@@ -93,6 +94,15 @@ fn join_rejection_error(urls: &Urls, error: PostError) -> NodeError {
     }
 }
 
+/// For a delegated join in a cluster that admits none.
+fn no_delegates_error() -> NodeError {
+    NodeError::NoStatement(
+        "the join authorization is not signed by this operator, and another signer needs a cluster with ledger version 5 \
+         on EigenLayer's operator sets or middleware"
+            .to_owned(),
+    )
+}
+
 pub(crate) fn chain_error(error: eigenshift_chain::Error) -> NodeError {
     NodeError::Chain(error.to_string())
 }
@@ -108,7 +118,7 @@ impl Applicant<'_> {
         let statement @ SignedJoin { join, .. } = self.statement.ok_or_else(missing)?;
         let requirements = [
             (join.service == *self.service, "is for another AVS, chain or service manager"),
-            (join.operator == self.wallet.address() && statement.is_authentic(), "is not signed by this operator"),
+            (join.operator == self.wallet.address() && statement.signer().is_some(), "is not signed by this operator"),
             (
                 join.node_key == self.node_key.public(),
                 "is for another node, or for a data directory that no longer exists",
@@ -127,6 +137,25 @@ impl Applicant<'_> {
         unmet.map_or(Ok(Some(statement)), |(_, why)| {
             Err(NodeError::NoStatement(format!("the join authorization {why}")))
         })
+    }
+
+    /// Checks through this node's own endpoint that `signer` acts for `operator`.
+    async fn may_sign(&self, registry: Registry, operator: Address, signer: Address) -> Result<bool, NodeError> {
+        let service_manager = self.service.service_manager;
+        permissions::may_sign_joins(self.source, registry, service_manager, operator, signer).await.map_err(chain_error)
+    }
+
+    /// No voter approves the first member, so it checks its own delegated join. Later members check it too.
+    async fn check_bootstrap_signer(&self, settings: &Settings) -> Result<(), NodeError> {
+        let Some(signer) = self.statement(true)?.and_then(SignedJoin::delegate) else { return Ok(()) };
+        if !settings.rules().allows_delegated_joins() || !settings.registry.has_permission_controller() {
+            return Err(no_delegates_error());
+        }
+        let operator = self.wallet.address();
+        if self.may_sign(settings.registry, operator, signer).await? {
+            return Ok(());
+        }
+        Err(NodeError::NoStatement(JoinError::UnauthorizedSigner { signer, operator }.to_string()))
     }
 
     async fn sign_join(&self, cluster: ClusterId, issuer: NodeId, challenge: B256) -> Result<SignedJoin, NodeError> {
@@ -173,6 +202,7 @@ impl Applicant<'_> {
         if let Some(why) = start.settings.problem() {
             return Err(NodeError::Settings(why));
         }
+        self.check_bootstrap_signer(&start.settings).await?;
         let cluster = match self.statement(true)? {
             Some(SignedJoin { join, .. }) if self.used.has(join.cluster_id, NodeId(1)) => {
                 let why =
@@ -197,6 +227,7 @@ impl Applicant<'_> {
         start: StartOfLedger,
         queue: Queue,
         publication: Option<Publication>,
+        publisher_threshold: Option<u32>,
     ) -> Result<(), NodeError> {
         let StartOfLedger { settings, bundle_digest, start_block } = start;
         // No member exists yet that could issue a challenge, so the bootstrap node generates it.
@@ -206,8 +237,17 @@ impl Applicant<'_> {
             None => self.sign_join(record.cluster, NodeId(0), B256::from(self.env.random_32())).await?,
         };
         let service = self.service.clone();
-        let bootstrap =
-            Bootstrap { service, epoch: record.epoch, settings, join, bundle_digest, start_block, queue, publication };
+        let bootstrap = Bootstrap {
+            service,
+            epoch: record.epoch,
+            settings,
+            join,
+            bundle_digest,
+            start_block,
+            queue,
+            publication,
+            publisher_threshold,
+        };
         let command = Command::Bootstrap(Box::new(bootstrap));
         while ledger.read(|state| state.cluster.is_none()) {
             // After a restart, the log may hold an earlier `Bootstrap` that is only applied now.
@@ -234,7 +274,9 @@ impl Applicant<'_> {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let attempt = B256::from(self.env.random_32());
         let mut refusals = 0;
-        self.statement(false)?;
+        if self.statement(false)?.and_then(SignedJoin::delegate).is_some() && !registry.has_permission_controller() {
+            return Err(no_delegates_error());
+        }
         loop {
             let mut refusal = None;
             for url in urls {
@@ -275,9 +317,14 @@ impl Applicant<'_> {
             }
             let block = self.chain.head().await.map_err(chain_error)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);
-            http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT)
-                .await
-                .map_err(|error| join_rejection_error(self.urls, error))?
+            let rejection_error = |error: PostError| {
+                let is_bad_signature = matches!(&error, PostError::Refused { code, .. } if code == "bad-signature");
+                if is_bad_signature && statement.delegate().is_some() {
+                    return no_delegates_error();
+                }
+                join_rejection_error(self.urls, error)
+            };
+            http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT).await.map_err(rejection_error)?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
             http.post(url, &path, &signed, REPLY_TIMEOUT)
@@ -290,7 +337,7 @@ impl Applicant<'_> {
 
     /// Returns the members whose keys a registered operator has signed. The member that replied may be Byzantine.
     ///
-    /// An operator that has left the registry may still have a node in the cluster. This node connects to that node only once the committed
+    /// An operator that has left the registry, or has revoked its join's signer, may still have a node in the cluster. This node connects to that node only once the committed
     /// log confirms its membership.
     async fn trusted_peers(
         &self,
@@ -305,8 +352,12 @@ impl Applicant<'_> {
         for member in &joined.members {
             let join = &member.join.join;
             let is_ours = join.service == *self.service && join.cluster_id == challenge.cluster_id;
-            if !is_ours || !member.join.is_authentic() {
+            let is_possible = |signer: &Address| *signer == join.operator || registry.has_permission_controller();
+            let Some(signer) = member.join.signer().filter(|signer| is_ours && is_possible(signer)) else {
                 return untrusted(member.node);
+            };
+            if signer != join.operator && !self.may_sign(registry, join.operator, signer).await? {
+                continue;
             }
             let is_registered = registry::is_registered(self.source, registry, join.operator, head.hash).await;
             if is_registered.map_err(chain_error)? {

@@ -9,7 +9,7 @@ use eigenshift_engine::{BlsKey, settings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
-use eigenshift_types::{B256, ClusterId, NodeId, SignedJoin};
+use eigenshift_types::{Address, B256, ClusterId, NodeId, SignedJoin};
 
 use crate::node::{AvsOptions, NodeOptions};
 
@@ -51,12 +51,19 @@ pub struct AvsSetup {
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
     /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.
     pub first_bundle: Option<B256>,
+    /// How many of [`AvsOptions::publishers`] must have signed a version before this node runs it, whatever the cluster's settings say.
+    pub publisher_threshold: u32,
+    /// How many of the settings' publishers must sign a version in a cluster that this node bootstraps.
+    pub cluster_publisher_threshold: u32,
     /// The other chains that the plugin may read, by chain id. A version that declares a chain without an entry here waits. Native logic
     /// does not use them.
     pub source_chains: BTreeMap<u64, Arc<dyn Chain>>,
     /// The operator's former signing keys. Each signs the tasks whose operator set still lists it. Keep a replaced key
     /// here until the questions from its time have ended.
     pub retired_keys: Vec<BlsKey>,
+    /// The `RewardsCoordinator` whose submissions the admin listener's overview shows, on the chain where operators register. `None`
+    /// selects EigenLayer's own on Ethereum and Sepolia. Only operator sets use it.
+    pub rewards_coordinator: Option<Address>,
     /// Caps on the plugin's time limit, concurrent calls and HTTP requests per day. `None` selects the defaults.
     #[cfg(feature = "wasm")]
     pub plugin_limits: Option<eigenshift_plugin::TenantLimits>,
@@ -103,8 +110,11 @@ impl AvsSetup {
             events_only: false,
             deadline: Deadline::Default,
             first_bundle: None,
+            publisher_threshold: 1,
+            cluster_publisher_threshold: 1,
             source_chains: BTreeMap::new(),
             retired_keys: Vec::new(),
+            rewards_coordinator: None,
             #[cfg(feature = "wasm")]
             plugin_limits: None,
         }

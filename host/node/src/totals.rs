@@ -1,4 +1,4 @@
-//! What each AVS has cost this node, across restarts.
+//! What each AVS has cost this node and earned its operator, across restarts.
 //!
 //! The engine, the plugin host and the chains count. This module adds up what they have counted since it last looked, and
 //! stores the sums in one file. Only the admin listener shows them, so a node without one neither reads nor writes the file.
@@ -20,7 +20,9 @@ use eigenshift_env::{Disk, Env, Pool};
 use eigenshift_types::{Amount, AvsId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::rewards::{self, Earner, RewardTotals};
 
 const FILE: &str = "totals.json";
 const FILE_VERSION: u32 = 1;
@@ -58,17 +60,27 @@ struct AvsTotals {
     gas_paid: Amount,
     /// The last value of [`AvsHandle::gas_paid`].
     gas_seen: Option<Amount>,
-    /// `gas_paid` by time in milliseconds since 1970, once a day, oldest first.
-    gas_marks: VecDeque<(u64, Amount)>,
+    gas_refunded: Amount,
+    /// The last value of [`AvsHandle::gas_refunded`].
+    refunds_seen: Option<Amount>,
+    /// The time in milliseconds since 1970, `gas_paid` and `gas_refunded`: once a day, oldest first.
+    gas_marks: VecDeque<(u64, Amount, Amount)>,
+    rewards: Option<RewardTotals>,
+}
+
+/// Adds what one of the engine's counts has grown by since it was last `seen`.
+fn add_growth(total: &mut Amount, seen: &mut Option<Amount>, counted: Amount) {
+    let seen = seen.replace(counted).unwrap_or(counted);
+    // The engine counts from zero again if its file is lost.
+    total.0 = total.0.saturating_add(counted.0.checked_sub(seen.0).unwrap_or(counted.0));
 }
 
 impl AvsTotals {
-    fn add_gas(&mut self, counted: Amount, now_ms: u64) {
-        let seen = self.gas_seen.replace(counted).unwrap_or(counted);
-        // The engine counts from zero again if its file is lost.
-        self.gas_paid.0 = self.gas_paid.0.saturating_add(counted.0.checked_sub(seen.0).unwrap_or(counted.0));
-        if self.gas_marks.back().is_none_or(|(at_ms, _)| now_ms.saturating_sub(*at_ms) >= DAY_MS) {
-            self.gas_marks.push_back((now_ms, self.gas_paid));
+    fn add_gas(&mut self, paid: Amount, refunded: Amount, now_ms: u64) {
+        add_growth(&mut self.gas_paid, &mut self.gas_seen, paid);
+        add_growth(&mut self.gas_refunded, &mut self.refunds_seen, refunded);
+        if self.gas_marks.back().is_none_or(|(at_ms, ..)| now_ms.saturating_sub(*at_ms) >= DAY_MS) {
+            self.gas_marks.push_back((now_ms, self.gas_paid, self.gas_refunded));
         }
         if self.gas_marks.len() > MAX_GAS_MARKS {
             self.gas_marks.pop_front();
@@ -76,12 +88,14 @@ impl AvsTotals {
     }
 
     fn gas_wei_per_day(&self, now_ms: u64) -> f64 {
-        let Some((at_ms, paid_then)) = self.gas_marks.front() else { return 0.0 };
+        let Some((at_ms, paid_then, refunded_then)) = self.gas_marks.front() else { return 0.0 };
         let window_ms = now_ms.saturating_sub(*at_ms);
         if window_ms < MIN_RATE_WINDOW_MS {
             return 0.0;
         }
-        f64::from(self.gas_paid.0.saturating_sub(paid_then.0)) * DAY_MS as f64 / window_ms as f64
+        let paid = self.gas_paid.0.saturating_sub(paid_then.0);
+        let refunded = self.gas_refunded.0.saturating_sub(refunded_then.0);
+        f64::from(paid.saturating_sub(refunded)) * DAY_MS as f64 / window_ms as f64
     }
 }
 
@@ -90,6 +104,8 @@ impl AvsTotals {
 struct Run {
     chains: Vec<Arc<dyn Chain>>,
     handle: Option<AvsHandle>,
+    /// Dropping the guard ends the task that updates the totals.
+    rewards: Option<(Arc<Mutex<RewardTotals>>, DropGuard)>,
     signed: u64,
     missed: u64,
     cpu: Duration,
@@ -116,7 +132,8 @@ impl State {
                 stored.shared_rpc_requests = stored.shared_rpc_requests.saturating_add(counts.shared);
             }
             let Some(handle) = &run.handle else { continue };
-            totals.add_gas(handle.gas_paid(), now_ms);
+            totals.rewards = run.rewards.as_ref().map(|(rewards, _)| rewards.lock().clone());
+            totals.add_gas(handle.gas_paid(), handle.gas_refunded(), now_ms);
             let responses = |code: &str| handle.counters().get(Counter::OwnResponse.name(), code);
             let signed = responses("in-certificate").saturating_sub(run.signed);
             let missed = responses("missed").saturating_sub(run.missed);
@@ -230,6 +247,27 @@ impl Totals {
         state.collect(&self.env);
     }
 
+    /// Scans `chain` for the rewards that an AVS submits, until [`Totals::end_run`]. Call it before [`Totals::add_handle`], which
+    /// discards the stored rewards of an AVS that has no scan.
+    pub fn add_rewards(&self, avs: &AvsId, chain: Arc<dyn Chain>, earner: Earner) {
+        if !self.is_persistent {
+            return;
+        }
+        let mut state = self.state.lock();
+        let stored = state.stored.avss.get(avs).and_then(|totals| totals.rewards.clone());
+        let totals = Arc::new(Mutex::new(RewardTotals::resume(stored, earner)));
+        let following = rewards::follow(chain, Arc::clone(&totals));
+        let stop = CancellationToken::new();
+        state.runs.entry(avs.clone()).or_default().rewards = Some((totals, stop.clone().drop_guard()));
+        self.env.spawn(async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = following => {}
+            }
+        });
+    }
+
     /// Takes the last counts of an AVS, and releases its handle and chains.
     pub fn end_run(&self, avs: &AvsId) {
         let mut state = self.state.lock();
@@ -269,6 +307,8 @@ impl Totals {
                 tasks: totals.tasks,
                 tasks_signed: totals.tasks_signed,
                 gas_paid: totals.gas_paid,
+                gas_refunded: totals.gas_refunded,
+                rewards: totals.rewards.as_ref().and_then(RewardTotals::submitted),
                 gas_wei_per_day: totals.gas_wei_per_day(now_ms),
                 rpc_requests: totals.rpc_requests,
                 cpu_ms: millis(totals.cpu),
@@ -327,20 +367,30 @@ mod tests {
     fn gas_counts_from_the_first_reading_and_survives_a_reset_of_the_engines_count() {
         let mut totals = AvsTotals::default();
         let paid = [500, 530, 530, 7].map(|counted| {
-            totals.add_gas(wei(counted), 0);
+            totals.add_gas(wei(counted), wei(0), 0);
             totals.gas_paid
         });
         assert_eq!(paid, [0, 30, 30, 37].map(wei));
     }
 
     #[test]
+    fn refunds_lower_the_gas_rate_but_not_below_zero() {
+        let mut totals = AvsTotals::default();
+        totals.add_gas(wei(500), wei(400), 0);
+        totals.add_gas(wei(600), wei(470), DAY_MS);
+        assert_eq!((totals.gas_refunded, totals.gas_wei_per_day(DAY_MS)), (wei(70), 30.0));
+        totals.add_gas(wei(600), wei(501), DAY_MS);
+        assert_eq!(totals.gas_wei_per_day(DAY_MS), 0.0);
+    }
+
+    #[test]
     fn the_gas_rate_is_that_of_the_last_week() {
         let mut totals = AvsTotals::default();
-        totals.add_gas(wei(0), 0);
-        totals.add_gas(wei(9000), 1000);
+        totals.add_gas(wei(0), wei(0), 0);
+        totals.add_gas(wei(9000), wei(0), 1000);
         assert_eq!(totals.gas_wei_per_day(1000), 0.0);
         for day in 1..=10 {
-            totals.add_gas(wei(9000 + day * 10), day * DAY_MS);
+            totals.add_gas(wei(9000 + day * 10), wei(0), day * DAY_MS);
         }
         assert_eq!(totals.gas_wei_per_day(10 * DAY_MS), 10.0);
     }

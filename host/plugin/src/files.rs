@@ -20,6 +20,8 @@ pub const MAX_RELEASE_BYTES: usize = MAX_COMPONENT_BYTES + 1024 * 1024;
 pub const RELEASE_SECTION: &str = "eigenshift-release";
 /// The value of `format` in a release's section.
 pub const RELEASE_FORMAT: u64 = 1;
+/// The value of `format` if the signatures are over EIP-712 data.
+pub const TYPED_RELEASE_FORMAT: u64 = 2;
 /// Magic number, version and layer.
 const HEADER_BYTES: usize = 8;
 
@@ -97,7 +99,7 @@ pub fn split_release(file: &[u8]) -> Result<ReleaseParts<'_>, NoRelease> {
         _ => return Err(NoRelease::Several),
     };
     let Versioned { format } = serde_json::from_slice(json).map_err(|_| NoRelease::Corrupt)?;
-    if format != RELEASE_FORMAT {
+    if format != RELEASE_FORMAT && format != TYPED_RELEASE_FORMAT {
         return Err(NoRelease::Format(format));
     }
     let Content { manifest } = serde_json::from_slice(json).map_err(|_| NoRelease::Corrupt)?;

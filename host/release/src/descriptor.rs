@@ -6,6 +6,7 @@
 use eigenshift_bls::Curve;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, line_of};
 use eigenshift_config::{listener_url, mistyped_addresses, text};
+use eigenshift_ledger::Publishers;
 use eigenshift_types::{Address, AvsId, B256, ClusterId, RegistryKind, Service};
 use serde::Deserialize;
 use toml::Value;
@@ -16,8 +17,10 @@ use crate::Source;
 pub const MAX_DESCRIPTOR_BYTES: usize = 64 * 1024;
 /// Maximum number of URLs in `join`.
 pub const MAX_MEMBER_URLS: usize = 16;
-/// The format that this release reads and writes.
+/// The format of a descriptor that needs no later key. Release 0.3 reads only this one.
 pub const FORMAT: u32 = 1;
+/// The format that adds `publisher-threshold` and `rewards-coordinator`.
+pub const NEWEST_FORMAT: u32 = 2;
 
 /// The ledger's limit.
 const MAX_PUBLISHERS: usize = 64;
@@ -28,7 +31,7 @@ const MAX_SHOWN_CHARS: usize = 512;
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Descriptor {
-    /// Always [`FORMAT`].
+    /// [`FORMAT`] or [`NEWEST_FORMAT`]. [`Descriptor::to_toml`] ignores it, and writes the oldest format that has the keys in use.
     pub format: u32,
     /// Name of the AVS.
     pub id: AvsId,
@@ -54,6 +57,9 @@ pub struct Descriptor {
     /// The address that EigenLayer knows as the AVS, if it is not the service manager.
     #[serde(default, with = "text")]
     pub eigenlayer_avs: Option<Address>,
+    /// EigenLayer's `RewardsCoordinator`, on the chain where operators register. Only for operator sets.
+    #[serde(default, with = "text")]
+    pub rewards_coordinator: Option<Address>,
     /// Curve of the operators' BLS keys.
     #[serde(default)]
     pub curve: Curve,
@@ -69,6 +75,9 @@ pub struct Descriptor {
     /// The accounts that may sign releases. There is at least one.
     #[serde(with = "text")]
     pub publishers: Vec<Address>,
+    /// How many of `publishers` must sign a release.
+    #[serde(default = "default_threshold")]
+    pub publisher_threshold: u32,
     /// Digest of the cluster's first bundle, for which the ledger has no signature.
     #[serde(default, with = "text")]
     pub first_bundle: Option<B256>,
@@ -78,9 +87,14 @@ pub struct Descriptor {
     /// Where nodes look for new releases. Never pinned, and never a file.
     #[serde(default, with = "text")]
     pub channel: Option<Source>,
-    /// The keys of `[avs.cluster]` for the bootstrap node, except `publishers`. The `eigenshift` program checks them.
+    /// The keys of `[avs.cluster]` for the bootstrap node, except `publishers` and `publisher-threshold`. The `eigenshift` program
+    /// checks them.
     #[serde(default)]
     pub cluster: Option<toml::Table>,
+}
+
+const fn default_threshold() -> u32 {
+    1
 }
 
 /// Why a descriptor is refused.
@@ -91,7 +105,9 @@ pub enum DescriptorError {
     #[error("a descriptor is UTF-8 text of at most {MAX_DESCRIPTOR_BYTES} bytes: check its path or URL")]
     NotText,
     /// The descriptor was written for another release of EigenShift.
-    #[error("the descriptor has format {0}, and this release reads format {FORMAT}: upgrade eigenshift")]
+    #[error(
+        "the descriptor has format {0}, and this release reads formats {FORMAT} and {NEWEST_FORMAT}: upgrade eigenshift"
+    )]
     Format(u32),
     /// The descriptor has a key that does not exist, or that only an operator may set, such as `rpc`, `bls-key`, `max-spending-per-day` or
     /// `allocate`.
@@ -164,7 +180,7 @@ impl Descriptor {
         let text = text.ok_or(DescriptorError::NotText)?.trim_start_matches('\u{feff}');
         // Another format has other keys, so report the format first.
         let Header { format } = from_str_strict(text)?;
-        if format != FORMAT {
+        if !(FORMAT..=NEWEST_FORMAT).contains(&format) {
             return Err(DescriptorError::Format(format));
         }
         let mut descriptor: Self = from_str_strict(text)?;
@@ -176,6 +192,12 @@ impl Descriptor {
             key: key.to_owned(),
             kind: TomlErrorKind::Value(fix),
         };
+        // Release 0.3 refuses these keys even with their default values.
+        for key in ["publisher-threshold", "rewards-coordinator"] {
+            if format == FORMAT && text.parse::<toml::Table>().is_ok_and(|table| table.contains_key(key)) {
+                return Err(invalid(key, "it needs format = 2".to_owned()).into());
+            }
+        }
         if let Some((key, fix)) = descriptor.problem() {
             return Err(invalid(key, fix.to_owned()).into());
         }
@@ -199,6 +221,8 @@ impl Descriptor {
             (is_set && self.verifier.is_none(), "registry-kind", "operator-set needs the key verifier"),
             (!is_set && self.verifier.is_some(), "verifier", NEEDS_SET),
             (!is_set && self.operator_set != 0, "operator-set", NEEDS_SET),
+            (!is_set && self.rewards_coordinator.is_some(), "rewards-coordinator", NEEDS_SET),
+            (self.rewards_coordinator == Some(Address::ZERO), "rewards-coordinator", ZERO_ADDRESS),
             (!is_set && !is_stake_registry && self.eigenlayer_avs.is_some(), "eigenlayer-avs", NEEDS_SET),
             (
                 is_stake_registry && self.registry_block.is_none(),
@@ -224,6 +248,11 @@ impl Descriptor {
             (self.join.len() > MAX_MEMBER_URLS, "join", "give 16 URLs at most"),
             (!(1..=MAX_PUBLISHERS).contains(&self.publishers.len()), "publishers", "give 1 to 64 accounts"),
             (
+                !Publishers::new(&self.publishers, self.publisher_threshold).is_valid(),
+                "publisher-threshold",
+                "give 1 to the number of distinct publishers",
+            ),
+            (
                 !self.plugin.is_pinned(),
                 "plugin",
                 "pin the release: write oci://HOST/NAME@sha256:DIGEST, as `eigenshift plugin push` prints it, or an https URL that \
@@ -238,6 +267,11 @@ impl Descriptor {
                 self.cluster.as_ref().is_some_and(|cluster| cluster.contains_key("publishers")),
                 "cluster.publishers",
                 "the key publishers above [cluster] sets them: delete this line",
+            ),
+            (
+                self.cluster.as_ref().is_some_and(|cluster| cluster.contains_key("publisher-threshold")),
+                "cluster.publisher-threshold",
+                "move this line above [cluster]",
             ),
         ];
         problems.into_iter().find(|(applies, ..)| *applies).map(|(_, key, fix)| (key, fix))
@@ -259,8 +293,10 @@ impl Descriptor {
             RegistryKind::EcdsaOperatorSet => "ecdsa-operator-set",
             RegistryKind::EcdsaStakeRegistry => "ecdsa-stake-registry",
         };
+        let has_threshold = self.publisher_threshold != default_threshold();
+        let format = if has_threshold || self.rewards_coordinator.is_some() { NEWEST_FORMAT } else { FORMAT };
         let entries = [
-            ("format", Some(Value::Integer(self.format.into()))),
+            ("format", Some(Value::Integer(format.into()))),
             ("id", Some(quoted(&self.id))),
             ("chain-id", i64::try_from(self.chain_id).ok().map(Value::Integer)),
             ("service-manager", Some(quoted(&self.service_manager))),
@@ -270,11 +306,13 @@ impl Descriptor {
             ("verifier", self.verifier.as_ref().map(quoted)),
             ("operator-set", (self.operator_set != 0).then(|| Value::Integer(self.operator_set.into()))),
             ("eigenlayer-avs", self.eigenlayer_avs.as_ref().map(quoted)),
+            ("rewards-coordinator", self.rewards_coordinator.as_ref().map(quoted)),
             ("curve", (self.curve != Curve::default()).then(|| quoted(&self.curve.to_string().to_lowercase()))),
             ("events-only", self.events_only.then_some(Value::Boolean(true))),
             ("cluster-id", self.cluster_id.as_ref().map(quoted)),
             ("join", list(&self.join)),
             ("publishers", list(&self.publishers)),
+            ("publisher-threshold", has_threshold.then(|| Value::Integer(self.publisher_threshold.into()))),
             ("first-bundle", self.first_bundle.as_ref().map(quoted)),
             ("plugin", Some(quoted(&self.plugin))),
             ("channel", self.channel.as_ref().map(quoted)),
@@ -372,7 +410,40 @@ mod tests {
 
     #[test]
     fn another_format_is_reported_before_its_keys() {
-        assert_eq!(refused("new-key = 1\nformat = 2"), DescriptorError::Format(2));
+        assert_eq!(refused("new-key = 1\nformat = 3"), DescriptorError::Format(3));
+    }
+
+    /// A descriptor of format 2 with two publishers. `more` begins on line 8.
+    fn newest(more: &str) -> String {
+        let publishers = format!("publishers = [\"{}\", ", Address::repeat_byte(4));
+        minimal().replace("format = 1", "format = 2").replace("publishers = [", &publishers) + more
+    }
+
+    #[test]
+    fn format_2_is_written_only_if_one_of_its_keys_is_needed() {
+        let address = Address::repeat_byte(5);
+        let rewards =
+            format!("registry-kind = \"operator-set\"\nverifier = \"{address}\"\nrewards-coordinator = \"{address}\"");
+        for (more, format) in [("publisher-threshold = 1", 1), ("publisher-threshold = 2", 2), (rewards.as_str(), 2)] {
+            let descriptor = Descriptor::parse(newest(more).as_bytes()).unwrap();
+            let written = Descriptor::parse(descriptor.to_toml().as_bytes()).unwrap();
+            assert_eq!(written, Descriptor { format, ..descriptor }, "{more}");
+        }
+    }
+
+    #[test]
+    fn the_keys_of_format_2_are_checked() {
+        let rewards = format!("rewards-coordinator = \"{}\"", Address::repeat_byte(5));
+        for (text, fix) in [
+            (minimal() + "publisher-threshold = 1", "line 8 (publisher-threshold): it needs format = 2"),
+            (newest("publisher-threshold = 0"), "line 8 (publisher-threshold): give 1 to"),
+            (newest("publisher-threshold = 3"), "line 8 (publisher-threshold): give 1 to"),
+            (newest("[cluster]\npublisher-threshold = 2"), "above [cluster]"),
+            (newest(&rewards), "line 8 (rewards-coordinator): it needs registry-kind"),
+        ] {
+            let error = refused(&text).to_string();
+            assert!(error.contains(fix), "{error}");
+        }
     }
 
     #[test]

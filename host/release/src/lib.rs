@@ -1,6 +1,6 @@
 //! Ship a plugin from its publisher to the operators.
 //!
-//! A *release* is one signed file: a plugin's component, with a custom section that holds its `avs.toml` and the publisher's signature. A
+//! A *release* is one signed file: a plugin's component, with a custom section that holds its `avs.toml` and its publishers' signatures. A
 //! *source* is where a release is kept: a file, an OCI registry or a web server. A *descriptor* tells an operator how to join an AVS.
 //!
 //! # Layout
@@ -11,7 +11,7 @@
 //! - `credentials`: reads Docker's credentials file, and runs credential helpers.
 //! - `source`: parses a [`Source`].
 //! - `error`: why a transfer failed.
-//! - `release`: encodes, signs and checks a [`Release`].
+//! - `release`: encodes, signs and checks a [`Release`]. Format 1 has one signature; format 2 has any number, over EIP-712 data.
 //!
 //! # Guarantees
 //! - Removing the section from a release restores the exact component, so a bundle has the same digest in both forms.
@@ -33,6 +33,7 @@ mod source;
 pub use client::{Client, ClientOptions, Download, Pulled, Revision};
 pub use credentials::Credentials;
 pub use descriptor::{Descriptor, DescriptorError};
+pub use eigenshift_ledger::Publishers;
 pub use eigenshift_ledger::command::{Publication, Shadow};
 pub use eigenshift_plugin::files::{MAX_RELEASE_BYTES, NoRelease};
 pub use error::{InvalidSource, SourceError, Unavailable};

@@ -4,10 +4,13 @@
 
 use std::fmt;
 
+use eigenshift_ledger::Rules;
 use eigenshift_ledger::command::{Publication, Shadow, activation_hash, shadow_hash};
-use eigenshift_plugin::files::{NoRelease, RELEASE_FORMAT, RELEASE_SECTION, split_release};
+use eigenshift_ledger::publishers::{DOMAIN_NAME, DOMAIN_VERSION, NotAdded, Publishers, Shortfall};
+use eigenshift_plugin::files::{NoRelease, RELEASE_FORMAT, RELEASE_SECTION, TYPED_RELEASE_FORMAT, split_release};
 use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 /// A release is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +19,7 @@ pub enum ReleaseError {
     /// The file is not a component that ends with exactly one release section of a known format.
     #[error(transparent)]
     NoRelease(#[from] NoRelease),
-    /// No account can be recovered from the release's signature.
+    /// A signature is malformed or repeated, or the release was altered after several publishers had signed it.
     #[error("the release's signature is invalid: ask the publisher to sign it again")]
     InvalidSignature,
     /// The signer is not a publisher of the AVS. A release that was altered after signing appears to be signed by a random account.
@@ -24,6 +27,27 @@ pub enum ReleaseError {
         "the release was altered, or its signer {account} is not a publisher of this AVS: check the source and `publishers`"
     )]
     Untrusted { account: Address },
+    /// Fewer publishers have signed than `publisher-threshold` demands. A release of format 1 has one signature, and cannot get more.
+    #[error(
+        "the release is signed by {signed} of the {needed} publishers that it needs: create it with `eigenshift plugin release --unsigned`, and add signatures with `eigenshift plugin sign`"
+    )]
+    Undersigned { signed: usize, needed: u32 },
+    /// Each publisher counts once.
+    #[error("{account} has signed this release already: ask another publisher")]
+    SignedTwice { account: Address },
+    /// A release of format 1 has exactly one signature, over another hash.
+    #[error(
+        "this release has format 1, which holds one signature: create it again with `eigenshift plugin release --unsigned`"
+    )]
+    SingleSignature,
+    /// A release cannot have more signatures than a cluster can have publishers.
+    #[error("the release has 64 signatures, which is the limit: create it again, and add only those of publishers")]
+    TooManySignatures,
+    /// Ledger versions before 5 accept only releases of format 1.
+    #[error(
+        "a release of format 2 needs ledger version 5: run `eigenshift cluster upgrade`, or sign with `eigenshift plugin release --publisher-key`"
+    )]
+    NeedsUpgrade,
     /// The release was signed for another AVS id, chain or service manager.
     #[error("the release is for {found}, not for {expected}: use a release for this AVS")]
     OtherAvs { found: String, expected: String },
@@ -46,8 +70,21 @@ impl ReleaseError {
         match self {
             Self::NoRelease(_) => "no-release",
             Self::InvalidSignature | Self::Untrusted { .. } => "release-untrusted",
+            Self::Undersigned { .. } => "release-undersigned",
+            Self::SignedTwice { .. } => "release-signed-twice",
+            Self::SingleSignature | Self::TooManySignatures => "release-full",
+            Self::NeedsUpgrade => "release-needs-upgrade",
             Self::OtherAvs { .. } => "release-other-avs",
             Self::Stale { .. } | Self::RolledBack { .. } => "release-stale",
+        }
+    }
+}
+
+impl From<Shortfall> for ReleaseError {
+    fn from(shortfall: Shortfall) -> Self {
+        match shortfall {
+            Shortfall::Unknown(account) => Self::Untrusted { account },
+            Shortfall::TooFew { signed, needed } => Self::Undersigned { signed, needed },
         }
     }
 }
@@ -63,7 +100,7 @@ pub enum Standing {
     Future,
 }
 
-/// A bundle, and a publisher's permission to activate it in one AVS.
+/// A bundle, and its publishers' permission to activate it in one AVS.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Release {
     pub bundle: Bundle,
@@ -95,7 +132,7 @@ struct Section {
 }
 
 impl Release {
-    /// Creates a release for the activation that follows `sequence` earlier ones. `sign` signs a hash with the publisher's key.
+    /// Creates a release of format 1 for the activation that follows `sequence` earlier ones. `sign` signs a hash with the publisher's key.
     pub fn sign<E>(
         bundle: Bundle,
         service: Service,
@@ -110,12 +147,78 @@ impl Release {
         Ok(Self { bundle, service, publication: Publication { sequence, shadow, signature } })
     }
 
+    /// Creates a release of format 2, without signatures.
+    #[must_use]
+    pub fn unsigned(bundle: Bundle, service: Service, sequence: u64, shadow: Option<Shadow>) -> Self {
+        Self { bundle, service, publication: Publication::unsigned(sequence, shadow) }
+    }
+
+    /// Returns the EIP-712 hash that publishers sign for format 2.
+    #[must_use]
+    pub fn typed_hash(&self) -> B256 {
+        self.publication.typed_hash(&self.service, self.bundle.digest())
+    }
+
+    /// Returns the data behind [`Release::typed_hash`], as `eth_signTypedData_v4` and `cast wallet sign --data` take it.
+    #[must_use]
+    pub fn typed_data(&self) -> serde_json::Value {
+        let field = |name: &str, kind: &str| json!({ "name": name, "type": kind });
+        let shadow = self.publication.shadow.unwrap_or(Shadow { tasks: 0, differences: 0 });
+        json!({
+            "types": {
+                "EIP712Domain": [
+                    field("name", "string"),
+                    field("version", "string"),
+                    field("chainId", "uint256"),
+                    field("verifyingContract", "address"),
+                ],
+                "Release": [
+                    field("avs", "string"),
+                    field("bundle", "bytes32"),
+                    field("sequence", "uint64"),
+                    field("shadowTasks", "uint32"),
+                    field("shadowDifferences", "uint32"),
+                ],
+            },
+            "primaryType": "Release",
+            "domain": {
+                "name": DOMAIN_NAME,
+                "version": DOMAIN_VERSION,
+                "chainId": self.service.chain_id,
+                "verifyingContract": self.service.service_manager.to_string(),
+            },
+            "message": {
+                "avs": self.service.avs.as_str(),
+                "bundle": self.bundle.digest().to_string(),
+                "sequence": self.publication.sequence,
+                "shadowTasks": shadow.tasks,
+                "shadowDifferences": shadow.differences,
+            },
+        })
+    }
+
+    /// Adds a signature over [`Release::typed_hash`], and returns its signer. A signature over other data has a random signer.
+    pub fn add_signature(&mut self, signature: &[u8]) -> Result<Address, ReleaseError> {
+        self.publication.add_signature(&self.service, self.bundle.digest(), signature).map_err(|why| match why {
+            NotAdded::Untyped => ReleaseError::SingleSignature,
+            NotAdded::Invalid => ReleaseError::InvalidSignature,
+            NotAdded::Duplicate(account) => ReleaseError::SignedTwice { account },
+            NotAdded::Full => ReleaseError::TooManySignatures,
+        })
+    }
+
+    /// The file's format: 1 or 2.
+    #[must_use]
+    pub fn format(&self) -> u64 {
+        if self.publication.is_typed() { TYPED_RELEASE_FORMAT } else { RELEASE_FORMAT }
+    }
+
     /// Returns the release file. Equal releases have equal bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let Publication { sequence, shadow, signature } = self.publication.clone();
         let section = Section {
-            format: RELEASE_FORMAT,
+            format: self.format(),
             manifest: self.bundle.manifest().to_owned(),
             service: self.service.clone(),
             sequence,
@@ -135,24 +238,48 @@ impl Release {
     /// Reads a release file. Checks neither the signer nor the manifest. Hashes the component, so do not call it on an async thread.
     pub fn decode(file: &Bytes) -> Result<Self, ReleaseError> {
         let parts = split_release(file)?;
-        let Section { service, sequence, shadow, signature, .. } =
+        let Section { format, service, sequence, shadow, signature, .. } =
             serde_json::from_slice(parts.json).map_err(|_| NoRelease::Corrupt)?;
         let bundle = Bundle::new(file.slice(..parts.component.len()), parts.manifest);
-        Ok(Self { bundle, service, publication: Publication { sequence, shadow, signature } })
+        let release = Self { bundle, service, publication: Publication { sequence, shadow, signature } };
+        if release.format() == format { Ok(release) } else { Err(NoRelease::Corrupt.into()) }
     }
 
-    /// Recovers the account that signed the release.
-    pub fn publisher(&self) -> Result<Address, ReleaseError> {
-        self.publication.publisher(&self.service, self.bundle.digest()).ok_or(ReleaseError::InvalidSignature)
+    /// Recovers the accounts that signed the release, ascending.
+    pub fn signers(&self) -> Result<Vec<Address>, ReleaseError> {
+        self.publication.signers(&self.service, self.bundle.digest()).ok_or(ReleaseError::InvalidSignature)
     }
 
     /// Checks that one of `publishers` signed the release for `service`. Returns that publisher.
     pub fn verify(&self, service: &Service, publishers: &[Address]) -> Result<Address, ReleaseError> {
+        self.verify_threshold(service, publishers, 1)?.first().copied().ok_or(ReleaseError::InvalidSignature)
+    }
+
+    /// Checks that at least `threshold` of `publishers` signed the release for `service`. Returns those who did.
+    pub fn verify_threshold(
+        &self,
+        service: &Service,
+        publishers: &[Address],
+        threshold: u32,
+    ) -> Result<Vec<Address>, ReleaseError> {
+        self.check_service(service)?;
+        Ok(Publishers::new(publishers, threshold).check(&self.signers()?)?)
+    }
+
+    /// Checks that the release is for `service`.
+    pub fn check_service(&self, service: &Service) -> Result<(), ReleaseError> {
         if self.service != *service {
             return Err(ReleaseError::OtherAvs { found: describe(&self.service), expected: describe(service) });
         }
-        let account = self.publisher()?;
-        if publishers.contains(&account) { Ok(account) } else { Err(ReleaseError::Untrusted { account }) }
+        Ok(())
+    }
+
+    /// Checks that a ledger with these rules accepts the release's format.
+    pub fn check_format(&self, rules: Rules) -> Result<(), ReleaseError> {
+        if self.publication.is_typed() && !rules.allows_publisher_thresholds() {
+            return Err(ReleaseError::NeedsUpgrade);
+        }
+        Ok(())
     }
 
     /// Compares the release with a cluster's number of activations, its active bundle and its former bundles.

@@ -2,15 +2,18 @@
 
 use std::path::Path;
 
+use eigenshift_chain::registry::permissions;
 use eigenshift_env::Env;
 use eigenshift_env::files::{file_error, file_io_error, read_text};
 use eigenshift_node::NodeError;
 use eigenshift_node::statement::Draft;
-use eigenshift_types::{Bytes, Join, NodeId, SignedJoin};
+use eigenshift_types::{Address, Bytes, Join, NodeId, SignedJoin};
 use serde_json::{Value, json};
+use tokio::task::block_in_place;
 
 use crate::ServiceError;
 use crate::config::{AvsConfig, NodeConfig};
+use crate::operator::connect_source;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
@@ -23,6 +26,11 @@ pub enum AuthorizeError {
     HasOperatorKey,
     #[error("a join authorization contains the node's URLs: give raft and http in [node] ports other than 0")]
     EphemeralPort,
+    #[error(
+        "the join authorization is signed by {signer}, which does not act for the operator {operator}: sign this file as typed data, \
+         with the operator's account, an admin, or a signer that `eigenshift operator register --join-signer ADDRESS` has appointed"
+    )]
+    UnauthorizedSigner { signer: Address, operator: Address },
 }
 
 /// Name and type of each field that a wallet signs, and its JSON pointer in a [`Join`].
@@ -97,7 +105,8 @@ fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin)
         let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator authorize`";
         return Err(file_error(path, why).into());
     }
-    if !authorization.is_authentic() {
+    let allows_delegates = avs.registry().has_permission_controller();
+    if !authorization.signer().is_some_and(|signer| allows_delegates || signer == operator) {
         return Err(file_error(
             path,
             format!("the signature is not that of {operator} for this file: sign it as typed data, with that account"),
@@ -107,7 +116,19 @@ fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin)
     Ok(authorization)
 }
 
-/// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed.
+/// Checks on chain that the signer of a delegated join authorization acts for the operator.
+pub async fn check_signer(env: &Env, avs: &AvsConfig, authorization: &SignedJoin) -> Result<(), ServiceError> {
+    let Some(signer) = authorization.delegate() else { return Ok(()) };
+    let operator = authorization.join.operator;
+    let source = connect_source(env, avs).await?;
+    if permissions::may_sign_joins(&source, avs.registry(), avs.service_manager, operator, signer).await? {
+        return Ok(());
+    }
+    Err(AuthorizeError::UnauthorizedSigner { signer, operator }.into())
+}
+
+/// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed. A delegated one
+/// still needs [`check_signer`].
 pub fn read_configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, ServiceError> {
     let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
     let (join, signature) = read(path)?;
@@ -142,14 +163,16 @@ pub fn fitting(node: &NodeConfig, path: &Path, is_bootstrap: bool) -> Result<Opt
 }
 
 /// Verifies a wallet's signature, and adds it to the file.
-pub fn add_signature(avs: &AvsConfig, path: &Path, signature: &str) -> Result<SignedJoin, ServiceError> {
+pub async fn add_signature(avs: &AvsConfig, path: &Path, signature: &str) -> Result<SignedJoin, ServiceError> {
     // Some devices return 0 or 1 for `v`, or a high `s`. The cluster's ledger (its replicated state machine) accepts only the
     // normalized form.
     let signature =
         signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
     let signature = signature.normalized_s().as_bytes().into();
-    let authorization = verify_authorization(avs, path, SignedJoin { join: read(path)?.0, signature })?;
-    write(path, &authorization.join, Some(&authorization.signature))?;
+    let (join, _) = block_in_place(|| read(path))?;
+    let authorization = verify_authorization(avs, path, SignedJoin { join, signature })?;
+    check_signer(&Env::real(), avs, &authorization).await?;
+    block_in_place(|| write(path, &authorization.join, Some(&authorization.signature)))?;
     Ok(authorization)
 }
 

@@ -31,7 +31,7 @@ use eigenshift_chain::{EthereumOptions, RpcUrl};
 use eigenshift_config::{ValueError, listener_url, text};
 use eigenshift_engine::Urls;
 use eigenshift_env::files::FileError;
-use eigenshift_node::Approval;
+use eigenshift_node::{Approval, Publishers};
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
 use eigenshift_plugin::{CompileLimits, Import, Manifest, files};
@@ -254,6 +254,12 @@ pub struct AvsConfig {
     /// Example: `eigenlayer-avs = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
     #[serde(default, with = "text")]
     pub eigenlayer_avs: Option<Address>,
+    /// EigenLayer's `RewardsCoordinator`, on the chain where operators register. The node reads from it the rewards that were submitted
+    /// for its operator. Only for operator sets.
+    /// Default: EigenLayer's own on Ethereum and Sepolia; otherwise none.
+    /// Example: `rewards-coordinator = "0x7750d328b314EfFa365A0402CcfD489B80B0adda"`
+    #[serde(default, with = "text")]
+    pub rewards_coordinator: Option<Address>,
     /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's chain. For
     /// BLS keys, a node stores each operator table when it appears, and may need an archive node for one that it has missed.
     /// Default: the value of `rpc`.
@@ -489,6 +495,10 @@ pub struct AvsConfig {
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "text")]
     publishers: Option<Vec<Address>>,
+    /// How many of `publishers` must have signed a plugin version before this node runs it, even if the cluster's settings demand fewer.
+    /// Default: `publisher-threshold` in `[avs.cluster]`, or else `1`.
+    /// Example: `publisher-threshold = 1`
+    publisher_threshold: Option<u32>,
     /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The bootstrap node needs
     /// these URLs too, to rejoin after losing its disk.
     /// Default: empty.
@@ -614,6 +624,16 @@ impl AvsConfig {
     pub fn publishers(&self) -> Vec<Address> {
         let cluster_publishers = || self.cluster.as_ref()?.publishers.clone();
         self.publishers.clone().or_else(cluster_publishers).unwrap_or_default()
+    }
+
+    /// Returns how many of [`AvsConfig::publishers`] must sign a version.
+    pub fn publisher_threshold(&self) -> u32 {
+        self.publisher_threshold.or_else(|| self.cluster.as_ref().map(ClusterConfig::publisher_threshold)).unwrap_or(1)
+    }
+
+    /// Returns [`AvsConfig::publishers`] with their threshold.
+    pub fn trusted_publishers(&self) -> Publishers {
+        Publishers { accounts: self.publishers(), threshold: self.publisher_threshold() }
     }
 
     /// Reads the configured version of the plugin. Blocks.

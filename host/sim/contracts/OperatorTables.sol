@@ -2,8 +2,8 @@
 pragma solidity ^0.8.28;
 
 /// @title A stand-in for EigenLayer's contracts behind one operator set with ECDSA keys, for the simulator
-/// @notice It is the cross-chain registry, key registrar, allocation manager, table updater and certificate verifier.
-/// Anybody may change it. Do not copy it.
+/// @notice It is the cross-chain registry, key registrar, allocation manager, permission controller, table updater and
+/// certificate verifier. Anybody may change it. Do not copy it.
 contract OperatorTables {
     struct OperatorSet {
         address avs;
@@ -30,6 +30,7 @@ contract OperatorTables {
 
     address public immutable allocationManager = address(this);
     address public immutable keyRegistrar = address(this);
+    address public immutable permissionController = address(this);
     address public immutable operatorTableUpdater = address(this);
     address public immutable ecdsaCertificateVerifier = address(this);
     mapping(uint32 time => uint32) public getReferenceBlockNumberByTimestamp;
@@ -40,6 +41,7 @@ contract OperatorTables {
     mapping(uint32 time => Row[]) private tables;
     uint32 private latest;
     uint32 private maxStaleness;
+    mapping(bytes32 appointment => bool) private appointed;
 
     /// @notice Adds an operator to all later tables.
     function setOperator(address operator, address key, uint64 weight) external {
@@ -58,6 +60,18 @@ contract OperatorTables {
         tables[time] = registered;
         getReferenceBlockNumberByTimestamp[time] = uint32(block.number - 1);
         emit TableUpdated(OperatorSet(address(this), 0), time, registered);
+    }
+
+    function setAppointee(address account, address appointee, address target, bytes4 selector) external {
+        appointed[keccak256(abi.encode(account, appointee, target, selector))] = true;
+    }
+
+    function removeAppointee(address account, address appointee, address target, bytes4 selector) external {
+        delete appointed[keccak256(abi.encode(account, appointee, target, selector))];
+    }
+
+    function canCall(address account, address caller, address target, bytes4 selector) external view returns (bool) {
+        return caller == account || appointed[keccak256(abi.encode(account, caller, target, selector))];
     }
 
     function isMemberOfOperatorSet(address operator, OperatorSet calldata) external view returns (bool) {

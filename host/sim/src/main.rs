@@ -22,6 +22,7 @@
 //! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back. `rollouts`: activation without a member.
 //! - `neighbour`: two AVSs with one account, cancelled workers, and deep reorgs.
 //! - `rounds`: counts the network round trips that a task takes. `rotations`: compares the rotation modes.
+//! - `traffic`: counts the messages and bytes of each role in a large cluster.
 //! - `truth`: the invariants that are checked continuously. `recorder`: reads the log lines. `report`: what a run prints.
 
 mod adversary;
@@ -30,9 +31,11 @@ mod changes;
 mod checker;
 mod cluster;
 mod contract;
+mod cosigners;
 mod draw;
 mod endpoint;
 mod entropy;
+mod failover;
 mod fee_scenarios;
 mod fees;
 mod logic;
@@ -41,6 +44,7 @@ mod observations;
 mod observer;
 mod outages;
 mod ports;
+mod publishers;
 mod questions;
 mod recorder;
 mod registry;
@@ -59,6 +63,7 @@ mod source_faults;
 mod statements;
 mod storm;
 mod tables;
+mod traffic;
 mod truth;
 mod versions;
 mod votes;
@@ -108,6 +113,8 @@ struct Options {
     rounds: Option<Mode>,
     /// If set, the run only measures task latency, in this rotation mode.
     rotation: Option<Mode>,
+    /// Whether the run only counts messages and bytes.
+    traffic: bool,
     /// If set, the run publishes correct and faulty versions of the logic, each for this many tasks.
     versions: Option<usize>,
     /// Whether the logic uses observations. It always does in every fifth seed, and in the scenarios about observations.
@@ -161,6 +168,7 @@ fn options() -> Option<Options> {
         script: None,
         rounds: None,
         rotation: None,
+        traffic: false,
         versions: None,
         observes: false,
         slow_operator: None,
@@ -174,7 +182,7 @@ fn options() -> Option<Options> {
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--seed" => options.seed = arguments.next()?.parse().ok()?,
-            "--nodes" => options.nodes = arguments.next()?.parse().ok().filter(|nodes| (3..=9).contains(nodes))?,
+            "--nodes" => options.nodes = arguments.next()?.parse().ok()?,
             "--scheme" => {
                 scheme = match arguments.next()?.as_str() {
                     "bls" => Some(Scheme::default()),
@@ -210,6 +218,7 @@ fn options() -> Option<Options> {
                 let name = arguments.next()?;
                 options.rotation = Some(rotations::MODES.into_iter().find(|(known, _)| *known == name)?.1);
             }
+            "--traffic" => options.traffic = true,
             "--versions" => options.versions = Some(125),
             "--short-versions" => options.versions = Some(40),
             "--observe" => options.observes = true,
@@ -226,7 +235,11 @@ fn options() -> Option<Options> {
     if has_slow_calls {
         options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));
     }
-    if options.slow.is_some() {
+    let max_nodes = if options.traffic { 1024 } else { 9 };
+    if !(3..=max_nodes).contains(&options.nodes) {
+        return None;
+    }
+    if options.slow.is_some() || options.traffic {
         options.scheme = scheme.unwrap_or(Scheme::Ecdsa);
     }
     options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
@@ -332,8 +345,24 @@ async fn call_slowly(options: &Options, how: &str, plan: Plan) -> String {
     format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
+/// Simulates one cluster without faults. Returns its traffic.
+async fn count_traffic(options: &Options) -> String {
+    let world = World::steady(traffic::ONE_WAY_DELAY);
+    let truth = Truth::default();
+    let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };
+    let name = format!("eigenshift-sim --traffic --seed {} --nodes {}{scheme} --verbose", options.seed, options.nodes);
+    recorder::start(name, &world, &truth, false, options.verbose);
+    let features = Features { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
+    let cluster =
+        Cluster::start(Kind::Large, options.scheme, features, options.seed, options.nodes, world, truth).await;
+    traffic::measure(&cluster).await
+}
+
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
+    if options.traffic {
+        return Box::pin(count_traffic(options)).await;
+    }
     if let Some((how, plan)) = &options.slow {
         return Box::pin(call_slowly(options, how, *plan)).await;
     }
@@ -363,8 +392,13 @@ async fn simulate(options: &Options) -> String {
         (Kind::OutboundOnly(mode), ports::OPERATORS)
     } else if options.scenario.is_some_and(|(name, _)| name == "activation-with-a-member-down") {
         (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
+    } else if options.scenario.is_some_and(|(name, _)| name == "failover-with-rotation") {
+        (Kind::Rotating(Mode::Leadership), failover::OPERATORS)
+    } else if options.scenario.is_some_and(|(name, _)| name.starts_with("failover-")) {
+        (Kind::Steady(Mode::Assignment), failover::OPERATORS)
     } else if options.has_tables() {
-        (Kind::Attacked(tables::CLUSTER), tables::OPERATORS)
+        let observes = options.scenario.is_some_and(|(name, _)| name == adversary::delegation::SCENARIO);
+        (Kind::Attacked(Attack { observes, ..tables::CLUSTER }), tables::OPERATORS)
     } else {
         (kind, nodes)
     };
@@ -406,14 +440,14 @@ fn main() -> ExitCode {
     }
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };
     std::panic::set_hook(Box::new(|panic| report::fail("nothing panics", format_args!("{panic}"))));
     let start = Instant::now();
     let limit = options.limit;
-    let rounds = options.rounds.or(options.rotation).is_some();
+    let rounds = options.traffic || options.rounds.or(options.rotation).is_some();
     std::thread::spawn(move || {
         std::thread::sleep(Duration::from_secs(limit));
         report::fail("a run ends", format_args!("it hangs: stopped after {limit} s of real time"));

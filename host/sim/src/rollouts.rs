@@ -29,7 +29,7 @@ pub fn set_secret(cluster: &Cluster, operator: &Operator) {
     if operator.env().disk.remove(LACKS_SECRET.as_ref()).is_err() {
         untested("an operator sets a secret");
     }
-    operator.avs().configuration_changed(vec![cluster.publisher.address()], None);
+    operator.avs().configuration_changed(cluster.settings.publishers.clone(), None);
 }
 
 /// One member lacks a secret. The leader logs that it is down, although the other voter reaches it, and must get no approval. Once the

@@ -14,12 +14,13 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::adversary::delegation;
 use crate::cluster::{Cluster, Operator, Order, until};
 use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{neighbour, observations, ports, rollouts, settings, statements, tables, votes};
+use crate::{failover, neighbour, observations, ports, publishers, rollouts, settings, statements, tables, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -64,6 +65,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("settings-of-a-liar", |cluster| settings::of_byzantine_member(cluster).boxed()),
     ("upgrade-while-away", |cluster| settings::upgrade_while_away(cluster).boxed()),
     ("publisher-removed", |cluster| settings::publisher_removed(cluster).boxed()),
+    ("publisher-threshold-lowered", |cluster| publishers::threshold_lowered(cluster).boxed()),
     ("activation-with-a-member-down", |cluster| rollouts::member_down(cluster).boxed()),
     ("false-cluster", |cluster| settings::false_cluster(cluster).boxed()),
     ("observed-with-one-liar", |cluster| observations::one_byzantine_observer(cluster).boxed()),
@@ -80,9 +82,13 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("outbound-only-switch", |cluster| ports::switch(cluster).boxed()),
     ("healthy", |cluster| ports::healthy(cluster).boxed()),
     ("leader-firewalled", |cluster| ports::leader_firewalled(cluster).boxed()),
+    ("failover-after-a-kill", |cluster| failover::leader_killed(cluster).boxed()),
+    ("failover-with-rotation", |cluster| failover::leader_killed(cluster).boxed()),
+    ("failover-not-after-resets", |cluster| failover::connections_reset(cluster).boxed()),
     ("ports-closed", |cluster| ports::closed(cluster).boxed()),
     ("table-expires", |cluster| tables::expires(cluster).boxed()),
     ("table-chosen-by-leader", |cluster| tables::chosen_by_leader(cluster).boxed()),
+    (delegation::SCENARIO, |cluster| delegation::attack(cluster).boxed()),
     ("panic", |_| async { drop(tokio::spawn(async { panic!("on purpose") }).await) }.boxed()),
     ("hang", |_| async { while std::hint::black_box(true) {} }.boxed()),
 ];

@@ -176,7 +176,7 @@ pub async fn publisher_removed(cluster: Arc<Cluster>) {
     let all @ [one, two, late] = cluster.settled().await;
     withhold_secret(late);
     publish(&cluster, one, 1).await;
-    agree(&cluster, &[one, two], |settings| settings.publishers.clear()).await;
+    agree(&cluster, &[one, two], |settings| settings.publishers = [1, 2].map(Address::repeat_byte).to_vec()).await;
     until_revision(&[one, two], 1).await;
     if one.avs().read(|state| state.proposals.is_empty()) {
         untested("a version waits for its activation");

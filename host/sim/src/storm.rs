@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use eigenshift_chain::Chain;
-use eigenshift_engine::{AvsHandle, Publication, Triggered};
+use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_env::sim::Dice;
 use eigenshift_env::sim::disk::DiskFault;
-use eigenshift_ledger::command::{Cause, HealthIssue, PlanTask, activation_hash};
+use eigenshift_ledger::command::{Cause, HealthIssue, PlanTask};
 use eigenshift_ledger::{Command, Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_types::logic::Trigger;
@@ -25,6 +25,7 @@ use crate::draw::{any, seconds};
 use crate::endpoint::Health;
 use crate::fees::faults;
 use crate::logic::{price, version};
+use crate::publishers;
 use crate::report::fail;
 use crate::settings;
 
@@ -221,9 +222,7 @@ pub async fn publish(cluster: &Cluster, at: &Operator, number: u8) {
     let Some(handle) = at.handle() else { return };
     let bundle = version(number);
     let sequence = handle.read(|state| state.activations);
-    let hash = activation_hash(&cluster.service, bundle.digest(), sequence);
-    let Ok(signature) = cluster.publisher.sign_hash(hash) else { return };
-    let publication = Publication { sequence, shadow: None, signature };
+    let Some(publication) = publishers::sign(cluster, bundle.digest(), sequence) else { return };
     if let Err(error) = handle.propose_bundle(bundle.to_bytes(), publication).await {
         tracing::info!("version {number} is not proposed: {error}");
     }

@@ -29,9 +29,9 @@ pub const CLUSTER: Attack = Attack {
 };
 
 /// Longer than any run, in seconds. A table that must expire is backdated.
-const MAX_STALENESS: u32 = 3600;
+pub const MAX_STALENESS: u32 = 3600;
 /// Enough to confirm a question, create its task and sign it.
-const SIGNING_TIME: Duration = Duration::from_secs(15);
+pub const SIGNING_TIME: Duration = Duration::from_secs(15);
 /// In seconds. Longer than [`SIGNING_TIME`].
 const SHORT_LIFETIME: u32 = 25;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -105,21 +105,21 @@ pub async fn chosen_by_leader(cluster: Arc<Cluster>) {
     check_unsigned(&cluster, &request, other);
 }
 
-fn leader(cluster: &Cluster) -> &Operator {
+pub fn leader(cluster: &Cluster) -> &Operator {
     let number = storm::leader(cluster);
     let leader = cluster.operators.iter().find(|operator| Some(operator.number) == number);
     leader.unwrap_or_else(|| untested("somebody leads"))
 }
 
 /// Publishes a table that expires in `lifetime` seconds. Returns its reference timestamp.
-async fn publish(cluster: &Cluster, lifetime: u32) -> u32 {
+pub async fn publish(cluster: &Cluster, lifetime: u32) -> u32 {
     let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
     let age = MAX_STALENESS - lifetime;
     let published = registry::publish_table(&owner, cluster.settings.registry, age, MAX_STALENESS).await;
     published.unwrap_or_else(|error| untested(&format!("a table is published: {error}")))
 }
 
-async fn ask(cluster: &Cluster, number: u64) -> (Request, EventLog) {
+pub async fn ask(cluster: &Cluster, number: u64) -> (Request, EventLog) {
     let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
     let receipt = owner.send(cluster.service.service_manager, askCall { number }.abi_encode()).await;
     let mut events = receipt.into_iter().flat_map(|receipt| receipt.logs);
@@ -146,7 +146,7 @@ fn check_unsigned(cluster: &Cluster, request: &Request, table: u32) {
     }
 }
 
-async fn until_answered(cluster: &Cluster, request: &Request) {
+pub async fn until_answered(cluster: &Cluster, request: &Request) {
     let start = Instant::now();
     while start.elapsed() < ANSWER_TIMEOUT {
         let head = cluster.chain.heads().borrow().block.hash;

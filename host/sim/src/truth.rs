@@ -13,6 +13,7 @@ use eigenshift_types::{B256, Certificate, NodeId, Outcome, ResponseKey, TaskInde
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::cosigners;
 use crate::report::fail;
 
 /// How far the time on which the operators agree may be from the true time.
@@ -62,6 +63,10 @@ struct History {
     settings: BTreeMap<u64, (u64, Settings)>,
     /// The proposals that an honest operator has proposed or approved.
     wanted: BTreeSet<B256>,
+    /// The versions that enough publishers have signed. `None` if the cluster has one publisher.
+    fully_signed: Option<BTreeSet<B256>>,
+    /// Whether a majority of the operators lowers the cluster's publisher threshold.
+    lowers_publisher_threshold: bool,
     /// The nodes whose votes were lost with their disks.
     lost_votes: BTreeSet<NodeId>,
     /// Whether an adversary proposes commands. It can violate the invariants about timers, certificates and outcomes in the ledger.
@@ -87,6 +92,19 @@ impl History {
         let field = format!(" index: {index},");
         let own = self.signed.iter().filter(|((signer, task, _), _)| signer == operator && task.contains(&field));
         own.map(|(_, digest)| digest.as_str()).collect()
+    }
+
+    fn check_publishers(&self, node: NodeId, state: &State) {
+        let Some(signed) = self.fully_signed.as_ref().filter(|_| state.settings.is_some()) else { return };
+        if !self.lowers_publisher_threshold && state.publisher_threshold != Some(cosigners::THRESHOLD) {
+            fail("settings change only as operators want", format_args!("node {node} has another publisher threshold"));
+        }
+        let is_loaded =
+            |digest: &B256| state.bundle_reports.get(digest).is_some_and(|reports| !reports.ready.is_empty());
+        let proposed = state.proposals.keys().filter(|digest| !self.lowers_publisher_threshold || is_loaded(digest));
+        if let Some(digest) = proposed.chain(state.publications.keys()).find(|digest| !signed.contains(*digest)) {
+            fail(cosigners::RULE, format_args!("the ledger of node {node} has {digest}"));
+        }
     }
 
     fn check_settings(&mut self, revision: u64, settings: &Settings, now: u64) {
@@ -174,6 +192,19 @@ impl Truth {
         self.0.lock().wanted.insert(proposal.digest());
     }
 
+    pub fn expect_several_publishers(&self) {
+        self.0.lock().fully_signed.get_or_insert_default();
+    }
+
+    pub fn expect_lower_publisher_threshold(&self) {
+        self.0.lock().lowers_publisher_threshold = true;
+    }
+
+    /// Records that enough publishers have signed a version.
+    pub fn fully_signed(&self, digest: B256) {
+        self.0.lock().fully_signed.get_or_insert_default().insert(digest);
+    }
+
     /// Records that a node has applied a log entry.
     pub fn applied(&self, node: u64, index: u64, entry: Entry) {
         let mut history = self.0.lock();
@@ -232,6 +263,7 @@ impl Truth {
         if let Some(settings) = &state.settings {
             history.check_settings(state.settings_revision, settings, now);
         }
+        history.check_publishers(node, state);
         if state.queue.waiting.len() > MAX_WAITING_FOR_EVERY_CHECK
             && !state.applied.is_multiple_of(SPARSE_CHECK_INTERVAL)
         {

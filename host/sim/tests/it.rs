@@ -125,6 +125,24 @@ fn long_a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_learners_traffic_at_most_doubles_when_the_cluster_triples() {
+    let learner_figures = |nodes: &str| -> Vec<f64> {
+        let (passed, text) = output_of(&["--traffic", "--nodes", nodes]);
+        assert!(passed, "{text}");
+        let lines = text.lines().filter(|line| line.starts_with("learner_"));
+        lines.map(|line| line.split_once(' ').unwrap().1.parse().unwrap()).collect()
+    };
+    let small = learner_figures("9");
+    let large = learner_figures("27");
+    assert_eq!((small.len(), large.len()), (4, 4));
+    assert!(
+        small.iter().zip(&large).all(|(small, large)| *large > 0.0 && *large <= 2.0 * small),
+        "{small:?}, {large:?}"
+    );
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
 fn long_an_assigned_task_takes_one_round_trip_more() {
     let (passed, last) = run(&["--rounds-of-assigned", "--nodes", "4"]);
     assert!(passed && last == ["transaction_rounds_4 4 rounds", "certificate_rounds_4 3.5 rounds"], "{last:?}");
@@ -302,6 +320,13 @@ fn long_a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() 
 #[test]
 fn a_waiting_version_of_a_removed_publisher_does_not_become_active() {
     passes("publisher-removed");
+}
+
+#[test]
+fn nodes_demand_their_own_number_of_publishers_although_a_majority_lowers_it() {
+    // Odd seeds on the newest ledger version have three publishers.
+    let (passed, last) = run(&["--seed", "3", "--scenario", "publisher-threshold-lowered"]);
+    assert!(passed, "{last:?}");
 }
 
 #[test]
@@ -510,6 +535,17 @@ fn a_follower_whose_ports_are_closed_is_not_ready_within_15_seconds_and_says_why
 fn a_leader_whose_ports_are_closed_is_replaced_as_soon_as_a_command_waits_for_it() {
     let (passed, last) = run(&["--scenario", "leader-firewalled", "--nodes", "4", "--seed", "0"]);
     assert!(passed, "{last:?}");
+}
+
+#[test]
+fn the_tasks_of_a_killed_leader_are_certified_within_one_and_a_half_seconds() {
+    passes("failover-after-a-kill");
+    passes("failover-with-rotation");
+}
+
+#[test]
+fn resets_and_slow_links_cause_no_election() {
+    passes("failover-not-after-resets");
 }
 
 #[test]
@@ -754,6 +790,11 @@ fn questions_of_an_expired_table_are_answered_under_the_next_one() {
 #[test]
 fn nobody_signs_under_a_table_that_the_leader_has_chosen() {
     passes("table-chosen-by-leader");
+}
+
+#[test]
+fn a_delegated_join_counts_only_while_its_signer_acts_for_the_operator() {
+    passes("table-delegated-joins");
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct Join {
     /// The cluster to join.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Hex32))]
     pub cluster_id: ClusterId,
-    /// The operator's account, which registered with the AVS. It signs this message.
+    /// The operator's account, which registered with the AVS. It signs this message, or its admin or appointee does.
     #[cfg_attr(feature = "openapi", schema(value_type = crate::schemas::Address))]
     pub operator: Address,
     /// URL of the node's Raft listener: `https://host:port`, or `http://` on loopback for development.
@@ -128,10 +128,25 @@ impl SignedJoin {
     /// Returns whether [`Join::operator`] signed the message. Rejects malleable signatures (high `s`).
     #[must_use]
     pub fn is_authentic(&self) -> bool {
-        let Ok(signature) = Signature::from_raw(&self.signature) else { return false };
-        signature.normalize_s().is_none()
-            && signature
-                .recover_address_from_prehash(&self.join.signing_hash())
-                .is_ok_and(|who| who == self.join.operator)
+        self.signer() == Some(self.join.operator)
+    }
+
+    /// Recovers the account that signed the message. `None` for a malformed or malleable signature.
+    ///
+    /// A changed message recovers to a random account. So a signer other than the operator proves nothing until the
+    /// chain confirms that it acts for the operator.
+    #[must_use]
+    pub fn signer(&self) -> Option<Address> {
+        let signature = Signature::from_raw(&self.signature).ok()?;
+        if signature.normalize_s().is_some() {
+            return None;
+        }
+        signature.recover_address_from_prehash(&self.join.signing_hash()).ok()
+    }
+
+    /// Returns the [signer](Self::signer) of a delegated join: one that is not signed by its operator.
+    #[must_use]
+    pub fn delegate(&self) -> Option<Address> {
+        self.signer().filter(|signer| *signer != self.join.operator)
     }
 }

@@ -1,5 +1,7 @@
 //! Operator sets: the keys and stakes of an AVS's operators at one block.
 
+use std::collections::BTreeMap;
+
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +87,12 @@ impl Registry {
             Self::OperatorSet(set) | Self::EcdsaOperatorSet(set) => set.registry,
             Self::EcdsaStakeRegistry(registry) => registry.address,
         }
+    }
+
+    /// Whether the registry's operators can have admins and appointees in EigenLayer's `PermissionController`.
+    #[must_use]
+    pub const fn has_permission_controller(&self) -> bool {
+        matches!(self, Self::Middleware { .. } | Self::OperatorSet(_) | Self::EcdsaOperatorSet(_))
     }
 
     /// Returns the operator set, if the registry is one.
@@ -192,5 +200,15 @@ impl OperatorSet {
     #[must_use]
     pub fn by_address(&self, address: Address) -> Option<&OperatorRecord> {
         self.operators.iter().find(|operator| operator.address == address)
+    }
+
+    /// Returns what [`Self::by_address`] finds for each account. Use it for many lookups, because that method scans the set.
+    #[must_use]
+    pub fn address_index(&self) -> BTreeMap<Address, &OperatorRecord> {
+        let mut index = BTreeMap::new();
+        for operator in &self.operators {
+            index.entry(operator.address).or_insert(operator);
+        }
+        index
     }
 }

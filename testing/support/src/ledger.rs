@@ -184,6 +184,7 @@ impl Sim {
             bundle_digest: B256::repeat_byte(0xb0),
             queue: Default::default(),
             publication: None,
+            publisher_threshold: None,
             start_block: 3,
         }))
     }

@@ -42,9 +42,6 @@ eigenshift() {
     joining=$!
 }
 
-# Supports `jq -r .KEY [FILE]`, so that the tests need no jq.
-jq() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1][1:]])' "$2" < "${3:-/dev/stdin}"; }
-
 # Runs after both pages: the second version is active, and the contract gets the right answer to a new question.
 check_outcome() {
     grep 'version = "0.1.1"' avs.toml

@@ -17,8 +17,9 @@ use super::Admin;
 use crate::costs::{AvsCosts, BurnRates, Costs};
 use crate::metrics::{CONTENT_TYPE, Labels, Metric, counter, ether, gauge};
 
-const COUNTERS: [Metric<AvsCosts, f64>; 5] = [
+const COUNTERS: [Metric<AvsCosts, f64>; 6] = [
     ("avs_gas_paid_ether", "Fees in the receipts of the AVS's transactions", |costs| ether(costs.gas_paid)),
+    ("avs_gas_refunded_ether", "Refunds in the receipts of the AVS's transactions", |costs| ether(costs.gas_refunded)),
     ("avs_rpc_requests", "RPC requests of the AVS and its plugin", |costs| costs.rpc_requests as f64),
     ("avs_cpu_seconds", "CPU time of the AVS's plugin", |costs| seconds(costs.cpu_ms)),
     ("avs_tasks_eligible", "Answered tasks for which this operator was eligible", |costs| costs.tasks as f64),
@@ -42,6 +43,17 @@ fn unlabelled<V>(value: V) -> impl Iterator<Item = (Labels<0>, V)> {
     std::iter::once(([], value))
 }
 
+fn reward_samples(costs: &Costs) -> Vec<(Labels<2>, f64)> {
+    let mut samples = Vec::new();
+    for (avs, costs) in &costs.avss {
+        for reward in costs.rewards.iter().flat_map(|rewards| &rewards.tokens) {
+            let labels = [("avs", avs.to_string()), ("token", reward.token.to_string())];
+            samples.push((labels, reward.amount.parse::<f64>().unwrap_or_default()));
+        }
+    }
+    samples
+}
+
 #[derive(Debug)]
 struct CostMetrics {
     costs: Costs,
@@ -59,6 +71,8 @@ impl Collector for CostMetrics {
         for (name, help, read) in GAUGES {
             gauge(encoder, name, help, avss.iter().map(|(avs, costs)| (labels(avs), read(costs))))?;
         }
+        let help = "Rewards submitted for this operator and its stakers, in the token's smallest unit";
+        counter(encoder, "avs_rewards_submitted", help, reward_samples(&self.costs).into_iter())?;
         let help = "Days until the sender account is empty, at the last week's rate";
         gauge(encoder, "avs_balance_days_left", help, self.days_left.iter().cloned())?;
         let help = "Plugin versions and settings that await this operator's approval";

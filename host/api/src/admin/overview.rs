@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::Admin;
 use crate::avss::{AvsEntry, Phase};
-use crate::costs::{AvsCosts, BurnRates, SharedCosts};
+use crate::costs::{AvsCosts, BurnRates, SharedCosts, SubmittedRewards};
 use crate::error::{ApiResult, ErrorBody};
 
 const MAX_ROWS: usize = 100;
@@ -56,13 +56,17 @@ pub struct AvsOverview {
     /// The fees in this node's receipts, in decimal. Includes cancellations, reverts and L1 data fees, but no ether that a
     /// transaction transfers.
     pub gas_paid_wei: String,
+    /// What the AVS's contracts have refunded to the sender in those receipts, in decimal.
+    pub gas_refunded_wei: String,
+    /// Null if the AVS has no operator set or no rewards coordinator, and until the node has first read that chain.
+    pub rewards_submitted: Option<SubmittedRewards>,
     /// The account that sends the AVS's transactions.
     #[schema(value_type = Option<String>)]
     pub sender: Option<Address>,
     /// In decimal. Null until the node has read it, or if the AVS submits no results on chain.
     pub balance_wei: Option<String>,
-    /// How long the balance lasts if all running AVSs with this sender pay for gas as in the last week. Null if they paid
-    /// nothing, and in the first ten minutes.
+    /// How long the balance lasts if all running AVSs with this sender pay for gas as in the last week, less refunds. Null if
+    /// they paid nothing on balance, and in the first ten minutes.
     pub days_left: Option<f64>,
     /// Requests that the AVS and its plugin sent to the endpoints of all its chains.
     pub rpc_requests: u64,
@@ -90,6 +94,8 @@ impl AvsOverview {
             tasks_signed: costs.tasks_signed,
             pending_approvals: 0,
             gas_paid_wei: costs.gas_paid.0.to_string(),
+            gas_refunded_wei: costs.gas_refunded.0.to_string(),
+            rewards_submitted: costs.rewards,
             sender: None,
             balance_wei: None,
             days_left: None,
@@ -162,7 +168,7 @@ async fn overview(
     let no_costs = AvsCosts { since_ms: admin.env.clock.unix_ms(), ..AvsCosts::default() };
     let mut avss = Vec::new();
     for (entry, handle) in entries.into_iter().zip(handles) {
-        let own_costs = costs.avss.get(&entry.avs).copied().unwrap_or(no_costs);
+        let own_costs = costs.avss.get(&entry.avs).unwrap_or(&no_costs).clone();
         let mut row = AvsOverview::inactive(entry, own_costs);
         if let Some(handle) = handle {
             row.problems = admin.checks.problems(&row.avs);

@@ -7,7 +7,7 @@
 //! ECDSA keys, as those of an `ECDSAStakeRegistry` are: see [`ecdsa_table`], [`stake`] and [`stake_enrol`].
 //!
 //! [`verify`] checks an encoded proof against a registry of any kind. [`history`] reads the operators of blocks whose
-//! state is pruned.
+//! state is pruned. [`permissions`] reads who acts for an operator, and [`slashing`] who can slash it.
 
 mod bls12381;
 mod bn254;
@@ -19,6 +19,8 @@ pub mod history;
 pub mod members;
 mod middleware;
 mod operator_set;
+pub mod permissions;
+pub mod slashing;
 pub mod stake;
 pub mod stake_enrol;
 mod state;

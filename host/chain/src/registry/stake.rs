@@ -99,6 +99,9 @@ impl Checkpoints {
     }
 }
 
+/// An account with weight, its signing key and its weight.
+type Row = (Address, Address, U256);
+
 /// Reads operator sets from one stake registry. Remembers what it has found, so that most reads take one request.
 #[derive(Default)]
 pub struct Reader {
@@ -106,6 +109,8 @@ pub struct Reader {
     known: parking_lot::Mutex<BTreeSet<Address>>,
     /// The oldest block that an interrupted search has covered. The lock lets one search run at a time.
     searched: Mutex<Option<u64>>,
+    /// The rows of the latest read, and the set that was built from them.
+    latest: parking_lot::Mutex<Option<(Vec<Row>, OperatorSet)>>,
 }
 
 impl Reader {
@@ -141,7 +146,20 @@ impl Reader {
             return Err(Error::MissingWeight { found: found.sum(), total: found.total, block: registry.block });
         }
         self.remember(&found);
-        ecdsa::operator_set(found.records(), &[0], at)
+        self.set_of(&found, at)
+    }
+
+    /// Building a set hashes each operator several times, so an unchanged set is copied instead.
+    fn set_of(&self, found: &Checkpoints, at: BlockRef) -> Result<OperatorSet, Error> {
+        let rows: Vec<Row> =
+            found.staked().map(|(account, operator)| (*account, operator.key, operator.weight)).collect();
+        let unchanged = self.latest.lock().as_ref().filter(|(known, _)| *known == rows).map(|(_, set)| set.clone());
+        if let Some(set) = unchanged {
+            return Ok(OperatorSet { block: at, ..set });
+        }
+        let set = ecdsa::operator_set(found.records(), &[0], at)?;
+        *self.latest.lock() = Some((rows, set.clone()));
+        Ok(set)
     }
 
     fn remember(&self, found: &Checkpoints) {
@@ -215,6 +233,18 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reused_set_equals_a_newly_built_one() {
+        let reader = Reader::default();
+        for (number, key, weight) in [(1, 1, 5_u64), (2, 1, 5), (3, 1, 6), (4, 2, 6), (5, 2, 6)] {
+            let operator = Operator { key: Address::repeat_byte(key), weight: U256::from(weight) };
+            let found =
+                Checkpoints { accounts: [(Address::repeat_byte(9), operator)].into(), ..Checkpoints::default() };
+            let at = BlockRef { number, hash: B256::ZERO };
+            assert_eq!(reader.set_of(&found, at).unwrap(), ecdsa::operator_set(found.records(), &[0], at).unwrap());
+        }
+    }
 
     #[test]
     fn dust_accounts_do_not_push_heavier_operators_out_of_a_full_set() {

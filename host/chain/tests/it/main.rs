@@ -19,6 +19,7 @@ mod failover;
 mod history;
 mod layout;
 mod operators;
+mod permissions;
 mod proofs;
 mod properties;
 mod requests;

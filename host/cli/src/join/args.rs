@@ -11,6 +11,7 @@ use eigenshift_service::join::ReviewOptions;
 use eigenshift_types::{Address, B256};
 
 use crate::client::NodeArgs;
+use crate::operator::DelegateArgs;
 use crate::provided::ProvidedArgs;
 
 #[derive(Args, Debug)]
@@ -30,6 +31,11 @@ pub struct JoinArgs {
     /// The operator's account. Its key stays in your wallet.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
     pub(super) operator: Address,
+    /// Write the operator's transactions into this file for Safe's Transaction Builder, one batch after another.
+    #[arg(long, value_name = "FILE")]
+    pub(super) safe: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) delegates: DelegateArgs,
     /// Bootstrap the AVS's cluster with the settings in the descriptor's [cluster]. Do this once, on one node.
     #[arg(long, conflicts_with = "outbound_only")]
     pub(super) bootstrap: bool,

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io::{BufRead, IsTerminal, Read};
 
+use eigenshift_chain::registry::slashing::Slashing;
 use eigenshift_release::descriptor::Descriptor;
 use eigenshift_service::join::{JoinError, Review, one_line};
 use eigenshift_types::{B256, RegistryKind, sha256};
@@ -39,6 +40,8 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
     let settings = descriptor.cluster.iter().flatten().filter(|_| args.bootstrap);
     rows("setting", settings.map(|(key, value)| format!("{key} = {value}")));
     rows("publisher", &descriptor.publishers);
+    let threshold = Some(descriptor.publisher_threshold).filter(|threshold| *threshold > 1);
+    rows("signatures", threshold.map(|threshold| format!("{threshold} of these publishers must sign each version")));
     rows("channel", &descriptor.channel);
     let unsigned = |digest: B256| format!("{digest}, which the node accepts without a publisher's signature");
     rows("first bundle", descriptor.first_bundle.map(unsigned));
@@ -67,6 +70,11 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
     row("digest", digest);
     println!("The node runs later versions from these publishers automatically, unless they ask for more.");
     digest
+}
+
+/// The digest does not cover these terms, because the AVS can change them after the operator has consented.
+pub(super) fn show_slashing(slashing: &Slashing) {
+    rows("slashing", slashing.to_string().lines());
 }
 
 /// Succeeds if the operator consents, with `--accept` or at the terminal. Blocks.

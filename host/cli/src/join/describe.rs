@@ -65,7 +65,9 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
     let no_plugin = || JoinError::Flags("name the release with --plugin or --channel".to_owned());
     let source = args.plugin.as_ref().or(channel.as_ref()).ok_or_else(no_plugin)?;
     let pulled = Client::for_command(&env, source, args.credentials)?.pull(source).await?;
-    block_in_place(|| pulled.release.verify(&status.service, &settings.publishers))?;
+    let publisher_threshold = status.publishers().threshold;
+    block_in_place(|| pulled.release.verify_threshold(&status.service, &settings.publishers, publisher_threshold))?;
+    pulled.release.check_format(settings.rules())?;
     if channel.as_ref().is_some_and(|channel| pulled.pinned.to_string().starts_with(&format!("{channel}#"))) {
         eprintln!("warning: the next release replaces the pinned file: add --plugin with a URL for this version only");
     }
@@ -76,6 +78,9 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
             "warning: the first bundle is unknown, so new operators would wait after a rollback to it: add --first-bundle"
         );
     }
+    // A member does not report it.
+    let rewards_coordinator = section.as_ref().and_then(|section| section.rewards_coordinator);
+    let rewards_coordinator = rewards_coordinator.or_else(|| previous.as_ref()?.rewards_coordinator);
     let known = [section.as_ref().map(|section| section.events_only), previous.map(|previous| previous.events_only)];
     let events_only = args.events_only.or_else(|| known.into_iter().flatten().max());
     if events_only.is_none() {
@@ -107,11 +112,13 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
             .map(|set| set.avs)
             .or(section.as_ref().and_then(|section| section.eigenlayer_avs))
             .filter(|avs| *avs != status.service.service_manager),
+        rewards_coordinator: rewards_coordinator.filter(|_| set.is_some()),
         curve: settings.curve,
         events_only: events_only.unwrap_or(false),
         cluster_id: Some(status.cluster_id),
         join: members.iter().filter_map(|member| http_url(&member.http_url).ok()).take(MAX_MEMBER_URLS).collect(),
         publishers: settings.publishers.clone(),
+        publisher_threshold,
         first_bundle,
         plugin: pulled.pinned,
         channel,

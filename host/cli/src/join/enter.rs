@@ -12,7 +12,7 @@ use eigenshift_plugin::manifest::Receiver;
 use eigenshift_release::descriptor::printable;
 use eigenshift_service::config::{self, AvsConfig, NodeConfig};
 use eigenshift_service::join::JoinError;
-use eigenshift_service::operator::{Operator, sorted};
+use eigenshift_service::operator::{Delivery, Operator, Registration, sorted};
 use eigenshift_service::{authorize, keys};
 use eigenshift_types::{AvsId, RegistryKind};
 use tokio::sync::mpsc;
@@ -54,14 +54,14 @@ pub(super) async fn run(env: &Env, args: &JoinArgs, path: &Path, id: &AvsId, quo
     let joining = Joining { env, config: &path, node: &config.node, avs, user, is_bootstrap };
     // An operator whose node has been a member may have deregistered on purpose.
     if !has_run {
-        joining.register(quorums).await?;
+        joining.register(args, quorums).await?;
         joining.authorize().await?;
     }
     joining.start(args.no_run).await
 }
 
 impl Joining<'_> {
-    async fn register(&self, quorums: Vec<u8>) -> Result<(), CliError> {
+    async fn register(&self, args: &JoinArgs, quorums: Vec<u8>) -> Result<(), CliError> {
         let keys = block_in_place(|| keys::open_operator_keys(self.avs))?;
         // The section does not record the quorums, so a repeated command takes them from a descriptor that may have changed.
         if self.avs.registry_kind == RegistryKind::Middleware {
@@ -69,7 +69,10 @@ impl Joining<'_> {
         }
         let operator = Operator::connect(self.env, self.avs.clone(), keys, self.node, sorted(quorums)).await?;
         let operator = Operator { progress: say, ..operator };
-        operator.register("").await?;
+        let delivery = Delivery { dry_run: false, safe: args.safe.clone(), from: args.delegates.from };
+        let join_signer = args.delegates.join_signer;
+        let registration = Registration { metadata_url: String::new(), join_signer, delivery };
+        operator.register_with(&registration).await?;
         println!("The operator is registered.");
         let sender = operator.sender()?.address();
         println!(
@@ -83,12 +86,13 @@ impl Joining<'_> {
             }
         }
         // The node signs responses without these steps, so they do not hold up its start.
-        for contract in contracts {
-            if let Err(error) = operator.name_sender_if_needed(contract).await {
-                eprintln!(
-                    "warning: run `eigenshift operator name-sender --contract {contract}` later: {}",
-                    printable(&error.to_string())
-                );
+        let batch_size = if args.safe.is_some() { contracts.len() } else { 1 };
+        for batch in contracts.chunks(batch_size) {
+            if let Err(error) = operator.name_sender_if_needed(batch, &registration.delivery).await {
+                let why = printable(&error.to_string());
+                for contract in batch {
+                    eprintln!("warning: run `eigenshift operator name-sender --contract {contract}` later: {why}");
+                }
             }
         }
         match operator.shortfalls(sender).await {
@@ -112,8 +116,8 @@ impl Joining<'_> {
                 join
             }
         };
-        if block_in_place(|| authorize::read_configured(self.avs))?.is_some() {
-            return Ok(());
+        if let Some(signed) = block_in_place(|| authorize::read_configured(self.avs))? {
+            return Ok(authorize::check_signer(self.env, self.avs, &signed).await?);
         }
         print_instructions(path, &join, &format!(" --config {} --avs {}", self.config.display(), self.avs.id));
         println!("Waiting for the signature: paste it here, or run that command in another terminal.");
@@ -122,7 +126,7 @@ impl Joining<'_> {
         while !matches!(block_in_place(|| authorize::read_configured(self.avs)), Ok(Some(_))) {
             tokio::select! {
                 Some(line) = lines.recv() => {
-                    if let Err(error) = block_in_place(|| authorize::add_signature(self.avs, path, &line)) {
+                    if let Err(error) = authorize::add_signature(self.avs, path, &line).await {
                         eprintln!("warning: {error}");
                     }
                 }

@@ -21,6 +21,7 @@ use eigenshift_release::{Client, Source, SourceError};
 use eigenshift_service::config::edit::{self, Document};
 use eigenshift_service::config::{self, ClusterConfig};
 use eigenshift_service::join::{JoinError, blocked_services, check_needs, review};
+use eigenshift_service::operator;
 use serde::Deserialize;
 use tokio::task::block_in_place;
 
@@ -91,6 +92,9 @@ async fn configure(
     let mut section = block_in_place(|| Section::new(args, descriptor, &folder))?;
     let review = review(env, &args.review_options(), descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
+    if let Some(slashing) = operator::slashing(env, &section.parse()?).await? {
+        consent::show_slashing(&slashing);
+    }
     review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
     for warning in &review.warnings {
         eprintln!("warning: {warning}");
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn the_descriptors_in_the_manual_are_valid() {
         let digest = format!("sha256:{}", "9f3c".repeat(16));
-        let page = include_str!("../../../../docs/teams/launch.md");
+        let page = include_str!("../../../../docs/reference/descriptor.md");
         let blocks = page.split("```").filter_map(|block| block.strip_prefix("toml\n"));
         let descriptors: Vec<&str> = blocks.filter(|block| block.contains("format = ")).collect();
         assert!(!descriptors.is_empty());

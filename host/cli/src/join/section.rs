@@ -40,6 +40,9 @@ impl Section {
         if let Some(cluster) = &mut described.cluster {
             let publishers: Vec<String> = descriptor.publishers.iter().map(ToString::to_string).collect();
             cluster.insert("publishers".to_owned(), publishers.into());
+            if descriptor.publisher_threshold > 1 {
+                cluster.insert("publisher-threshold".to_owned(), i64::from(descriptor.publisher_threshold).into());
+            }
         }
         let described: DocumentMut =
             described.to_toml().parse().map_err(|_| flags_error("the descriptor cannot be copied"))?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use eigenshift_config::parse_address;
 use eigenshift_env::Env;
-use eigenshift_service::operator::{Delivery, Operator, OperatorError, PUBLISH, sorted};
+use eigenshift_service::operator::{Delivery, Operator, OperatorError, PUBLISH, Registration, sorted};
 use eigenshift_service::{config, keys};
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
@@ -31,13 +31,21 @@ pub enum OperatorCommand {
         #[arg(long)]
         replace_key: bool,
         #[command(flatten)]
+        delegates: DelegateArgs,
+        #[command(flatten)]
         delivery: DeliveryArgs,
     },
     /// Write this node's join authorization for your wallet to sign, or add the signature to it.
     #[command(alias = "statement")]
     Authorize(authorize::AuthorizeArgs),
     /// Deregister from the AVS. With EigenLayer's middleware, --quorums deregisters from the given quorums only.
-    Deregister(StepArgs),
+    Deregister {
+        #[command(flatten)]
+        step: StepArgs,
+        /// The operator's admin in EigenLayer's PermissionController, which sends the transaction. [default: the operator]
+        #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+        from: Option<Address>,
+    },
     /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket (the
     /// operator's address string in that registry).
     UpdateSocket(StepArgs),
@@ -73,15 +81,26 @@ pub struct DeliveryArgs {
     /// Print the transactions, and send nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Write the transaction into this file for Safe's Transaction Builder, and send nothing.
+    /// Write the transactions into this file for Safe's Transaction Builder, and send nothing.
     #[arg(long, value_name = "FILE")]
     safe: Option<PathBuf>,
 }
 
 impl From<DeliveryArgs> for Delivery {
     fn from(DeliveryArgs { dry_run, safe }: DeliveryArgs) -> Self {
-        Self { dry_run, safe }
+        Self { dry_run, safe, from: None }
     }
+}
+
+/// The accounts that act for an operator.
+#[derive(Args, Debug)]
+pub struct DelegateArgs {
+    /// The operator's admin in EigenLayer's PermissionController, which sends the transactions. [default: the operator]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    pub from: Option<Address>,
+    /// Appoint this ordinary account to sign the operator's join authorizations for this AVS. An operator that is a Safe needs one.
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
+    pub join_signer: Option<Address>,
 }
 
 #[derive(Args, Debug)]
@@ -141,27 +160,23 @@ async fn open_for(args: OperatorArgs, is_leaving: bool) -> Result<Operator, CliE
 pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
     match command {
         OperatorCommand::Status(args) => status::run(&open(args.with_default_quorum()).await?).await,
-        OperatorCommand::Register { operator, metadata_url, replace_key, delivery } => {
+        OperatorCommand::Register { operator, metadata_url, replace_key, delegates, delivery } => {
             let config = operator.config.clone();
             let operator = Operator { replace_key, ..open(operator.with_default_quorum()).await? };
             if replace_key {
                 leaving::warn(&config, &operator.avs.id, Some(operator.wallet.address()), Step::ReplaceKey).await;
             }
-            if delivery.dry_run {
-                let Some((what, request)) = operator.next_step(&metadata_url).await? else {
-                    say("nothing is missing");
-                    return Ok(());
-                };
-                operator.deliver((what, ""), &operator.source, Some(request), &delivery.into()).await?;
-                say("Later steps depend on this one.");
-                return Ok(());
+            let DelegateArgs { from, join_signer } = delegates;
+            let delivery = Delivery { from, ..Delivery::from(delivery) };
+            let registration = Registration { metadata_url, join_signer, delivery };
+            operator.register_with(&registration).await?;
+            if !registration.delivery.dry_run {
+                say("The operator is registered.");
             }
-            operator.register_with(&metadata_url, delivery.safe.as_deref()).await?;
-            say("The operator is registered.");
             Ok(())
         }
         OperatorCommand::Authorize(args) => authorize::run(args).await,
-        OperatorCommand::Deregister(args) => {
+        OperatorCommand::Deregister { step: args, from } => {
             let config = args.operator.config.clone();
             let operator = open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;
@@ -169,9 +184,8 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
                 leaving::warn(&config, &operator.avs.id, Some(operator.wallet.address()), Step::Deregister).await;
             }
             let nothing_to_do = "The operator is in none of these quorums.";
-            Ok(operator
-                .deliver(("leave the AVS", nothing_to_do), &operator.source, step, &args.delivery.into())
-                .await?)
+            let delivery = Delivery { from, ..Delivery::from(args.delivery) };
+            Ok(operator.deliver(("leave the AVS", nothing_to_do), &operator.source, step, &delivery).await?)
         }
         OperatorCommand::UpdateSocket(args) => {
             let operator = open(args.operator).await?;

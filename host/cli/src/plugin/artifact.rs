@@ -100,11 +100,16 @@ pub(super) fn print_terms(bundle: &Bundle, service: &Service, sequence: u64, sha
     }
 }
 
-/// Prints a release's terms, and the account that its signature recovers to.
+/// Prints a release's terms, and the accounts that its signatures recover to.
 pub(super) fn print_release(release: &Release) -> Result<(), CliError> {
-    let publisher = release.publisher()?;
+    let signers = release.signers()?;
     print_terms(&release.bundle, &release.service, release.publication.sequence, release.publication.shadow);
-    println!("publisher        {publisher}");
+    if signers.is_empty() {
+        println!("publisher        none: the release is unsigned");
+    }
+    for signer in signers {
+        println!("publisher        {signer}");
+    }
     Ok(())
 }
 

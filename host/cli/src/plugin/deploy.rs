@@ -32,6 +32,7 @@ use crate::keys::PasswordArgs;
 use crate::provided::ProvidedArgs;
 
 #[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("signing").args(["publisher_key"]))]
 pub struct DeployArgs {
     #[command(flatten)]
     avs: AvsArgs,
@@ -162,12 +163,20 @@ fn new_in_release_0_3(manifest: &Manifest) -> Option<&'static str> {
     parts.into_iter().find(|(is_used, _)| *is_used).map(|(_, what)| what)
 }
 
+fn check_one_key_is_enough(status: &AvsStatus) -> Result<(), PluginError> {
+    match status.publishers().threshold {
+        0 | 1 => Ok(()),
+        needed => Err(PluginError::OneKey { needed }),
+    }
+}
+
 /// Signs the version for the node's next activation.
 async fn sign(args: &DeployArgs, key: &Path) -> Result<Deployment, CliError> {
     let shadow = args.shadow.checked()?;
     let (bundle, _) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
     let (node, avs) = args.avs.connect()?;
     let status = status(&node, &avs).await?;
+    check_one_key_is_enough(&status)?;
     let wallet = open_key(key, &args.password, &status.service)?;
     let sequence = status.bundles.activations;
     let release = Release::sign(bundle, status.service.clone(), sequence, shadow, |hash| wallet.sign_hash(hash))?;
@@ -185,8 +194,11 @@ async fn fetch(args: &DeployArgs) -> Result<Option<Deployment>, CliError> {
     artifact::check_same_manifest(&release, args.manifest.as_deref())?;
     let (node, avs) = args.avs.connect()?;
     let status = status(&node, &avs).await?;
-    let publishers = status.settings.as_ref().map(|settings| settings.publishers.as_slice());
-    release.verify(&status.service, publishers.unwrap_or_default())?;
+    let publishers = status.publishers();
+    release.verify_threshold(&status.service, &publishers.accounts, publishers.threshold)?;
+    if let Some(settings) = &status.settings {
+        release.check_format(settings.rules())?;
+    }
     let activations = status.bundles.activations;
     match release.standing(activations, status.bundles.active, &status.bundles.former)? {
         Standing::Current => Ok(Some(Deployment { release, node, avs, status })),
@@ -203,6 +215,7 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let status = status(&node, &avs).await?;
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
     let digest = digest.ok_or(CliError::NoPreviousVersion)?;
+    check_one_key_is_enough(&status)?;
     let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &status.service)?;
     let sequence = status.bundles.activations;
     let signature = wallet.sign_hash(activation_hash(&status.service, digest, sequence))?;
@@ -212,7 +225,7 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     preview.read(&members, &members.ask().await).await;
     let () = node.admin()?.post(&format!("/v1/avs/{avs}/bundles/rollback"), &request).await?;
     println!("proposed the previous version {digest}");
-    follow(&members, &Target { digest, sequence, publisher: None }, preview, &args.waiting).await
+    follow(&members, &Target::proposed(digest, sequence), preview, &args.waiting).await
 }
 
 pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use eigenshift_types::B256;
+use eigenshift_types::{Address, B256};
 
 /// Why a plugin version cannot be released, deployed or watched.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -10,6 +10,16 @@ pub(crate) enum PluginError {
     /// `plugin deploy` got a plain component, and no key to sign it with.
     #[error("this component is not signed: pass --publisher-key, or deploy the file from `eigenshift plugin release`")]
     Unsigned,
+    /// `plugin deploy --publisher-key` and `plugin rollback` sign with one key, but the cluster has a `publisher-threshold` above 1.
+    #[error(
+        "this cluster needs the signatures of {needed} publishers: run `eigenshift plugin release --unsigned` on the version, add them with `eigenshift plugin sign`, and deploy that file"
+    )]
+    OneKey { needed: u32 },
+    /// `plugin sign` got a signature of another account, or one over other data, which appears to come from a random account.
+    #[error(
+        "the signer {account} is not a publisher of this AVS, or signed another bundle, AVS, sequence or shadow run: sign this release's typed data with a publisher's key"
+    )]
+    NotAPublisher { account: Address },
     /// The cluster would refuse the shadow test.
     #[error("--shadow must be 1 to {max}, and --differences at most as many")]
     Shadow { max: u32 },
@@ -43,6 +53,8 @@ impl PluginError {
     pub(crate) const fn code(&self) -> &'static str {
         match self {
             Self::Unsigned => "no-release",
+            Self::OneKey { .. } => "release-undersigned",
+            Self::NotAPublisher { .. } => "release-untrusted",
             Self::Shadow { .. } => "shadow-invalid",
             Self::Future { .. } => "release-future",
             Self::SequenceUnknown { .. } => "sequence-unknown",

@@ -5,7 +5,8 @@ use std::time::Duration;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::status::{BundlesStatus, FilterStatus, QuestionsStatus};
 use eigenshift_env::Env;
-use eigenshift_release::Descriptor;
+use eigenshift_ledger::Rules;
+use eigenshift_release::{Descriptor, Publishers};
 use eigenshift_types::{Address, AvsId, B256, ClusterId, NodeId, Service};
 use futures::future::join_all;
 use serde::Deserialize;
@@ -22,11 +23,25 @@ pub(crate) struct View {
     pub cluster_id: ClusterId,
     pub members: Vec<MemberView>,
     pub settings: Option<SettingsView>,
+    pub publisher_threshold: Option<u32>,
     pub bundles: BundlesStatus,
     #[serde(default)]
     pub questions: QuestionsStatus,
     #[serde(default)]
     pub source_chains: Vec<ChainView>,
+}
+
+impl View {
+    /// The publishers that the cluster requires, if the member has its settings.
+    pub fn publishers(&self) -> Option<Publishers> {
+        Some(Publishers::new(&self.settings.as_ref()?.publishers, self.publisher_threshold.unwrap_or(1)))
+    }
+
+    /// Whether the cluster's ledger version is too old for releases of format 2.
+    pub fn refuses_typed_releases(&self) -> bool {
+        let version = self.settings.as_ref().and_then(|settings| settings.ledger_version);
+        version.is_some_and(|version| !Rules::of(version).allows_publisher_thresholds())
+    }
 }
 
 #[derive(Debug, Deserialize)]

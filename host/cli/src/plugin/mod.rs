@@ -1,7 +1,7 @@
 //! `eigenshift plugin`: create, build, test, release and deploy plugins.
 //!
-//! - A publisher needs no node: `release` signs, `transfer` pushes, pulls and inspects, and `rollout` watches. `members` reads the
-//!   members' public listeners, and `verdict` decides from their replies whether a rollout has ended.
+//! - A publisher needs no node: `release` and `sign` sign, `transfer` pushes, pulls and inspects, and `rollout` watches. `members`
+//!   reads the members' public listeners, and `verdict` decides from their replies whether a rollout has ended.
 //! - An operator talks to its own node: `list`, and `deploy`, which also rolls back and approves.
 //! - `preview` tells both what an activation does to questions and operators.
 //! - `artifact` reads and writes the files, and `text` prints what others wrote.
@@ -14,6 +14,7 @@ mod members;
 mod preview;
 mod release;
 mod rollout;
+mod sign;
 mod text;
 mod transfer;
 mod verdict;
@@ -31,11 +32,14 @@ pub enum PluginCommand {
     #[command(flatten)]
     Author(AuthorCommand),
     /// Show what a component imports and exports, which imports a node would grant, and what the plugin may send, read and
-    /// use. For a release, also show its AVS, sequence and publisher.
+    /// use. For a release, also show its AVS, sequence and signers.
     Inspect(transfer::InspectArgs),
     /// Sign a plugin version for one activation in one AVS, and write it as one file. Needs no node. To roll back, release the old
     /// version again.
     Release(release::ReleaseArgs),
+    /// Add publishers' signatures to a release from `plugin release --unsigned`. Without a signature or key, show what is to be signed,
+    /// and write the typed data again.
+    Sign(sign::SignArgs),
     /// Upload a release to an OCI registry, and print its pinned reference.
     Push(transfer::PushArgs),
     /// Download a release from an OCI registry or a web server.
@@ -59,6 +63,7 @@ pub async fn run(command: PluginCommand) -> Result<(), CliError> {
         PluginCommand::Author(command) => Ok(author::run(command).await?),
         PluginCommand::Inspect(args) => transfer::inspect(&args).await,
         PluginCommand::Release(args) => release::release(&args).await,
+        PluginCommand::Sign(args) => sign::sign(&args).await,
         PluginCommand::Push(args) => transfer::push(&args).await,
         PluginCommand::Pull(args) => transfer::pull(&args).await,
         PluginCommand::Rollout(args) => rollout::rollout(&args).await,

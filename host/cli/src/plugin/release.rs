@@ -10,7 +10,7 @@ use eigenshift_config::{number_parser, parse_address};
 use eigenshift_ledger::Rules;
 use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
-use eigenshift_release::{Release, Shadow, Source};
+use eigenshift_release::{Descriptor, Publishers, Release, ReleaseError, Shadow, Source};
 use eigenshift_service::keys::{self, KeyError};
 use eigenshift_types::{Address, AvsId, Service};
 use tokio::task::block_in_place;
@@ -27,6 +27,7 @@ use crate::{CliError, join, logs};
 const MIN_CONFIRMATIONS: usize = 2;
 
 #[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("signing").args(["publisher_key", "unsigned"]).required(true))]
 pub struct ReleaseArgs {
     /// What to sign: a project's folder, a component (.wasm), or an earlier release from any source.
     #[arg(default_value = ".")]
@@ -50,8 +51,15 @@ pub struct ReleaseArgs {
     /// descriptor's members]
     #[arg(long, value_name = "NUMBER", value_parser = number_parser::<u64>(0, None))]
     sequence: Option<u64>,
+    /// File with the secret key of a publisher's account: a key file, or 64 hexadecimal digits.
+    #[arg(long, value_name = "FILE")]
+    publisher_key: Option<PathBuf>,
     #[command(flatten)]
-    publisher: PublisherArgs,
+    password: PasswordArgs,
+    /// Write the release without signatures, and beside it the EIP-712 data for a hardware wallet or a KMS. `eigenshift plugin sign` adds
+    /// the signatures. The cluster needs ledger version 5.
+    #[arg(long)]
+    unsigned: bool,
     #[command(flatten)]
     shadow: ShadowArgs,
     /// The file to write. An earlier release in it is replaced.
@@ -74,7 +82,7 @@ pub(super) struct PublisherArgs {
 pub(super) struct ShadowArgs {
     /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's responses are
     /// used only for this comparison.
-    #[arg(long, value_name = "TASKS", requires = "publisher_key", value_parser = number_parser::<u32>(0, None))]
+    #[arg(long, value_name = "TASKS", requires = "signing", value_parser = number_parser::<u32>(0, None))]
     shadow: Option<u32>,
     /// Number of --shadow tasks in which the responses may differ. An operator that sees differences in more tasks rejects the new version.
     #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = number_parser::<u32>(0, None))]
@@ -105,7 +113,9 @@ struct Destination {
     service: Service,
     sequence: u64,
     /// Who may sign. None if neither a descriptor nor a member says.
-    publishers: Option<Vec<Address>>,
+    publishers: Option<Publishers>,
+    /// Whether a member reports a ledger version without format 2.
+    refuses_typed: bool,
     deployment: Deployment,
 }
 
@@ -113,7 +123,7 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let shadow = args.shadow.checked()?;
     artifact::check_replaceable(&args.out)?;
     let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
-    let Destination { service, sequence, publishers, deployment } = destination(args).await?;
+    let Destination { service, sequence, publishers, refuses_typed, deployment } = destination(args).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
     for ask in manifest.uses() {
         show(&format!("asks for         {ask}"));
@@ -121,15 +131,69 @@ pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     for conflict in conflicts(&manifest, &deployment) {
         logs::warn(&conflict);
     }
-    let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &service)?;
-    let account = wallet.address();
-    println!("publisher        {account}");
-    if publishers.is_some_and(|publishers| !publishers.contains(&account)) {
-        logs::warn(&format!("{account} is not among the AVS's publishers: nodes refuse this release until it is"));
+    let wallet = args.publisher_key.as_deref().map(|key| open_key(key, &args.password, &service)).transpose()?;
+    if let Some(account) = wallet.as_ref().map(Wallet::address) {
+        println!("publisher        {account}");
+        if publishers.as_ref().is_some_and(|publishers| !publishers.accounts.contains(&account)) {
+            logs::warn(&format!("{account} is not among the AVS's publishers: nodes refuse this release until it is"));
+        }
     }
-    let release = Release::sign(bundle, service, sequence, shadow, |hash| wallet.sign_hash(hash))?;
+    let needs_several = publishers.as_ref().is_some_and(|publishers| publishers.threshold > 1);
+    if let Some(wallet) = wallet.as_ref().filter(|_| !needs_several) {
+        let release = Release::sign(bundle, service, sequence, shadow, |hash| wallet.sign_hash(hash))?;
+        block_in_place(|| artifact::write(&args.out, &release.encode()))?;
+        println!("wrote {}; whoever has this file can have it proposed", args.out.display());
+        return Ok(());
+    }
+    if refuses_typed {
+        logs::warn(&ReleaseError::NeedsUpgrade.to_string());
+    }
+    let mut release = Release::unsigned(bundle, service, sequence, shadow);
+    if let Some(wallet) = wallet {
+        let signature = wallet.sign_hash(release.typed_hash())?;
+        release.add_signature(&signature)?;
+    }
     block_in_place(|| artifact::write(&args.out, &release.encode()))?;
-    println!("wrote {}; whoever has this file can have it proposed", args.out.display());
+    println!("wrote {}", args.out.display());
+    print_next_steps(&release, &args.out, publishers.as_ref())
+}
+
+/// Returns who may sign. The cluster may have changed its publishers since the descriptor was written, so a member's word counts, except
+/// that it cannot lower the threshold.
+pub(super) fn current_publishers(descriptor: &Descriptor, replies: &Replies) -> Publishers {
+    let reported = replies.views.iter().find_map(|(_, view)| view.publishers());
+    let publishers = reported.unwrap_or_else(|| Publishers::new(&descriptor.publishers, 1));
+    Publishers { threshold: publishers.threshold.max(descriptor.publisher_threshold), ..publishers }
+}
+
+/// Says how many signatures a release of format 2 lacks. Unless it has enough, writes its typed data beside it, and says how to sign that.
+pub(super) fn print_next_steps(
+    release: &Release,
+    path: &Path,
+    publishers: Option<&Publishers>,
+) -> Result<(), CliError> {
+    let signers = release.signers()?;
+    match publishers {
+        Some(publishers) if publishers.check(&signers).is_ok() => {
+            println!("it has enough signatures; whoever has this file can have it proposed");
+            return Ok(());
+        }
+        Some(publishers) => {
+            let signed = publishers.among(&signers).len();
+            let missing = (publishers.threshold as usize).saturating_sub(signed);
+            println!("signatures       {signed} of {}, {missing} missing", publishers.threshold);
+        }
+        None => println!(
+            "signatures       {}; with --for DESCRIPTOR, `plugin sign` says how many are missing",
+            signers.len()
+        ),
+    }
+    let data = path.with_extension("eip712.json");
+    block_in_place(|| artifact::write(&data, format!("{:#}\n", release.typed_data()).as_bytes()))?;
+    println!("EIP-712 hash     {}", release.typed_hash());
+    println!("wrote {}; a publisher signs it with --ledger, --trezor or --aws:", data.display());
+    println!("  cast wallet sign --data --from-file {} --ledger", data.display());
+    println!("  eigenshift plugin sign {} --signature SIGNATURE", path.display());
     Ok(())
 }
 
@@ -139,7 +203,13 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     {
         warn_about_sequence(sequence, None);
         let service = Service { avs: avs.clone(), chain_id, service_manager };
-        return Ok(Destination { service, sequence, publishers: None, deployment: Deployment::default() });
+        return Ok(Destination {
+            service,
+            sequence,
+            publishers: None,
+            refuses_typed: false,
+            deployment: Deployment::default(),
+        });
     }
     // The parser demands --for unless all of the above are given.
     let descriptor = join::read_descriptor(args.descriptor.as_deref().unwrap_or_default()).await?;
@@ -158,10 +228,9 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     };
     let service = descriptor.service();
     let deployment = replies.views.iter().find_map(|(_, view)| cluster_limits(view)).unwrap_or_default();
-    // The cluster may have changed its publishers since the descriptor was written.
-    let current = replies.views.into_iter().find_map(|(_, view)| view.settings);
-    let publishers = current.map_or(descriptor.publishers, |settings| settings.publishers);
-    Ok(Destination { service, sequence, publishers: Some(publishers), deployment })
+    let publishers = Some(current_publishers(&descriptor, &replies));
+    let refuses_typed = replies.views.iter().any(|(_, view)| view.refuses_typed_releases());
+    Ok(Destination { service, sequence, publishers, refuses_typed, deployment })
 }
 
 fn cluster_limits(view: &View) -> Option<Deployment> {
@@ -175,7 +244,7 @@ fn cluster_limits(view: &View) -> Option<Deployment> {
 }
 
 /// Returns the number of activations, if enough of the `listed` members report it, and none reports anything else.
-fn confirmed_sequence(replies: &mut Replies, listed: usize) -> Result<u64, PluginError> {
+pub(super) fn confirmed_sequence(replies: &mut Replies, listed: usize) -> Result<u64, PluginError> {
     if let Some(error) = replies.other_cluster.take() {
         return Err(error);
     }
@@ -187,7 +256,7 @@ fn confirmed_sequence(replies: &mut Replies, listed: usize) -> Result<u64, Plugi
 }
 
 /// Warns about a `--sequence` that is not known to be the current one.
-fn warn_about_sequence(sequence: u64, activations: Option<u64>) {
+pub(super) fn warn_about_sequence(sequence: u64, activations: Option<u64>) {
     const DANGER: &str = "any member can keep a release for a future activation, and bring this version back with it";
     match activations {
         Some(current) if sequence > current => {

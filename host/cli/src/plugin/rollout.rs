@@ -52,14 +52,13 @@ fn member_url(text: &str) -> Result<String, ValueError> {
     listener_url(text, &["http"])
 }
 
-/// Returns the activation that a release permits. Refuses a release for another AVS than `expected`.
+/// Returns the activation that a release permits. Refuses a release for another AVS than `expected`, and an unsigned one.
 pub(super) fn target(release: &Release, expected: Option<&Service>) -> Result<Target, ReleaseError> {
-    let publisher = release.publisher()?;
-    if let Some(expected) = expected {
-        // Only the cluster knows its current publishers.
-        release.verify(expected, &[publisher])?;
-    }
-    Ok(Target { digest: release.bundle.digest(), sequence: release.publication.sequence, publisher: Some(publisher) })
+    let signers = release.signers()?;
+    // Only the cluster knows its current publishers.
+    release.verify(expected.unwrap_or(&release.service), &signers)?;
+    let is_typed = release.publication.is_typed();
+    Ok(Target { digest: release.bundle.digest(), sequence: release.publication.sequence, signers, is_typed })
 }
 
 pub(super) async fn rollout(args: &RolloutArgs) -> Result<(), CliError> {
@@ -98,7 +97,7 @@ async fn watch_proposals(members: &Members, waiting: &WaitArgs) -> Result<(), Cl
         let [proposal] = bundles.proposed.as_slice() else {
             return Err(PluginError::NoTarget { proposed: bundles.proposed.len() }.into());
         };
-        let target = Target { digest: proposal.digest, sequence: bundles.activations, publisher: None };
+        let target = Target::proposed(proposal.digest, bundles.activations);
         return wait(members, &target, Preview::new(target.digest), waiting.timeout).await;
     }
     println!("member    {}", excerpt(url));

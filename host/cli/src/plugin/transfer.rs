@@ -23,7 +23,8 @@ pub struct PushArgs {
     reference: Source,
     #[command(flatten)]
     registry: RegistryArgs,
-    /// The AVS's descriptor, a file or an https URL. The release must be for this AVS, and --wait watches its members.
+    /// The AVS's descriptor, a file or an https URL. The release must be for this AVS, with enough signatures. --wait watches
+    /// its members.
     #[arg(long = "for", value_name = "DESCRIPTOR", required_if_eq("wait", "true"))]
     descriptor: Option<String>,
     #[command(flatten)]
@@ -53,11 +54,15 @@ pub struct InspectArgs {
 
 pub(super) async fn push(args: &PushArgs) -> Result<(), CliError> {
     let release = args.registry.pull(&Source::File(args.release.clone())).await?.release;
-    let members = match &args.descriptor {
-        Some(descriptor) => Some(Members::of(&join::read_descriptor(descriptor).await?)),
+    let descriptor = match &args.descriptor {
+        Some(descriptor) => Some(join::read_descriptor(descriptor).await?),
         None => None,
     };
+    let members = descriptor.as_ref().map(Members::of);
     // Before the upload, because it moves a tag that nodes follow.
+    if let Some(descriptor) = descriptor.filter(|descriptor| descriptor.publisher_threshold > 1) {
+        release.verify_threshold(&descriptor.service(), &descriptor.publishers, descriptor.publisher_threshold)?;
+    }
     let target = rollout::target(&release, members.as_ref().and_then(|members| members.service.as_ref()))?;
     let pinned = args.registry.client(&args.reference)?.push(&release, &args.reference).await?;
     println!("{pinned}");

@@ -1,6 +1,8 @@
 //! Decides from the members' replies whether a rollout has ended, and says who is missing. Does no I/O.
 
 use eigenshift_engine::status::ProposedStatus;
+use eigenshift_ledger::publishers::Shortfall;
+use eigenshift_release::ReleaseError;
 use eigenshift_types::{Address, B256};
 
 use super::members::View;
@@ -10,8 +12,17 @@ use super::text::excerpt;
 pub(super) struct Target {
     pub digest: B256,
     pub sequence: u64,
-    /// None if the version is known only from its proposal.
-    pub publisher: Option<Address>,
+    /// Empty if the version is known only from its proposal.
+    pub signers: Vec<Address>,
+    /// Whether its release has format 2.
+    pub is_typed: bool,
+}
+
+impl Target {
+    /// A version that is known only from its proposal.
+    pub(super) const fn proposed(digest: B256, sequence: u64) -> Self {
+        Self { digest, sequence, signers: Vec::new(), is_typed: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,10 +87,15 @@ pub(super) fn obstacle(target: &Target, views: &[&View]) -> Option<String> {
     if activations < target.sequence {
         return Some(format!("it has sequence {}, but a member reports {activations} activations", target.sequence));
     }
-    if let (Some(publisher), Some(settings)) = (target.publisher, &view.settings)
-        && !settings.publishers.contains(&publisher)
-    {
-        return Some(format!("its signer {publisher} is not among the cluster's publishers"));
+    if target.is_typed && view.refuses_typed_releases() {
+        return Some(ReleaseError::NeedsUpgrade.to_string());
+    }
+    let publishers = view.publishers().filter(|_| !target.signers.is_empty());
+    if let Some(shortfall) = publishers.and_then(|publishers| publishers.check(&target.signers).err()) {
+        return Some(match shortfall {
+            Shortfall::Unknown(signer) => format!("its signer {signer} is not among the cluster's publishers"),
+            Shortfall::TooFew { .. } => ReleaseError::from(shortfall).to_string(),
+        });
     }
     let failed_channel = pending().find_map(|view| view.bundles.channel.as_ref()?.error.as_ref());
     Some(match failed_channel {
@@ -119,7 +135,8 @@ mod tests {
     const OLD: B256 = B256::repeat_byte(1);
     const NEW: B256 = B256::repeat_byte(2);
     const OTHER: B256 = B256::repeat_byte(3);
-    const TARGET: Target = Target { digest: NEW, sequence: 1, publisher: Some(Address::repeat_byte(7)) };
+    const TARGET: Target = Target::proposed(NEW, 1);
+    const PUBLISHER: Address = Address::repeat_byte(7);
 
     /// A status with the fields of 0.2, and `more` among those of its bundles.
     fn view(active: B256, activations: u64, more: &Value) -> View {
@@ -130,7 +147,7 @@ mod tests {
                 { "node": 1, "down": false }, { "node": 5, "down": false },
                 { "node": 7, "down": false }, { "node": 9, "down": true },
             ],
-            "settings": { "publishers": [TARGET.publisher] },
+            "settings": { "publishers": [PUBLISHER] },
             "bundles": {
                 "active": active, "activations": activations, "former": [], "loaded": [], "proposed": [],
                 "unapproved": [], "shadows": {}, "no_answers": {}, "disagreements": {},
@@ -184,8 +201,12 @@ mod tests {
         let said = |target: &Target, view: View| obstacle(target, &[&view]).unwrap();
         assert!(said(&TARGET, view(OLD, 1, &Value::Null)).contains("polls its channel"));
         assert!(said(&TARGET, view(OLD, 0, &Value::Null)).contains("reports 0 activations"));
-        let unknown = Target { publisher: Some(Address::ZERO), ..TARGET };
+        let unknown = Target { signers: vec![Address::ZERO], ..TARGET };
         assert!(said(&unknown, view(OLD, 1, &Value::Null)).contains("not among the cluster's publishers"));
+        let signed = Target { signers: vec![PUBLISHER], ..TARGET };
+        assert!(said(&signed, view(OLD, 1, &Value::Null)).contains("polls its channel"));
+        let stricter = View { publisher_threshold: Some(2), ..view(OLD, 1, &Value::Null) };
+        assert!(said(&signed, stricter).contains("signed by 1 of the 2 publishers"));
         let channel =
             json!({ "channel": { "source": "", "error": { "code": "source-unavailable", "message": "401" } } });
         assert!(said(&TARGET, view(OLD, 1, &channel)).contains("source-unavailable: 401"));

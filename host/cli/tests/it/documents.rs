@@ -43,6 +43,7 @@ const OTHERS: &[&str] = &[
     "docker ",
     "export ANVIL=",
     "export EIGENSHIFT_EIGENLAYER=",
+    "fee=$(cast call ",
     "go test ",
     "kill $!",
     "mv registry.json.new ",

@@ -28,6 +28,7 @@ mod joining;
 mod keyless;
 mod keys;
 mod languages;
+mod launch;
 mod libraries;
 mod machines;
 mod mistakes;

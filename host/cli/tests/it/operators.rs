@@ -1,5 +1,7 @@
 //! `eigenshift operator` on EigenLayer's own contracts, on a real anvil.
 
+mod delegates;
+
 use std::path::Path;
 use std::time::Duration;
 

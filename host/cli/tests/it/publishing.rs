@@ -402,3 +402,54 @@ fn the_list_shows_why_a_version_waits_and_the_state_of_the_channel() {
     }
     assert!(!said.contains('\u{1b}'), "{said:?}");
 }
+
+#[test]
+fn two_of_three_publishers_sign_a_release_before_anybody_accepts_it() {
+    let team = Team::new();
+    team.add_node();
+    let [second, third, outsider] = [0x52, 0x53, 0x54].map(|byte| Wallet::from_bytes(&[byte; 32]).unwrap());
+    let mut current = status(FIRST_BUNDLE, 3);
+    current["settings"]["publishers"] = json!([publisher(), second.address(), third.address()]);
+    current["publisher_threshold"] = json!(2);
+    team.serve(&current);
+    // The second member plays the admin listener, so the descriptor must list only the first.
+    let listed = format!(", \"http://{}\"", team.members[1].address());
+    let descriptor = String::from_utf8(team.read("avs.join.toml")).unwrap().replace(&listed, "");
+    let publishers =
+        format!("publisher-threshold = 2\npublishers = [\"{}\", \"{}\", ", second.address(), third.address());
+    team.write("avs.join.toml", descriptor.replace("format = 1", "format = 2").replace("publishers = [", &publishers));
+    let read = || Release::decode(&Bytes::from(team.read("release.wasm"))).unwrap();
+    let sign = "plugin sign release.wasm --for avs.join.toml";
+    let deploy = "plugin deploy release.wasm";
+
+    let said = team.run("plugin release --for avs.join.toml --unsigned --shadow 5").success();
+    assert!(said.contains("cast wallet sign --data --from-file release.eip712.json"), "{said}");
+    assert_eq!(serde_json::from_slice::<Value>(&team.read("release.eip712.json")).unwrap(), read().typed_data());
+    team.fails(deploy, "release-undersigned");
+    assert!(team.run(&format!("{sign} --publisher-key key")).success().contains("1 of 2, 1 missing"));
+    let once = read();
+    assert_eq!(team.release("--shadow 5"), once);
+
+    let with = |wallet: &Wallet| format!("{sign} --signature {}", wallet.sign_hash(once.typed_hash()).unwrap());
+    team.fails(&format!("{sign} --publisher-key key"), "release-signed-twice");
+    team.fails(&with(&outsider), "release-untrusted");
+    team.fails(deploy, "release-undersigned");
+    team.fails("plugin deploy plugin.wasm --publisher-key key", "release-undersigned");
+    let tag = team.members[0].oci("team/oracle:main");
+    team.fails(&format!("plugin push release.wasm {tag} --for avs.join.toml"), "release-undersigned");
+    current["bundles"]["activations"] = json!(4);
+    team.serve(&current);
+    team.fails(&with(&second), "release-stale");
+    assert_eq!(read(), once);
+
+    current["bundles"]["activations"] = json!(3);
+    current["settings"]["ledger_version"] = json!(4);
+    team.serve(&current);
+    assert!(team.run(&with(&second)).success().contains("enough signatures"));
+    team.fails(deploy, "release-needs-upgrade");
+    assert!(team.admin_requests().is_empty());
+    current["settings"]["ledger_version"] = json!(5);
+    team.serve(&current);
+    team.run(deploy).success();
+    assert!(team.admin_requests()[0].path.contains(&read().publication.signature.to_string()));
+}

@@ -24,7 +24,7 @@ const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaT
 const DEPOSIT: u128 = 1_000;
 
 /// Reads the file that `EIGENSHIFT_EIGENLAYER` names.
-pub(super) fn read_contracts() -> Result<Contracts, Error> {
+pub(crate) fn read_contracts() -> Result<Contracts, Error> {
     let path = std::env::var_os("EIGENSHIFT_EIGENLAYER").ok_or(Error::NoEigenLayer)?;
     Ok(Contracts::read(Path::new(&path))?)
 }

@@ -10,7 +10,7 @@ mod batch;
 pub mod contracts;
 mod develop;
 mod differing;
-mod eigenlayer;
+pub(crate) mod eigenlayer;
 mod picture;
 pub mod prices;
 mod stage;

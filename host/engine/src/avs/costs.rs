@@ -13,6 +13,12 @@ impl AvsHandle {
         self.funds.gas_paid()
     }
 
+    /// What the called contracts have refunded to the sender account, according to their `Refunded` events in the same receipts.
+    #[must_use]
+    pub fn gas_refunded(&self) -> Amount {
+        self.funds.refunded()
+    }
+
     /// An estimate: the compiled code of the loaded versions, the ledger, and what running calls have reserved.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {

@@ -11,7 +11,9 @@ use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Accepted, Command, State};
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
-use eigenshift_types::{B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin, schemas};
+use eigenshift_types::{
+    Address, B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin, schemas,
+};
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +71,12 @@ pub enum JoinError {
     /// The message was changed after the operator signed it, or another account signed it.
     #[error("the operator's signature does not match the message")]
     BadSignature,
+    /// The join's signer is neither an admin of the operator nor its appointee for joins. It may have been revoked, or
+    /// the message was changed after it was signed.
+    #[error(
+        "the join is signed by {signer}, which does not act for the operator {operator}; sign with one of its admins, or appoint a signer with `eigenshift operator register --join-signer ADDRESS`"
+    )]
+    UnauthorizedSigner { signer: Address, operator: Address },
     /// The chain endpoints of the operator and of the member are on different forks, or one of them is behind.
     #[error("block {0} is not among the newest blocks that this node sees; sign again with the current head")]
     StaleBlock(BlockRef),
@@ -113,7 +121,7 @@ pub enum JoinError {
     /// The node to be removed is not a member of the cluster.
     #[error("node {0} is not a member")]
     UnknownMember(NodeId),
-    /// A member can be removed by others only after its operator has left the AVS.
+    /// A member can be removed by others only after its operator has left the AVS, or has revoked the signer of its join.
     #[error("the operator of node {0} is still registered with the AVS; it can leave with `eigenshift avs remove`")]
     StillRegistered(NodeId),
     /// The member knows of no stake for the account, and is rate-limiting lookups after several unregistered accounts. A node whose
@@ -143,6 +151,7 @@ impl JoinError {
             Self::TooOld(_) => "too-old",
             Self::UnknownChallenge => "unknown-challenge",
             Self::BadSignature => "bad-signature",
+            Self::UnauthorizedSigner { .. } => "unauthorized-signer",
             Self::BadProof => "bad-proof",
             Self::OldStatement(_) => "old-statement",
             Self::OldMembers(_) => "members-too-old",
@@ -165,7 +174,11 @@ impl JoinError {
     #[must_use]
     pub const fn status(&self) -> u16 {
         match self {
-            Self::UnknownChallenge | Self::BadSignature | Self::BadProof | Self::NotRegistered => 403,
+            Self::UnknownChallenge
+            | Self::BadSignature
+            | Self::UnauthorizedSigner { .. }
+            | Self::BadProof
+            | Self::NotRegistered => 403,
             Self::UnknownMember(_) => 404,
             Self::StillRegistered(_)
             | Self::WrongService
@@ -268,10 +281,14 @@ impl Joins {
     /// unauthenticated. The member that issued the challenge calls this first, and then each voter does. `recent` is the block that the
     /// joining side signed to prove that the request is fresh.
     pub(super) async fn check_message(&self, signed: &SignedJoin, recent: BlockRef) -> Result<(), JoinError> {
-        if !signed.is_authentic() {
+        let join = &signed.join;
+        let signer = signed.signer().ok_or(JoinError::BadSignature)?;
+        let allows_delegates = self.ctx.setting(|settings| {
+            settings.rules().allows_delegated_joins() && settings.registry.has_permission_controller()
+        });
+        if signer != join.operator && !allows_delegates {
             return Err(JoinError::BadSignature);
         }
-        let join = &signed.join;
         check_url(&join.raft_url, &["https", "http"])?;
         // Task responses are sent to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
@@ -279,12 +296,13 @@ impl Joins {
         if join.is_outbound_only() && !self.ctx.rules().allows_outbound_only() {
             return Err(JoinError::OutboundOnlyTooEarly(version));
         }
-        let lookup = self.lookups.allow(&self.ctx, join.operator).await.ok_or(JoinError::Busy)?;
+        let lookup = self.lookups.allow(&self.ctx, join.operator, signer).await.ok_or(JoinError::Busy)?;
         let chain = &self.ctx.chain;
         let head = chain.head().await.map_err(JoinError::not_now)?.block;
         if head.number.abs_diff(recent.number) > MAX_HEAD_DISTANCE {
             return Err(JoinError::StaleBlock(recent));
         }
+        self.check_signer(join.operator, signer).await?;
         self.check_registration(join, head).await?;
         lookup.found();
         if !chain.is_canonical(recent).await.map_err(JoinError::not_now)? {
@@ -295,6 +313,14 @@ impl Joins {
         }
         // Only registered operators can make a member connect to a URL.
         probe(&self.ctx.env, &self.http, &join.raft_url, &join.http_url).await
+    }
+
+    /// Checks on chain that the signer of a delegated join acts for the operator.
+    async fn check_signer(&self, operator: Address, signer: Address) -> Result<(), JoinError> {
+        if signer == operator || self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
+            return Ok(());
+        }
+        Err(JoinError::UnauthorizedSigner { signer, operator })
     }
 
     /// Queries the AVS's own operator directory, or the registry contract if the AVS has none.
@@ -329,24 +355,29 @@ impl Joins {
         Ok(approvals::grant::<messages::ApproveJoin>(&self.ctx, signed))
     }
 
-    /// Runs at a voter: approves the removal of a member whose operator is no longer registered.
+    /// Runs at a voter: approves the removal of a member whose operator is no longer registered, or whose join's signer
+    /// does not act for the operator.
     pub async fn approve_removal(&self, node: NodeId) -> Result<NodeSignature, JoinError> {
-        let member = self.ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
+        let member = self.ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.clone()));
         let member = member.ok_or(JoinError::UnknownMember(node))?;
         let head = self.ctx.chain.head().await.map_err(JoinError::not_now)?.block;
-        match self.check_registration(&member, head).await {
-            Err(JoinError::NotRegistered) => {}
+        let mut standing = self.check_registration(&member.join, head).await;
+        if let Some(delegate) = member.delegate().filter(|_| standing != Err(JoinError::NotRegistered)) {
+            standing = self.check_signer(member.join.operator, delegate).await.and(standing);
+        }
+        match standing {
+            Err(JoinError::NotRegistered | JoinError::UnauthorizedSigner { .. }) => {}
             Err(error @ JoinError::NotNow(_)) => return Err(error),
             _ => return Err(JoinError::StillRegistered(node)),
         }
         Ok(approvals::grant::<messages::ApproveRemoval>(&self.ctx, &node))
     }
 
-    /// Runs at the leader: removes a member if a majority of voters confirms that its operator is no longer registered.
+    /// Runs at the leader: removes a member if a majority of voters confirms that it no longer represents a registered operator.
     pub async fn remove(&self, node: NodeId) -> Result<(), JoinError> {
         let approvals =
             approvals::collect::<messages::ApproveRemoval, _>(&self.ctx, &node, self.approve_removal(node)).await?;
-        let reason = "its operator is not registered any more".to_owned();
+        let reason = "its operator is not registered any more, or has revoked the signer of its join".to_owned();
         match self.ctx.ledger.propose(&Command::RemoveOperator { node, reason, approvals }).await {
             Ok(_) => Ok(()),
             Err(CommandError::Refused { code, message }) => Err(JoinError::Ledger { code, message }),

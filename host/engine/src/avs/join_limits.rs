@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::registry::MAX_OPERATORS;
 use eigenshift_env::Env;
 use eigenshift_types::{Address, B256, OperatorSet, keccak256};
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use tokio::sync::{Semaphore, oneshot};
 use zeroize::Zeroizing;
 
 use crate::context::AvsContext;
+use crate::util::cache::Cache;
 
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -76,6 +78,8 @@ const MIN_READ_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct Lookups {
     permits: Arc<Semaphore>,
     newest: Mutex<CachedSet>,
+    /// For operators with stake: when the last read of their join signers began, and the latest result.
+    signers: Arc<Cache<Address, (Duration, Vec<Address>), MAX_OPERATORS>>,
 }
 
 #[derive(Default)]
@@ -101,11 +105,11 @@ impl Lookup {
 
 impl Lookups {
     pub fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(MAX_LOOKUPS)), newest: Mutex::default() }
+        Self { permits: Arc::new(Semaphore::new(MAX_LOOKUPS)), newest: Mutex::default(), signers: Arc::default() }
     }
 
-    /// Returns `None` if the lookup is rate-limited.
-    pub async fn allow(&self, ctx: &AvsContext, account: Address) -> Option<Lookup> {
+    /// Returns `None` if the lookup is rate-limited. `signer` has signed the join of `account`.
+    pub async fn allow(&self, ctx: &Arc<AvsContext>, account: Address, signer: Address) -> Option<Lookup> {
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
             let (found, is_found) = oneshot::channel();
             let clock = Arc::clone(&ctx.env.clock);
@@ -117,7 +121,46 @@ impl Lookups {
             });
             return Some(Lookup(Some(found)));
         }
-        self.has_stake(ctx, account).await.then_some(Lookup(None))
+        let is_known =
+            self.has_stake(ctx, account).await && (signer == account || self.is_signer(ctx, account, signer).await);
+        is_known.then_some(Lookup(None))
+    }
+
+    /// Anybody can sign a delegated join in the name of an operator with stake, so all such joins share one read.
+    async fn is_signer(&self, ctx: &Arc<AvsContext>, account: Address, signer: Address) -> bool {
+        let reader = Arc::clone(ctx);
+        let read = async move {
+            let read = reader.stop.run_until_cancelled(reader.delegations.read_signers(account));
+            read.await.and_then(Result::ok).unwrap_or_default()
+        };
+        self.signers_of(&ctx.env, account, read).await.contains(&signer)
+    }
+
+    /// Returns the cached signers, or else the result of `read`. The read continues if the client disconnects, because
+    /// no other one starts during the cooldown.
+    async fn signers_of(
+        &self,
+        env: &Env,
+        account: Address,
+        read: impl Future<Output = Vec<Address>> + Send + 'static,
+    ) -> Vec<Address> {
+        let now = env.clock.monotonic();
+        {
+            let mut signers = self.signers.lock();
+            let (read_at, accounts) = signers.get(&account).cloned().unzip();
+            let accounts = accounts.unwrap_or_default();
+            if read_at.is_some_and(|read_at| now.saturating_sub(read_at) < LOOKUP_COOLDOWN) {
+                return accounts;
+            }
+            signers.put(account, (now, accounts));
+        }
+        let signers = Arc::clone(&self.signers);
+        let reading = env.spawn(async move {
+            let accounts = read.await;
+            signers.put(account, (now, accounts.clone()));
+            accounts
+        });
+        reading.await.unwrap_or_default()
     }
 
     async fn has_stake(&self, ctx: &AvsContext, account: Address) -> bool {
@@ -150,6 +193,8 @@ impl Lookups {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[test]
@@ -183,5 +228,20 @@ mod tests {
         let challenge = challenges.issue(&at(100));
         let valid = [99, 100, 159, 160].map(|second| challenges.is_valid(&at(second), challenge));
         assert_eq!(valid, [false, true, true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_read_of_signers_outlives_the_client_that_started_it() {
+        let env = Env::real();
+        let lookups = Lookups::new();
+        let account = Address::repeat_byte(1);
+        let signer = Address::repeat_byte(2);
+        let (reply, replied) = oneshot::channel::<Vec<Address>>();
+        let read = async move { replied.await.unwrap() };
+        assert_eq!(lookups.signers_of(&env, account, read).now_or_never(), None);
+        reply.send(vec![signer]).unwrap();
+        while lookups.signers.get(&account).unwrap().1 != [signer] {
+            tokio::task::yield_now().await;
+        }
     }
 }

@@ -45,7 +45,7 @@ use std::time::Duration;
 use eigenshift_aggregation::Evidence;
 use eigenshift_consensus::Group;
 use eigenshift_ledger::command::{Intent, Publication};
-use eigenshift_ledger::{Accepted, Command, State};
+use eigenshift_ledger::{Accepted, Command, Publishers, State};
 use eigenshift_types::{Address, B256, Bytes, NodeId, ResponseEnvelope, Service, TaskIndex};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -191,9 +191,15 @@ impl AvsHandle {
         propose::approve(&self.bundles, digest).await
     }
 
-    /// Tells the AVS that the operator's configuration has changed. Replaces [`AvsOptions::publishers`] and [`AvsOptions::first_bundle`],
-    /// and loads all waiting bundles again. Bundles that are loaded stay loaded.
+    /// Tells the AVS that the operator's configuration has changed. Replaces the accounts of [`AvsOptions::publishers`], and
+    /// [`AvsOptions::first_bundle`], and loads all waiting bundles again. Bundles that are loaded stay loaded.
     pub fn configuration_changed(&self, publishers: Vec<Address>, first_bundle: Option<B256>) {
+        let threshold = self.bundles.trust.lock().publishers.threshold;
+        self.trust_changed(Publishers { accounts: publishers, threshold }, first_bundle);
+    }
+
+    /// Like [`AvsHandle::configuration_changed`], but also replaces the number of publishers that must sign.
+    pub fn trust_changed(&self, publishers: Publishers, first_bundle: Option<B256>) {
         let mut trust = self.bundles.trust.lock();
         trust.publishers = publishers;
         trust.first_bundle = first_bundle;

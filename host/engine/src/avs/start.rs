@@ -7,7 +7,8 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::Group;
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::{Address, Amount, B256, NodeKey, Service, SignedJoin};
+use eigenshift_ledger::Publishers;
+use eigenshift_types::{Amount, B256, NodeKey, Service, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +21,7 @@ use crate::applications::intake::Intake;
 use crate::bundles::shadow::{self, Shadows};
 use crate::bundles::trust::Trust;
 use crate::bundles::{Bundles, activate, disagreements};
+use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
@@ -95,8 +97,8 @@ pub struct AvsOptions {
     pub callbacks: Arc<dyn Callbacks>,
     /// The store of plugin bundles on this node's disk, which provides other versions of the logic. None for native logic.
     pub bundles: Option<Arc<dyn BundleStore>>,
-    /// Trusted publishers: this node runs bundles that these accounts signed, in addition to the bundle that the operator configured.
-    pub publishers: Vec<Address>,
+    /// Trusted publishers: this node runs bundles that enough of them signed, in addition to the bundle that the operator configured.
+    pub publishers: Publishers,
     /// One more trusted bundle: the cluster's first, which no publisher signed. Its permissions are still reviewed.
     pub first_bundle: Option<B256>,
     /// How other members reach this node.
@@ -176,6 +178,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let configured = (!is_fallback).then_some(started_with);
     let table_store =
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
+    let delegations =
+        Delegations::new(env.clone(), Arc::clone(&options.source), replica.clone(), service.service_manager);
     let stop = CancellationToken::new();
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
@@ -185,7 +189,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ledger: LedgerClient::new(replica.clone(), group.clone(), env.clone(), node_key, identity),
         group,
         trial: Trial::default(),
-        operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source, replica.clone(), table_store),
+        operator_sets: OperatorSets::new(
+            env.clone(),
+            Arc::clone(&options.chain),
+            options.source,
+            replica.clone(),
+            table_store,
+        ),
+        delegations,
         chain: options.chain,
         guard: guard.clone(),
         // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
@@ -360,6 +371,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         urls::publish(ctx, health, http, new)
     });
     ctx.spawn_supervised(handle.ballot.clone(), Ballot::run);
+    ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.delegations.watch().await });
     // Plugin versions. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));

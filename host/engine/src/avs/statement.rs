@@ -59,7 +59,7 @@ pub async fn check_age(chain: &dyn Chain, join: &Join) -> Result<(), JoinError> 
 
 /// Returns why a join authorization is no longer valid, if a change in the cluster has invalidated it.
 fn invalidation_reason(state: &State, join: &Join) -> Option<&'static str> {
-    if state.member_of(join.operator).is_some_and(|(_, current)| current.join.join.block.number >= join.block.number) {
+    if state.member_of(join.operator).is_some_and(|(_, current)| current.join_block() >= join.block.number) {
         return Some("the operator's current node has a newer one");
     }
     // A node's id is the index of the entry that added it. This node may not have applied that entry yet.

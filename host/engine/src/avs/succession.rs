@@ -39,6 +39,8 @@ pub struct Succession {
     pub settings: Settings,
     pub bundle_digest: B256,
     pub publication: Option<Publication>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publisher_threshold: Option<u32>,
     pub start_block: u64,
     pub queue: Queue,
 }
@@ -175,6 +177,7 @@ impl AvsHandle {
                 settings: Settings { ledger_version, ..state.settings.clone()? },
                 bundle_digest: state.bundle,
                 publication: state.publications.get(&state.bundle).cloned(),
+                publisher_threshold: state.publisher_threshold,
                 start_block: queue.waiting.keys().map(|id| id.position).chain(queue.cursor).min()?.block,
                 queue,
             })

@@ -14,7 +14,7 @@ use crate::replication::ledger::CommandError;
 use crate::rpc::http::HttpClient;
 
 pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator authorize`, \
-    and restart the node";
+    as the operator or as the signer of its join, and restart the node";
 
 /// Why an attempt to publish the URLs failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,8 +77,10 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
     let mut backoff = ctx.timeouts.backoff();
     let mut was_outdated = false;
     loop {
-        let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
+        let current_join = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.clone()));
         let Some(current_join) = current_join else { return };
+        let current_signer = current_join.signer();
+        let current_join = current_join.join;
         let is_outdated = (&current_join.raft_url, &current_join.http_url) != (&urls.raft, &urls.http);
         // An earlier attempt was committed after all.
         if std::mem::replace(&mut was_outdated, is_outdated) && !is_outdated {
@@ -100,6 +102,8 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
             *join == Join { block: join.block, challenge: join.challenge, ..new_join.clone() }
                 && join.block.number >= new_join.block.number
         });
+        // The ledger refuses a change of delegate.
+        let statement = statement.filter(|signed| signed.is_authentic() || signed.signer() == current_signer);
         if statement.is_none() && wallet.is_elsewhere() {
             if is_outdated {
                 health.own.lock().lacks_statement = true;

@@ -38,16 +38,16 @@ impl AvsHandle {
         self.ctx.chain.request_totals()
     }
 
-    /// The problems that prevent this node from doing its work in the AVS. Polls all members, which takes up to a second and refreshes
-    /// their reachability in [`AvsHandle::status`].
+    /// The problems that prevent this node from doing its work in the AVS. Polls the voters and up to 16 learners, which takes up to a
+    /// second and refreshes their reachability in [`AvsHandle::status`].
     #[eigenshift_env::boxed]
     pub async fn problems(&self) -> Vec<String> {
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
         if let Some(why) = halted {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
-        let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey());
-        let (mut problems, is_empty, _) = checks.instrument(self.span.clone()).await;
+        let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey_sample());
+        let (mut problems, is_empty, ()) = checks.instrument(self.span.clone()).await;
         problems.extend(self.funds.unpaid().map(|why| why.to_string()));
         if is_empty {
             problems
@@ -62,6 +62,7 @@ impl AvsHandle {
         let endpoints = self.ctx.chain.endpoints().into_iter();
         let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
         let channel = self.channel.lock().as_ref().and_then(ChannelStatus::warning);
+        let revoked = self.ctx.delegations.warnings(self.ctx.identity.node);
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
@@ -69,6 +70,7 @@ impl AvsHandle {
             .chain(waiting.into_iter().map(|(digest, why)| format!("bundle {digest} waits: {why}")))
             .chain(self.queue.pruned_logs_warning())
             .chain(channel)
+            .chain(revoked)
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
             .collect()
@@ -165,6 +167,7 @@ impl AvsHandle {
             applied: state.applied,
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
             settings: state.settings.clone(),
+            publisher_threshold: state.publisher_threshold,
             settings_revision: state.settings_revision,
             proposed_settings: self.ballot.proposed(state),
             bundles: local.with(state, own, &own_reasons),

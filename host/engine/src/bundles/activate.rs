@@ -205,7 +205,7 @@ fn objection(
     was_rolled_back: bool,
 ) -> Option<&'static str> {
     if is_revoked(state, digest) {
-        return Some("its publisher is no longer in the cluster settings");
+        return Some("its signers no longer satisfy the publishers and the threshold in the cluster settings");
     }
     let Some(proposal) = state.proposals.get(&digest) else {
         return was_rolled_back.then_some("the cluster has rolled it back, and only its publisher can restore it");
@@ -392,10 +392,10 @@ impl Driver {
         let bundles = &self.bundles;
         let wanted = self.ctx.ledger.read(wanted);
         self.refused.retain(|digest, _| wanted.contains(digest));
-        // Recovering a publisher is slow, and this runs after each change of the ledger, so it is done only for waiting bundles.
+        // This runs after each change of the ledger, so only the signatures of waiting bundles are hashed.
         let is_waiting = |digest: &B256| bundles.waiting.lock().get(*digest).is_some();
         let signatures: BTreeMap<B256, _> =
-            wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature(digest))).collect();
+            wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature_hash(digest))).collect();
         let before = last_approved(bundles, self.store.as_ref());
         let held = |digest: B256| Some((digest, obstacle(&self.ctx, digest)?.to_string()));
         let held: BTreeMap<B256, String> = self.ctx.ledger.read(proposed).into_iter().filter_map(held).collect();

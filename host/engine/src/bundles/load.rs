@@ -80,7 +80,7 @@ async fn until_unwanted(bundles: &Bundles, digest: B256) {
 /// Retries until the bundle is loaded, is refused, waits for the operator, or is no longer needed.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
-    let signature = bundles.signature(digest);
+    let signature = bundles.signature_hash(digest);
     let attempt = bundles.waiting.lock().attempt(signature);
     let wait_for_configuration = |code: &'static str, why: String| {
         ctx.counters.add(Counter::BundleLoad, code);
@@ -96,7 +96,9 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
         Ok(()) => true,
         // It may still match the configured bundle, which only its bytes can show.
         Err(UntrustedBundle::FirstBundleMismatch) => false,
-        Err(why @ UntrustedBundle::UnknownPublisher(_)) => return wait_for_configuration("untrusted", why.to_string()),
+        Err(why @ (UntrustedBundle::UnknownPublisher(_) | UntrustedBundle::TooFewPublishers { .. })) => {
+            return wait_for_configuration("untrusted", why.to_string());
+        }
         Err(why @ UntrustedBundle::InvalidSignature) => return refuse(why.to_string()),
     };
     let mut backoff = ctx.timeouts.backoff();

@@ -30,14 +30,16 @@ pub(crate) mod trust;
 pub(crate) mod waiting;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::{Phase, State};
-use eigenshift_types::B256;
+use eigenshift_types::{Address, B256, Service, frame, keccak256};
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
 use crate::logic::versions::BundleStore;
+use crate::util::cache::Cache;
 use shadow::Shadows;
 use trust::{Signature, Trust, UntrustedBundle};
 use waiting::Waiting;
@@ -71,8 +73,13 @@ impl Bundles {
     fn signature(&self, digest: B256) -> Signature {
         let publication = self.ctx.ledger.read(|state| state.publication(digest).cloned());
         publication.map_or(Signature::Missing, |publication| {
-            publication.publisher(&self.ctx.service, digest).map_or(Signature::Invalid, Signature::By)
+            signers_of(&publication, &self.ctx.service, digest).map_or(Signature::Invalid, Signature::By)
         })
+    }
+
+    /// Identifies a bundle's signatures without recovering them, which is slow.
+    fn signature_hash(&self, digest: B256) -> Option<B256> {
+        self.ctx.ledger.read(|state| state.publication(digest).map(|publication| keccak256(&publication.signature)))
     }
 
     fn check_trust(&self, store: &dyn BundleStore, digest: B256) -> Result<(), UntrustedBundle> {
@@ -132,12 +139,25 @@ fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     })
 }
 
-/// Whether a bundle's publisher has been removed from the settings since it signed the bundle, in which case its key may be compromised.
-/// The ledger checks the publisher only when a bundle is proposed.
+/// Number of publications whose signers are cached, for all AVSs of the process.
+const MAX_CACHED_SIGNERS: usize = 1024;
+
+/// [`Publication::signers`], cached: it recovers up to 64 signatures, and is needed after every ledger change.
+fn signers_of(publication: &Publication, service: &Service, digest: B256) -> Option<Vec<Address>> {
+    static SIGNERS: LazyLock<Cache<B256, Option<Vec<Address>>, MAX_CACHED_SIGNERS>> = LazyLock::new(Cache::default);
+    let key = keccak256(frame::canonical(&(publication, service, digest)));
+    SIGNERS.get(&key).unwrap_or_else(|| {
+        let signers = publication.signers(service, digest);
+        SIGNERS.put(key, signers.clone());
+        signers
+    })
+}
+
+/// Whether a bundle's signers no longer satisfy the settings: one was removed, in which case its key may be compromised, or the threshold
+/// was raised. The ledger checks the signers only when a bundle is proposed.
 fn is_revoked(state: &State, digest: B256) -> bool {
-    let publisher = || state.publication(digest)?.publisher(&state.cluster.as_ref()?.service, digest);
-    let is_listed = |account| state.settings.as_ref().is_some_and(|settings| settings.publishers.contains(&account));
-    state.settings_revision > 0 && publisher().is_some_and(|account| !is_listed(account))
+    let signers = || signers_of(state.publication(digest)?, &state.cluster.as_ref()?.service, digest);
+    state.settings_revision > 0 && signers().is_some_and(|signers| state.publishers().check(&signers).is_err())
 }
 
 /// Proposed bundles, the oldest first.
@@ -151,7 +171,7 @@ fn proposed(state: &State) -> Vec<B256> {
 #[cfg(test)]
 mod tests {
     use eigenshift_ledger::settings::Mode;
-    use eigenshift_testing::ledger::Sim;
+    use eigenshift_testing::ledger::{Sim, service, sign_hash};
 
     use super::*;
 
@@ -167,5 +187,19 @@ mod tests {
         }
         assert_eq!(needed_by_tasks(&state).len(), MAX_LOADED_FOR_TASKS);
         assert_eq!(clean_up::References::of(&state).used_by_tasks.len(), 21);
+    }
+
+    #[test]
+    fn cached_signers_apply_only_to_the_same_signatures_and_terms() {
+        let mut publication = Publication::unsigned(0, None);
+        let hash = publication.typed_hash(&service(), B256::ZERO);
+        let other = Service { chain_id: service().chain_id + 1, ..service() };
+        let terms = [(service(), B256::ZERO), (service(), B256::with_last_byte(1)), (other, B256::ZERO)];
+        for operator in &Sim::empty().operators[..2] {
+            publication.add_signature(&service(), B256::ZERO, &sign_hash(&operator.account, hash)).unwrap();
+            for (service, digest) in terms.iter().chain(&terms) {
+                assert_eq!(signers_of(&publication, service, *digest), publication.signers(service, *digest));
+            }
+        }
     }
 }

@@ -103,8 +103,9 @@ pub(super) fn reason(state: &State, failure: Option<&str>) -> String {
     let service = state.cluster.as_ref().map(|cluster| &cluster.service);
     match (publication, service) {
         (Some(publication), Some(service)) => {
-            let who = publication.publisher(service, state.bundle).unwrap_or_default();
-            format!("its publisher {who} activated it")
+            let signers = super::signers_of(publication, service, state.bundle).unwrap_or_default();
+            let who: Vec<String> = signers.iter().map(ToString::to_string).collect();
+            format!("its {} {} activated it", if who.len() > 1 { "publishers" } else { "publisher" }, who.join(", "))
         }
         _ if Some(state.activations) == first_activation(state) => "the cluster began with it".to_owned(),
         _ => {

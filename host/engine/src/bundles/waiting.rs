@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use eigenshift_types::B256;
 
-use super::trust::Signature;
 use crate::logic::versions::Asks;
 use crate::telemetry::causes::Cause;
 use crate::telemetry::findings::Fault;
@@ -35,7 +34,8 @@ impl Wait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Attempt {
     generation: u64,
-    signature: Signature,
+    /// The hash of the bundle's signatures, if it has any.
+    signature: Option<B256>,
 }
 
 /// The waiting bundles. A bundle that is removed from here is loaded again.
@@ -49,7 +49,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    pub(super) const fn attempt(&self, signature: Signature) -> Attempt {
+    pub(super) const fn attempt(&self, signature: Option<B256>) -> Attempt {
         Attempt { generation: self.generation, signature }
     }
 
@@ -73,7 +73,7 @@ impl Waiting {
 
     /// Keeps the bundles that are still `wanted` with the same signature, and whose review is current. After a change of the last approved
     /// bundle, a waiting one may no longer request anything new.
-    pub(super) fn retain(&mut self, wanted: &BTreeMap<B256, Signature>, last_approved: B256) {
+    pub(super) fn retain(&mut self, wanted: &BTreeMap<B256, Option<B256>>, last_approved: B256) {
         self.bundles.retain(|digest, (attempt, wait)| {
             wanted.get(digest) == Some(&attempt.signature)
                 && wait.asks.as_ref().is_none_or(|asks| asks.before == last_approved)
@@ -100,11 +100,11 @@ mod tests {
         let digest = B256::repeat_byte(1);
         let wait = || Wait { asks: None, missing: Some("secret `key` is not set".to_owned()) };
         let mut waiting = Waiting::default();
-        let attempt = waiting.attempt(Signature::Missing);
+        let attempt = waiting.attempt(None);
         waiting.insert(digest, attempt, wait());
-        waiting.retain(&[(digest, Signature::Missing)].into(), B256::ZERO);
+        waiting.retain(&[(digest, None)].into(), B256::ZERO);
         assert_eq!(waiting.get(digest).unwrap().reason(), "secret `key` is not set");
-        waiting.retain(&[(digest, Signature::By(Default::default()))].into(), B256::ZERO);
+        waiting.retain(&[(digest, Some(B256::ZERO))].into(), B256::ZERO);
         assert!(waiting.get(digest).is_none());
 
         waiting.insert(digest, attempt, wait());

@@ -1,5 +1,6 @@
-//! Cached reads of events and operator sets from this node's chain endpoints.
+//! Cached reads of events, operator sets and delegations from this node's chain endpoints.
 
+pub(crate) mod delegations;
 pub(crate) mod event_log;
 pub(crate) mod feed;
 pub(crate) mod operator_sets;

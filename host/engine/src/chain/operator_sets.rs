@@ -9,6 +9,7 @@ use eigenshift_aggregation::Operators;
 use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{Chain, Error, Header, registry};
+use eigenshift_env::Env;
 use eigenshift_ledger::{Rules, Settings, State};
 use eigenshift_types::{Address, B256, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
@@ -16,6 +17,7 @@ use parking_lot::Mutex;
 use self::tables::TableStore;
 use crate::Replica;
 use crate::util::cache::Cache;
+use crate::util::flights::Flights;
 
 /// Capacity of each cache.
 const MAX_CACHED: usize = 32;
@@ -73,6 +75,8 @@ pub(crate) struct OperatorSets {
     source: Arc<dyn Chain>,
     /// Keyed by registry contract and block hash. Sets from operator tables are keyed by certificate verifier contract and Merkle root.
     by_location: Cache<(Address, B256), Arc<OperatorSet>, MAX_CACHED>,
+    /// The reads that will fill `by_location`.
+    reads: Flights<(Address, B256)>,
     /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
     latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     history: History,
@@ -87,7 +91,7 @@ pub(crate) struct OperatorSets {
 }
 
 impl OperatorSets {
-    pub fn new(chain: Arc<dyn Chain>, source: Arc<dyn Chain>, replica: Replica, tables: TableStore) -> Self {
+    pub fn new(env: Env, chain: Arc<dyn Chain>, source: Arc<dyn Chain>, replica: Replica, tables: TableStore) -> Self {
         Self {
             chain,
             source,
@@ -97,6 +101,7 @@ impl OperatorSets {
             choices: Cache::default(),
             tables,
             by_location: Cache::default(),
+            reads: Flights::new(env),
             latest_reply: Mutex::default(),
             decoded: Cache::default(),
         }
@@ -122,6 +127,10 @@ impl OperatorSets {
         }
         let key = (settings.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
+        if let Some(set) = self.by_location.get(&key).filter(has_quorums) {
+            return Ok(TaskOperators { set, table_time: None });
+        }
+        let _read = self.reads.join(key).await;
         if let Some(set) = self.by_location.get(&key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
         }
@@ -236,6 +245,10 @@ impl OperatorSets {
     /// root commits to keys and weights, but not which operators they belong to.
     async fn read_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
         let key = (registry.verifier, table.root);
+        if let Some(set) = self.by_location.get(&key) {
+            return Ok(set);
+        }
+        let _read = self.reads.join(key).await;
         if let Some(set) = self.by_location.get(&key) {
             return Ok(set);
         }

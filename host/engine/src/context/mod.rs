@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
+use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
@@ -138,6 +139,7 @@ pub(crate) struct AvsContext {
     pub long_calls: LongCalls,
     pub slow: SlowWork,
     pub operator_sets: OperatorSets,
+    pub delegations: Delegations,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
     /// Threads for calls that block on an fsync.
@@ -161,7 +163,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow, findings, history,
+    long_calls, slow, findings, history, delegations,
 );
 
 impl AvsContext {

@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::context::AvsContext;
+use crate::peers::sample::sample;
 use crate::peers::{self, messages};
 use crate::telemetry::counters::Counter;
 use accusations::Accusations;
@@ -187,7 +188,7 @@ impl Health {
         self.clocks.compare(ctx.env.clock.as_ref(), &ctx.group, up, down).await;
     }
 
-    /// The problems that prevent this node from doing its work. Polls all members, which takes up to a second.
+    /// The problems that prevent this node from doing its work. Polls the voters and some learners, which takes up to a second.
     pub async fn problems(&self) -> Vec<String> {
         self.ping_members().await;
         let ctx = &self.ctx;
@@ -232,12 +233,14 @@ impl Health {
         problems
     }
 
-    /// Pings all other members that this node can call.
+    /// Pings the voters and some learners, if this node can call them. The learners stay the same, because slowness shows only
+    /// over several replies.
     async fn ping_members(&self) {
         let ctx = &self.ctx;
-        let members: Vec<NodeId> = ctx.ledger.read(|state| {
-            state.members.keys().copied().filter(|node| can_call(state, ctx.identity.node, *node)).collect()
-        });
+        let own = ctx.identity.node;
+        let members: Vec<NodeId> = ctx
+            .ledger
+            .read(|state| sample(state, own, 0).into_iter().filter(|node| can_call(state, own, *node)).collect());
         let pings = members.into_iter().map(async |node| {
             let start = ctx.now();
             let round_trip = async {

@@ -151,13 +151,13 @@ pub(super) fn missing_changes(state: &State, group: &Group, long_down_voter: Opt
         return Vec::new();
     }
     let raft = &group.members;
+    let known_peers: BTreeMap<NodeId, &Peer> = group.peers.iter().map(|known| (known.node, known)).collect();
     let mut changes = Vec::new();
     for (node, member) in &state.members {
         let peer = peer(*node, member);
-        let has_moved = |known: &Peer| known.node == *node && known.raft_url != peer.raft_url;
         if !raft.contains_key(node) {
             changes.push(Change::Add(peer));
-        } else if group.peers.iter().any(has_moved) {
+        } else if known_peers.get(node).is_some_and(|known| known.raft_url != peer.raft_url) {
             changes.push(Change::Move(peer));
         }
     }

@@ -25,6 +25,8 @@ pub(super) struct LeaderView {
     pub node: NodeId,
     /// The members of the Raft group, and when each last replied.
     pub peers: BTreeMap<NodeId, PeerHealth>,
+    /// The members whose processes have evidently ended. They are down without a wait.
+    pub stopped: BTreeSet<NodeId>,
     /// The chain's newest block.
     pub head: BlockRef,
     /// Its timestamp.
@@ -172,7 +174,7 @@ fn mark(
         if *node == view.node {
             return member.down.then_some(Command::Up { node: *node });
         }
-        if in_cooldown(*node) || silence(view, local, *node) >= timeouts.down_after {
+        if in_cooldown(*node) || view.stopped.contains(node) || silence(view, local, *node) >= timeouts.down_after {
             (!member.down).then_some(Command::Down { node: *node })
         } else {
             let heard = view.peers.get(node).is_some_and(|peer| peer.silent_for.is_some());

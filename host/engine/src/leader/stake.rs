@@ -43,8 +43,8 @@ async fn find_voter_reaching_enough_stake(ctx: &AvsContext) -> Option<NodeId> {
             state.voters.iter().copied().filter(|voter| *voter != ctx.identity.node && state.is_healthy(*voter));
         Some((set.clone(), quorums.clone(), missing, voters.collect::<Vec<_>>()))
     })?;
-    missing
-        .sort_by_key(|(_, operator)| std::cmp::Reverse(set.by_address(*operator).map(|record| record.stakes.clone())));
+    let records = set.address_index();
+    missing.sort_by_key(|(_, operator)| std::cmp::Reverse(records.get(operator).map(|record| record.stakes.clone())));
     missing.truncate(MAX_PROBED_MEMBERS);
     for voter in voters {
         let polls = missing.iter().map(async |(node, operator)| {

@@ -49,6 +49,7 @@ impl Leader {
         let view = LeaderView {
             node: sim.operators[0].node,
             peers,
+            stopped: BTreeSet::new(),
             head: block(10),
             head_time: 0,
             extra_times: BTreeMap::new(),
@@ -504,6 +505,26 @@ fn a_leader_without_work_sleeps_until_the_next_member_can_be_down_or_the_next_ro
     assert_eq!(next_check_delay(&moving, &leader.view, &leader.local, &TIMEOUTS), TIMEOUTS.tick);
     leader.create(0);
     assert_eq!(leader.sleeps(), TIMEOUTS.tick);
+}
+
+#[test]
+fn a_stopped_member_is_marked_down_at_once_and_loses_its_task() {
+    let mut leader = Leader::with(|_| {});
+    let (index, aggregator) = leader.create_for_another();
+    let node = leader.node(aggregator);
+    leader.hears(aggregator, None);
+    assert_eq!(leader.after(0), [], "silence takes time");
+    leader.hears(aggregator, Some(0));
+    leader.view.stopped.insert(node);
+    let down = leader.after(0);
+    assert_eq!(down, [Command::Down { node }]);
+    leader.log(&down);
+    let moves = leader.after(0);
+    leader.log(&moves);
+    assert_ne!(leader.sim.state().tasks[&index].aggregator, node);
+    assert!(leader.sim.state().members[&node].down, "its last reply is older than the refusals");
+    leader.view.stopped.clear();
+    assert_eq!(leader.after(0), [Command::Up { node }]);
 }
 
 #[test]

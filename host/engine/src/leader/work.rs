@@ -61,6 +61,7 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
     LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
+        stopped: ctx.group.stopped_members(),
         batch_wait: ctx.batch_wait(),
         head: head.block,
         head_time: head.timestamp,

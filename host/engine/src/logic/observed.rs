@@ -219,6 +219,8 @@ impl Rules<'_> {
 pub enum ObservationError {
     #[error("it is not a member")]
     NotMember,
+    #[error("the signer of its join does not act for its operator")]
+    UnauthorizedSigner,
     #[error("it has the position of another operator")]
     Position,
     #[error("its value is longer than max-bytes")]

@@ -265,6 +265,10 @@ impl Funds {
         self.spending.gas_paid()
     }
 
+    pub fn refunded(&self) -> Amount {
+        self.spending.refunded()
+    }
+
     pub fn status(&self) -> SpendingStatus {
         let pending = self.decision().map(|decision| PendingStatus {
             count: decision.end.max(decision.seen.pending).saturating_sub(decision.seen.mined),

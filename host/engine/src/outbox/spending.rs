@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eigenshift_chain::{Chain, Error, Fees, SignedTransaction};
+use eigenshift_chain::{Chain, Error, Fees, SignedTransaction, refunds};
 use eigenshift_types::logic::TransactionError;
-use eigenshift_types::{Address, Amount, B256, U256, schemas};
+use eigenshift_types::{Address, Amount, B256, EventLog, U256, schemas};
 use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -144,6 +144,9 @@ struct PendingCost {
     /// What the latest of them offers. A replacement must offer more, also after a restart.
     #[serde(default)]
     fees: Option<Fees>,
+    /// The contract that the latest of them calls, ignoring cancellations. Only its refunds count.
+    #[serde(default)]
+    contract: Option<Address>,
     /// When the nonce was first seen as used (monotonic).
     #[serde(skip)]
     used_since: Option<Duration>,
@@ -158,6 +161,9 @@ struct DailySpending {
     /// The fees in all receipts so far. It is stored with `open`, so that a crash neither loses nor repeats a fee.
     #[serde(default)]
     gas_paid: Amount,
+    /// The refunds in the same receipts. They do not raise the daily limit.
+    #[serde(default)]
+    refunded: Amount,
     /// The account to which the nonces belong.
     #[serde(default)]
     account: Option<Address>,
@@ -189,6 +195,7 @@ impl DailySpending {
         open.cost = open.cost.max(cost);
         open.value = open.value.max(Amount(transaction.value));
         open.fees = transaction.fees_and_gas().map(|(fees, _)| fees);
+        open.contract = transaction.recipient().filter(|recipient| *recipient != transaction.from).or(open.contract);
         open.txs.retain(|tx| *tx != transaction.hash);
         open.txs.push(transaction.hash);
         if open.txs.len() > MAX_TXS_PER_NONCE {
@@ -215,11 +222,14 @@ impl DailySpending {
         }
     }
 
-    /// Settles a nonce with the fee from its receipt. On a rollup, the fee can exceed the estimate.
-    fn pay(&mut self, nonce: u64, fee: U256) {
+    /// Settles a nonce with the fee and the events from its receipt. On a rollup, the fee can exceed the estimate.
+    fn pay(&mut self, nonce: u64, fee: U256, logs: &[EventLog]) {
         if let Some(open) = self.open.remove(&nonce) {
             self.paid.0 = self.paid.0.saturating_add(fee).saturating_add(open.value.0);
             self.gas_paid.0 = self.gas_paid.0.saturating_add(fee);
+            if let Some((contract, account)) = open.contract.zip(self.account) {
+                self.refunded.0 = self.refunded.0.saturating_add(refunds::refunded(logs, contract, account));
+            }
         }
     }
 
@@ -270,6 +280,10 @@ impl Spending {
         self.day.lock().gas_paid
     }
 
+    pub fn refunded(&self) -> Amount {
+        self.day.lock().refunded
+    }
+
     /// The most that a transaction with this nonce, or a new one, may cost now.
     pub fn budget(&self, nonce: Option<u64>) -> U256 {
         self.today().budget(self.limit, nonce)
@@ -307,7 +321,7 @@ impl Spending {
             for tx in txs.into_iter().rev() {
                 match chain.receipt(tx).await {
                     Ok(Some(receipt)) => {
-                        self.today().pay(nonce, receipt.fee);
+                        self.today().pay(nonce, receipt.fee, &receipt.logs);
                         return true;
                     }
                     Ok(None) => {}
@@ -349,7 +363,7 @@ mod tests {
         let mut day = DailySpending::default();
         day.add(&SignedTransaction { value: wei(5).0, ..signed(7, 100) }, wei(1000)).unwrap();
         assert_eq!(day.spent(), wei(105));
-        day.pay(7, wei(300).0);
+        day.pay(7, wei(300).0, &[]);
         assert_eq!(day.spent(), wei(305));
     }
 
@@ -368,8 +382,8 @@ mod tests {
         let mut day = DailySpending::default();
         day.add(&SignedTransaction { value: wei(5).0, ..signed(7, 100) }, wei(1000)).unwrap();
         assert_eq!(day.gas_paid, wei(0));
-        day.pay(7, wei(30).0);
-        day.pay(7, wei(30).0);
+        day.pay(7, wei(30).0, &[]);
+        day.pay(7, wei(30).0, &[]);
         day.start_day(1);
         assert_eq!(day.gas_paid, wei(30));
     }

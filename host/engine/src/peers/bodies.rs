@@ -193,6 +193,9 @@ pub struct Proposal {
     /// How long a question (a contract event that becomes a task) is retried; 0 means a single attempt. None keeps the current deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+    /// How many publishers must sign a release. None keeps the current number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publisher_threshold: Option<u32>,
 }
 
 /// A member's release, and the settings proposal that it approves, if any.

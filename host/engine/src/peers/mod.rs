@@ -11,6 +11,7 @@ mod catch_up;
 mod client;
 pub(crate) mod messages;
 pub(crate) mod request;
+pub(crate) mod sample;
 
 pub(crate) use client::{PeerError, ask, ask_within, has_replied};
 

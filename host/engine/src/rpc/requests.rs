@@ -53,8 +53,8 @@ pub(crate) enum RequestCode {
     /// The bundle changes the `lag` of a source chain whose events create tasks, which would skip or repeat events. Keep `lag`, or first
     /// deploy a version without that chain's triggers.
     ChangedLag,
-    /// This node does not trust the bundle, and an approval does not change that. Add its publisher to `publishers`, or name the cluster's
-    /// first bundle in `first-bundle`. Then approve it again.
+    /// This node does not trust the bundle, and an approval does not change that. Add its signers to `publishers`, get more
+    /// signatures, or name the cluster's first bundle in `first-bundle`. Then approve it again.
     UntrustedBundle,
     /// The node does not have the bundle, nobody proposed it, or it is not among the last 16 active bundles. Deploy it.
     UnknownBundle,

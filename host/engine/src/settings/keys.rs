@@ -53,12 +53,18 @@ pub fn deadline_key(deadline_ms: u64) -> (&'static str, Value) {
     ("deadline", if deadline_ms == 0 { json!("expiry") } else { duration_value(deadline_ms) })
 }
 
+/// Returns the key `publisher-threshold` with its value.
+#[must_use]
+pub fn threshold_key(threshold: u32) -> (&'static str, Value) {
+    ("publisher-threshold", json!(threshold))
+}
+
 /// Returns a line for each value that changes: `thresholds: [67] -> [75]`.
 pub(super) fn differences(now: &Proposal, next: &Proposal) -> Vec<String> {
-    let all = |Proposal { settings, deadline_ms, .. }: &Proposal| {
+    let all = |Proposal { settings, deadline_ms, publisher_threshold, .. }: &Proposal| {
         let more =
             [("ledger version", json!(settings.ledger_version))].into_iter().chain(deadline_ms.map(deadline_key));
-        keys(settings).into_iter().chain(more).collect::<Vec<_>>()
+        keys(settings).into_iter().chain(more).chain(publisher_threshold.map(threshold_key)).collect::<Vec<_>>()
     };
     let before = all(now);
     let line = |(key, value): (&str, Value)| match before.iter().find(|(known, _)| *known == key) {

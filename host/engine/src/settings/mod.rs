@@ -29,12 +29,13 @@ use tokio::sync::Notify;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;
+use crate::peers::sample::sample;
 use crate::peers::{self, PeerError, approvals, messages};
 use crate::rpc::requests;
 use crate::status::ProposedSettings;
 use crate::util::json_file::JsonFile;
 use keys::differences;
-pub use keys::{deadline_key, keys};
+pub use keys::{deadline_key, keys, threshold_key};
 use rules::UpgradeBlocker;
 pub use rules::{Proposal, SettingsError, deadline_problem};
 
@@ -75,6 +76,8 @@ struct BallotState {
     latest_revision_seen: (u64, Duration),
     /// Why this node does not approve a proposed upgrade automatically.
     upgrade_blocker: Option<String>,
+    /// How often [`Ballot::survey_sample`] has run.
+    samples: usize,
 }
 
 /// Tracks the members' approvals of settings changes.
@@ -88,15 +91,16 @@ pub(crate) struct Ballot {
 }
 
 fn claim(proposal: &Proposal) -> Claim<'static> {
-    Claim::settings(&proposal.settings, proposal.deadline_ms, proposal.revision)
+    Claim::settings_with(&proposal.settings, proposal.deadline_ms, proposal.publisher_threshold, proposal.revision)
 }
 
-/// The cluster's current settings, including the deadline.
+/// The cluster's current settings, including the deadline and the publisher threshold.
 fn current_settings(state: &State, settings: &Settings) -> Proposal {
     Proposal {
         revision: state.settings_revision,
         settings: settings.clone(),
         deadline_ms: Some(state.queue.deadline_ms),
+        publisher_threshold: Some(state.publisher_threshold.unwrap_or(1)),
     }
 }
 
@@ -186,11 +190,26 @@ impl Ballot {
 
     /// Exchanges approvals with all members, which takes up to a second. Returns the ids of this node and of the members that replied.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
+        let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
+        self.exchange(members).await
+    }
+
+    /// Exchanges approvals with the voters, whose signatures decide, and with other learners each time.
+    pub async fn survey_sample(&self) {
+        let round = {
+            let mut known = self.known.lock();
+            let next = known.samples.wrapping_add(1);
+            std::mem::replace(&mut known.samples, next)
+        };
+        let members = self.ctx.ledger.read(|state| sample(state, self.ctx.identity.node, round));
+        self.exchange(members).await;
+    }
+
+    async fn exchange(&self, members: Vec<NodeId>) -> BTreeSet<NodeId> {
         let own = self.ctx.identity.node;
         let approval = self.approval();
         let body = Some(approval.clone());
         self.record(own, approval);
-        let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
         let ask = async |node: NodeId| {
             match peers::ask_within::<messages::Stance>(&self.ctx.group, node, &body, REPLY_TIMEOUT).await {
                 Ok(reply) => self.receive(node, reply)?,
@@ -349,7 +368,7 @@ impl Ballot {
         }
         let is_upgrade = |next: &Proposal| next.revision == active.revision + 1 && next.is_upgrade_of(&active.settings);
         if let Some(own) = self.approval().approves {
-            self.survey().await;
+            self.survey_sample().await;
             self.commit_if_approved(own).await;
         } else if let Some(upgrade) =
             self.find(is_upgrade).filter(|next| cooldown.is_zero() && next.revision != declined)
@@ -401,9 +420,12 @@ impl Ballot {
         }
         let settings = Box::new(proposal.settings);
         let revision = proposal.revision;
-        let command = match proposal.deadline_ms {
-            Some(deadline_ms) => Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals },
-            None => Command::ClusterSettings { settings, revision, approvals },
+        let command = match (proposal.deadline_ms, proposal.publisher_threshold) {
+            (deadline_ms, Some(publisher_threshold)) => {
+                Command::SettingsWithThreshold { settings, deadline_ms, publisher_threshold, revision, approvals }
+            }
+            (Some(deadline_ms), None) => Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals },
+            (None, None) => Command::ClusterSettings { settings, revision, approvals },
         };
         if let Err(error) = self.ctx.ledger.propose(&command).await {
             tracing::debug!("the new settings were not committed, or another member committed them first: {error}");

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use eigenshift_ledger::publishers::threshold_problem;
 use eigenshift_ledger::queue::MAX_DEADLINE_MS;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Settings, State};
@@ -108,10 +109,10 @@ pub fn deadline_problem(settings: &Settings, deadline_ms: u64) -> Option<&'stati
 }
 
 impl Proposal {
-    /// A proposal that keeps the deadline.
+    /// A proposal that keeps the deadline and the publisher threshold.
     #[must_use]
     pub const fn new(revision: u64, settings: Settings) -> Self {
-        Self { revision, settings, deadline_ms: None }
+        Self { revision, settings, deadline_ms: None, publisher_threshold: None }
     }
 
     /// Identifies the proposal to operators. It covers the revision, so the same settings have a new digest after another change.
@@ -120,16 +121,26 @@ impl Proposal {
         keccak256(frame::canonical(self))
     }
 
-    /// Whether these settings and this deadline came from the proposal with `digest`.
+    /// Whether these settings, this deadline and this publisher threshold came from the proposal with `digest`.
     #[must_use]
     pub fn was(&self, digest: B256) -> bool {
-        self.digest() == digest || Self { deadline_ms: None, ..self.clone() }.digest() == digest
+        [self.deadline_ms, None].into_iter().any(|deadline_ms| {
+            [self.publisher_threshold, None]
+                .into_iter()
+                .any(|publisher_threshold| Self { deadline_ms, publisher_threshold, ..self.clone() }.digest() == digest)
+        })
     }
 
-    /// Returns this proposal, with the deadline omitted if it equals that of `before`.
+    /// Returns this proposal, with the deadline and the publisher threshold omitted if they equal those of `before`.
     #[must_use]
     pub fn as_change_of(&self, before: &Self) -> Self {
-        Self { deadline_ms: self.deadline_ms.filter(|_| self.deadline_ms != before.deadline_ms), ..self.clone() }
+        Self {
+            deadline_ms: self.deadline_ms.filter(|_| self.deadline_ms != before.deadline_ms),
+            publisher_threshold: self
+                .publisher_threshold
+                .filter(|_| self.publisher_threshold != before.publisher_threshold),
+            ..self.clone()
+        }
     }
 
     /// Checks that this is valid as the cluster's next change. Returns the current settings.
@@ -138,7 +149,9 @@ impl Proposal {
         let now = now.ok_or(SettingsError::Outdated)?;
         let next = &self.settings;
         let deadline_ms = self.deadline_ms.unwrap_or(state.queue.deadline_ms);
-        if now == next && deadline_ms == state.queue.deadline_ms {
+        let current_threshold = state.publisher_threshold.unwrap_or(1);
+        let threshold = self.publisher_threshold.unwrap_or(current_threshold);
+        if now == next && deadline_ms == state.queue.deadline_ms && threshold == current_threshold {
             return Err(SettingsError::Unchanged);
         }
         // These settings cannot change. All other settings appear in the diff that operators see.
@@ -161,7 +174,13 @@ impl Proposal {
                 "deadline needs ledger version 4: run `eigenshift cluster upgrade` first",
             ));
         }
-        if let Some(why) = next.problem().or(deadline_problem(next, deadline_ms)) {
+        if self.publisher_threshold.is_some() && !now.rules().allows_publisher_thresholds() {
+            return Err(SettingsError::Invalid(
+                "publisher-threshold needs ledger version 5: run `eigenshift cluster upgrade` first",
+            ));
+        }
+        if let Some(why) = next.problem().or(deadline_problem(next, deadline_ms)).or(threshold_problem(next, threshold))
+        {
             return Err(SettingsError::Invalid(why));
         }
         check_thresholds(now, next)?;
@@ -171,6 +190,7 @@ impl Proposal {
     /// Whether this proposal raises the ledger version by one, and changes nothing else.
     pub(super) fn is_upgrade_of(&self, now: &Settings) -> bool {
         self.deadline_ms.is_none()
+            && self.publisher_threshold.is_none()
             && self.settings == Settings { ledger_version: now.ledger_version + 1, ..now.clone() }
     }
 }
@@ -272,6 +292,27 @@ mod tests {
         ];
         for (case, (change, expected)) in cases.into_iter().enumerate() {
             assert_eq!(verdict(&sim, 1, change), expected, "case {case}");
+        }
+    }
+
+    #[test]
+    fn a_publisher_threshold_needs_version_5_and_enough_publishers_and_hides_in_no_upgrade() {
+        for (now, next, threshold, expected) in [
+            (5, 5, 2, "valid"),
+            (5, 5, 1, "settings-unchanged"),
+            (5, 5, 0, "invalid-settings"),
+            (5, 5, 3, "invalid-settings"),
+            (4, 4, 2, "invalid-settings"),
+            (4, 5, 2, "invalid-settings"),
+        ] {
+            let sim = Sim::with(|settings| {
+                settings.ledger_version = now;
+                settings.publishers = [1, 2, 2].map(Address::repeat_byte).to_vec();
+            });
+            let settings = Settings { ledger_version: next, ..sim.state().settings.clone().unwrap() };
+            let proposal = Proposal { publisher_threshold: Some(threshold), ..Proposal::new(1, settings) };
+            let found = proposal.check(sim.state()).map_or_else(|error| error.code(), |_| "valid");
+            assert_eq!(found, expected, "version {now} to {next}, threshold {threshold}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Utilities that depend on no other part of the engine.
 
 pub(crate) mod cache;
+pub(crate) mod flights;
 pub(crate) mod json_file;
 pub(crate) mod since;

@@ -11,6 +11,7 @@ use super::{ACCEPTED, Context, agreed, check_text};
 use crate::Settings;
 use crate::command::{Claim, ProposeBundle, Publication};
 use crate::failure::{FailedCall, FailureReport};
+use crate::publishers::Shortfall;
 use crate::reply::{Refusal, Reply};
 use crate::state::{BundleTrial, Phase, Proposal, State, TriggerId, push_bounded};
 
@@ -30,12 +31,14 @@ pub const MAX_MANIFEST_BYTES: u32 = 256 << 10;
 /// threshold plus this many percentage points, capped at 100 percent. For the exception, see [`is_ready_without`].
 const READY_MARGIN_PERCENT: u8 = 10;
 
+const NO_PUBLISHER: &str = "no publisher in the cluster settings signed the proposal";
+
 fn invalid(why: &'static str) -> Refusal {
     Refusal::InvalidBundle { why }
 }
 
 pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle) -> Result<Reply, Refusal> {
-    let (settings, cluster) = agreed(state)?;
+    let service = agreed(state)?.1.service.clone();
     let ProposeBundle { digest, component_bytes, manifest_bytes, publication } = bundle;
     let Publication { sequence, shadow, .. } = publication;
     if digest == state.bundle {
@@ -51,17 +54,29 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
     {
         return Err(invalid("a shadow test needs 1 to 10,000 tasks, and at most as many differences"));
     }
-    let publisher = publication.publisher(&cluster.service, digest);
-    if !publisher.is_some_and(|account| settings.publishers.contains(&account)) {
-        return Err(invalid("no publisher in the cluster settings signed the proposal"));
+    let publishers = state.publishers();
+    let allows_thresholds = state.rules().allows_publisher_thresholds();
+    if publication.is_typed() && !allows_thresholds {
+        return Err(invalid(NO_PUBLISHER));
     }
-    if let Some(known) = state.proposals.get(&digest) {
-        let has_same_shadow = known.publication.shadow == shadow;
-        return if has_same_shadow {
-            Ok(ACCEPTED)
-        } else {
-            Err(invalid("it is proposed already, with another shadow test"))
-        };
+    let signers = publication.signers(&service, digest).ok_or_else(|| invalid(NO_PUBLISHER))?;
+    let signed = publishers.check(&signers).map_err(|shortfall| match shortfall {
+        Shortfall::Unknown(_) => invalid(NO_PUBLISHER),
+        Shortfall::TooFew { .. } => invalid("fewer publishers than publisher-threshold signed the proposal"),
+    })?;
+    if let Some(known) = state.proposals.get_mut(&digest) {
+        if known.publication.shadow != shadow {
+            return Err(invalid("it is proposed already, with another shadow test"));
+        }
+        // More signatures replace fewer. Otherwise a member could block a release by proposing it with some of them removed, and a
+        // proposal would be stuck after the threshold was raised.
+        if allows_thresholds && known.publication != publication {
+            let known_signers = known.publication.signers(&service, digest).unwrap_or_default();
+            if signed.len() > publishers.among(&known_signers).len() {
+                known.publication = publication;
+            }
+        }
+        return Ok(ACCEPTED);
     }
     if state.proposals.len() >= MAX_PROPOSALS {
         let oldest = state.proposals.iter().min_by_key(|(_, proposal)| proposal.proposed_at);
@@ -287,9 +302,10 @@ impl QuorumStakes {
     /// Returns the stakes in each configured quorum, or `None` if the operator set lacks one of the quorums.
     fn of(state: &State, settings: &Settings, set: &OperatorSet) -> Option<Vec<Self>> {
         let quorums = settings.quorums.numbers.iter().zip(&settings.quorums.thresholds);
+        let records = set.address_index();
         let of_quorum = |(number, threshold): (&u8, &u8)| {
             let position = set.quorums.iter().position(|quorum| quorum.number == *number)?;
-            let stake = |member: &crate::Member| Some(set.by_address(member.operator())?.stakes.get(position)?.get());
+            let stake = |member: &crate::Member| Some(records.get(&member.operator())?.stakes.get(position)?.get());
             let members = state.members.iter();
             Some(Self {
                 number: *number,

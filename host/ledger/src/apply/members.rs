@@ -7,6 +7,7 @@ use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
 use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
 use crate::durable::{DepartedNode, Departures};
 use crate::entry::Halt;
+use crate::publishers::threshold_problem;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
 use crate::rules::majority;
@@ -29,12 +30,14 @@ fn is_origin(url: &str) -> bool {
     url.len() <= MAX_URL_BYTES && !host.is_empty() && host.bytes().all(allowed)
 }
 
-fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
+/// Only the chain can tell whether a delegate acts for the operator, so the voters check that before they approve.
+fn check_join(join: &SignedJoin, settings: &Settings) -> Result<(), Refusal> {
     let urls = [&join.join.raft_url, &join.join.http_url];
     if !urls.into_iter().all(|url| is_origin(url)) {
         return Err(Refusal::InvalidJoin { why: "a URL is not http(s)://host:port, or has more than 512 bytes" });
     }
-    if !join.is_authentic() {
+    let allows_delegates = settings.rules().allows_delegated_joins() && settings.registry.has_permission_controller();
+    if !join.signer().is_some_and(|signer| allows_delegates || signer == join.join.operator) {
         return Err(Refusal::InvalidJoin { why: "it is not signed by its operator's account" });
     }
     Ok(())
@@ -64,7 +67,9 @@ pub(super) fn bootstrap(
         return Ok(Err(refusal));
     }
     check_versions(context, &bootstrap.settings)?;
-    if let Some(why) = bootstrap.settings.problem() {
+    // Earlier releases ignore the field, so their ledger versions do.
+    let threshold = bootstrap.publisher_threshold.filter(|_| bootstrap.settings.rules().allows_publisher_thresholds());
+    if let Some(why) = bootstrap.settings.problem().or(threshold_problem(&bootstrap.settings, threshold.unwrap_or(1))) {
         return Ok(Err(Refusal::InvalidSettings { why }));
     }
     if bootstrap.settings.rules().has_question_queue() {
@@ -96,6 +101,7 @@ pub(super) fn bootstrap(
         start_block: bootstrap.start_block,
     });
     state.settings = Some(bootstrap.settings.clone());
+    state.publisher_threshold = threshold.filter(|threshold| *threshold > 1);
     state.bundle = bootstrap.bundle_digest;
     state.event_block = bootstrap.start_block;
     Ok(Ok(Reply::Accepted(Accepted::Member(BOOTSTRAP_NODE))))
@@ -111,7 +117,7 @@ fn check_bootstrap(context: Context, signed: &SignedCommand, bootstrap: &Bootstr
     if message.service != bootstrap.service {
         return Err(Refusal::InvalidJoin { why: "it is for another AVS" });
     }
-    check_join(&bootstrap.join)
+    check_join(&bootstrap.join, &bootstrap.settings)
 }
 
 pub(super) fn add(
@@ -121,12 +127,12 @@ pub(super) fn add(
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    let (_, cluster) = agreed(state)?;
+    let (settings, cluster) = agreed(state)?;
     let message = &join.join;
     if message.service != cluster.service || message.cluster_id != cluster.id {
         return Err(Refusal::InvalidJoin { why: "it is for another AVS or cluster" });
     }
-    check_join(&join)?;
+    check_join(&join, settings)?;
     if !state.members.contains_key(&message.issuer) {
         return Err(Refusal::InvalidJoin { why: "the node that issued its challenge is not a member" });
     }
@@ -169,7 +175,7 @@ pub(super) fn add(
 
 /// Replaces a member's URLs with newly signed ones. Its identity and other state are unchanged.
 pub(super) fn change_urls(state: &mut State, context: Context, join: SignedJoin) -> Result<Reply, Refusal> {
-    check_join(&join)?;
+    check_join(&join, agreed(state)?.0)?;
     let node = context.author;
     check_voter_remains(state, node, &join)?;
     let member = state.members.get_mut(&node).ok_or(Refusal::UnknownMember { node })?;
@@ -180,6 +186,15 @@ pub(super) fn change_urls(state: &mut State, context: Context, join: SignedJoin)
     {
         return Err(Refusal::InvalidJoin { why: "it is for another AVS, cluster, operator or node" });
     }
+    // No voter approves this command, so it must not bring in a delegate that nobody has checked.
+    let delegate = join.delegate();
+    if delegate.is_some_and(|delegate| Some(delegate) != member.join.signer()) {
+        return Err(Refusal::InvalidJoin {
+            why: "new URLs must be signed by the operator, or by the signer of the join",
+        });
+    }
+    // Nor may a delegate, which may have been revoked, choose a block that supersedes the operator's later joins.
+    member.pinned_block = delegate.is_some().then_some(member.join_block());
     member.join = join;
     Ok(ACCEPTED)
 }
@@ -292,14 +307,16 @@ pub(super) fn replace_settings(
     context: Context,
     settings: Settings,
     deadline_ms: Option<u64>,
+    threshold: Option<u32>,
     revision: u64,
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Result<Reply, Refusal>, Halt> {
-    if let Err(refusal) = check_replacement(state, &settings, deadline_ms, revision, approvals) {
+    if let Err(refusal) = check_replacement(state, &settings, deadline_ms, threshold, revision, approvals) {
         return Ok(Err(refusal));
     }
     check_versions(context, &settings)?;
-    if let Some(why) = settings.problem() {
+    let threshold = threshold.or(state.publisher_threshold);
+    if let Some(why) = settings.problem().or(threshold_problem(&settings, threshold.unwrap_or(1))) {
         return Ok(Err(Refusal::InvalidSettings { why }));
     }
     if settings.rules().tracks_departures() && !state.rules().tracks_departures() {
@@ -312,6 +329,7 @@ pub(super) fn replace_settings(
         waiting.iter().for_each(|id| super::questions::weigh(state, id));
     }
     state.settings_revision = revision;
+    state.publisher_threshold = threshold.filter(|threshold| *threshold > 1);
     state.queue.deadline_ms = deadline_ms.unwrap_or(state.queue.deadline_ms);
     Ok(Ok(ACCEPTED))
 }
@@ -320,6 +338,7 @@ fn check_replacement(
     state: &State,
     settings: &Settings,
     deadline_ms: Option<u64>,
+    threshold: Option<u32>,
     revision: u64,
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<(), Refusal> {
@@ -340,7 +359,7 @@ fn check_replacement(
     if settings.curve != current.curve {
         return Err(Refusal::InvalidSettings { why: "the curve cannot change within an epoch" });
     }
-    check_approvals(state, Claim::settings(settings, deadline_ms, revision), approvals)
+    check_approvals(state, Claim::settings_with(settings, deadline_ms, threshold, revision), approvals)
 }
 
 /// Checks that a majority of voters signed a claim. Only the first signature per voter is verified, so that a command cannot force every

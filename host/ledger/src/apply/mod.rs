@@ -160,10 +160,14 @@ fn apply(
         Command::Bootstrap(_) => Err(Refusal::Bootstrapped),
         Command::StateDigest { index, digest } => return state_digest(state, context, index, digest).map(Ok),
         Command::ClusterSettings { settings, revision, approvals } => {
-            return members::replace_settings(state, context, *settings, None, revision, &approvals);
+            return members::replace_settings(state, context, *settings, None, None, revision, &approvals);
         }
         Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals } => {
-            return members::replace_settings(state, context, *settings, Some(deadline_ms), revision, &approvals);
+            return members::replace_settings(state, context, *settings, Some(deadline_ms), None, revision, &approvals);
+        }
+        Command::SettingsWithThreshold { settings, deadline_ms, publisher_threshold, revision, approvals } => {
+            let threshold = Some(publisher_threshold);
+            return members::replace_settings(state, context, *settings, deadline_ms, threshold, revision, &approvals);
         }
         Command::AddOperator { join, approvals } => members::add(state, context, *join, &approvals),
         Command::ChangeUrls { join } => members::change_urls(state, context, *join),

@@ -90,7 +90,7 @@ fn the_frozen_log_has_each_command_accepted() {
         }
     }
     // Version 5 is not frozen yet.
-    accepted.extend(["Attempt", "BundleFailure", "Verified"].map(str::to_owned));
+    accepted.extend(["Attempt", "BundleFailure", "SettingsWithThreshold", "Verified"].map(str::to_owned));
     assert_eq!(accepted, all_commands(), "a new command needs a new ledger version, with a frozen log of its own");
 }
 

@@ -10,6 +10,7 @@
 mod authors;
 mod batches;
 mod bundles;
+mod delegated_joins;
 mod ecdsa;
 mod endings;
 mod frozen;
@@ -18,8 +19,10 @@ mod health;
 mod lifecycle;
 mod outbound_only;
 mod properties;
+mod publishers;
 mod queue;
 mod reorganisations;
+mod ring;
 mod table;
 mod takeover;
 mod timers;

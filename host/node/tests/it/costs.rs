@@ -17,7 +17,7 @@ use crate::http::{exchange, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-async fn admin_get(cluster: &Cluster, path: &str) -> String {
+pub async fn admin_get(cluster: &Cluster, path: &str) -> String {
     let admin = format!("http://{}", cluster.node(0).admin_addr().unwrap());
     let token = identity::admin_token(&cluster.env, &cluster.operators[0].directory).unwrap().to_string();
     let bearer = format!("Bearer {token}");
@@ -26,11 +26,11 @@ async fn admin_get(cluster: &Cluster, path: &str) -> String {
     body
 }
 
-async fn overview(cluster: &Cluster) -> Overview {
+pub async fn overview(cluster: &Cluster) -> Overview {
     serde_json::from_str(&admin_get(cluster, "/v1/overview").await).unwrap()
 }
 
-async fn overview_when(cluster: &Cluster, what: &str, mut holds: impl FnMut(&Overview) -> bool) -> Overview {
+pub async fn overview_when(cluster: &Cluster, what: &str, mut holds: impl FnMut(&Overview) -> bool) -> Overview {
     let polling = async {
         loop {
             let current = overview(cluster).await;
@@ -43,7 +43,7 @@ async fn overview_when(cluster: &Cluster, what: &str, mut holds: impl FnMut(&Ove
     within(what, polling).await
 }
 
-async fn answer(cluster: &Cluster, key: &str) {
+pub async fn answer(cluster: &Cluster, key: &str) {
     let index = cluster.request(key, key.as_bytes().to_vec()).await;
     let (_, outcome) = cluster.ended(index).await;
     assert!(matches!(outcome, Outcome::Finalized { .. }), "{outcome:?}");

@@ -10,6 +10,7 @@
 mod authentication;
 mod file;
 mod limits;
+mod thresholds;
 mod transfer;
 
 use eigenshift_chain::Wallet;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_engine::status::{ChannelError, ChannelRelease, ChannelStatus};
 use eigenshift_engine::{AvsHandle, Publication};
 use eigenshift_node::Phase;
-use eigenshift_release::{Release, Revision, Source, SourceError};
+use eigenshift_release::{Release, ReleaseError, Revision, Source, SourceError};
 use eigenshift_types::Bytes;
 
 use super::next::{Next, Schedule, Trusted, View, next};
@@ -147,7 +147,7 @@ impl Follower {
         let Some(download) = client.pull_if_changed(&self.source, known).await? else { return Ok(None) };
         let revision = download.revision.clone();
         let checked = match client.decode(download).await {
-            Ok(pulled) => Trusted::check(&pulled.release, &self.avs.service(), &self.avs.publishers())
+            Ok(pulled) => Trusted::check(&pulled.release, &self.avs.service(), &self.avs.trusted_publishers())
                 .map(|trusted| (pulled.release, trusted)),
             Err(SourceError::Release(error)) => Err(error),
             Err(error) => return Err(error.into()),
@@ -186,9 +186,14 @@ impl Follower {
     async fn advance(&mut self) -> Result<(), ChannelError> {
         let Some(latest) = &self.latest else { return Ok(()) };
         let stored = latest.release.clone()?;
-        let Some(view) = self.view(matches!(latest.proposal, Some(Ok(())))) else { return Ok(()) };
+        let is_typed = stored.publication.is_typed();
+        let Some(view) = self.view(matches!(latest.proposal, Some(Ok(()))), is_typed) else { return Ok(()) };
         if next(stored.trusted, &view).map_err(|error| FollowError::from(error).to_status())? != Next::Propose {
             return Ok(());
+        }
+        let lacks_thresholds = |handle: AvsHandle| handle.read(|state| !state.rules().allows_publisher_thresholds());
+        if is_typed && self.handle().is_some_and(lacks_thresholds) {
+            return Err(FollowError::from(ReleaseError::NeedsUpgrade).to_status());
         }
         if !latest.proposals.is_due(self.now()) {
             return latest.proposal.clone().unwrap_or(Ok(()));
@@ -206,12 +211,13 @@ impl Follower {
     }
 
     /// A node commits a proposal before it stores the bundle, and may fail in between. So its own proposals count only once this follower
-    /// `has_proposed` successfully. The ledger accepts the repetition.
-    fn view(&self, has_proposed: bool) -> Option<View> {
+    /// `has_proposed` successfully. The ledger accepts the repetition. If the release `is_typed`, the same holds for other nodes'
+    /// proposals, which may have fewer signatures.
+    fn view(&self, has_proposed: bool, is_typed: bool) -> Option<View> {
         let status = self.handle()?.status();
         let node = status.node;
         let bundles = status.bundles;
-        let proposed = bundles.proposed.iter().filter(|proposal| has_proposed || proposal.by != node);
+        let proposed = bundles.proposed.iter().filter(|proposal| has_proposed || (proposal.by != node && !is_typed));
         Some(View {
             activations: bundles.activations,
             active: bundles.active,

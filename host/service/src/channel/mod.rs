@@ -111,12 +111,12 @@ fn client(env: &Env, avs: &AvsConfig) -> Result<Client, FollowError> {
     Ok(Client::new(env, options)?)
 }
 
-/// Downloads the release of an AVS's channel as its follower would, and checks its service and publisher. `None` without a channel.
+/// Downloads the release of an AVS's channel as its follower would, and checks its service and signers. `None` without a channel.
 pub(crate) async fn probe(env: &Env, avs: &AvsConfig) -> Option<Result<Release, FollowError>> {
     let source = avs.channel.as_ref()?;
     let pull = async {
         let release = client(env, avs)?.pull(source).await?.release;
-        release.verify(&avs.service(), &avs.publishers())?;
+        release.verify_threshold(&avs.service(), &avs.publishers(), avs.publisher_threshold())?;
         Ok(release)
     };
     Some(pull.await)

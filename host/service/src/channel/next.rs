@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
-use eigenshift_release::{Release, ReleaseError};
-use eigenshift_types::{Address, B256, Service};
+use eigenshift_release::{Publishers, Release, ReleaseError};
+use eigenshift_types::{B256, Service};
 
 /// Failures stretch an interval up to this length. A longer interval is not stretched.
 const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 
-/// A release for this AVS, signed by one of this node's publishers. It omits the bundle, which may have 32 MiB.
+/// A release for this AVS, signed by enough of this node's publishers. It omits the bundle, which may have 32 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Trusted {
     pub digest: B256,
@@ -17,8 +17,8 @@ pub(super) struct Trusted {
 }
 
 impl Trusted {
-    pub fn check(release: &Release, service: &Service, publishers: &[Address]) -> Result<Self, ReleaseError> {
-        release.verify(service, publishers)?;
+    pub fn check(release: &Release, service: &Service, publishers: &Publishers) -> Result<Self, ReleaseError> {
+        release.verify_threshold(service, &publishers.accounts, publishers.threshold)?;
         Ok(Self { digest: release.bundle.digest(), sequence: release.publication.sequence })
     }
 }
@@ -86,7 +86,7 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use eigenshift_chain::Wallet;
-    use eigenshift_types::Bundle;
+    use eigenshift_types::{Address, Bundle};
 
     use super::*;
 
@@ -109,10 +109,12 @@ mod tests {
         let digest = bundle.digest();
         let release = Release::sign(bundle, service.clone(), 3, None, |hash| publisher.sign_hash(hash)).unwrap();
         let check = |release: &Release, service: &Service, account: Address| {
-            Trusted::check(release, service, &[account]).map_err(|error| error.code())
+            Trusted::check(release, service, &Publishers::new(&[account], 1)).map_err(|error| error.code())
         };
         assert_eq!(check(&release, &service, publisher.address()), Ok(Trusted { digest, sequence: 3 }));
         assert_eq!(check(&release, &service, Address::repeat_byte(9)), Err("release-untrusted"));
+        let two = Publishers::new(&[publisher.address(), Address::repeat_byte(9)], 2);
+        assert_eq!(Trusted::check(&release, &service, &two), Err(ReleaseError::Undersigned { signed: 1, needed: 2 }));
         let altered = Release { bundle: Bundle::new(vec![2; 8], "name = \"x\""), ..release.clone() };
         assert_eq!(check(&altered, &service, publisher.address()), Err("release-untrusted"));
         let other = Service { chain_id: 2, ..service };

@@ -7,6 +7,7 @@ use eigenshift_bls::Curve;
 use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_engine::settings::deadline_problem;
 use eigenshift_ledger::Settings;
+use eigenshift_ledger::publishers::threshold_problem;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
 use eigenshift_node::Deadline;
 use eigenshift_types::{Address, Registry};
@@ -114,6 +115,10 @@ pub struct ClusterConfig {
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "text")]
     pub(super) publishers: Option<Vec<Address>>,
+    /// How many of `publishers` must sign a new version. More than one needs ledger version 5.
+    /// Default: `1`.
+    /// Example: `publisher-threshold = 1`
+    publisher_threshold: Option<u32>,
     /// Length of a new plugin version's trial period, in tasks, at most 1024. If operators with a third of the stake give differing
     /// responses during the trial, the cluster rolls back to the previous version. `0` disables the trial.
     /// Default: `128`.
@@ -239,7 +244,7 @@ pub enum ClusterError {
         "rotation = \"every\" needs rotation-every, and rotation = \"interval\" needs rotation-interval; other rotations take neither key"
     )]
     RotationKeys,
-    /// The settings or the deadline fail the ledger's validation. Holds the reason.
+    /// The settings, the deadline or the publisher threshold fail the ledger's validation. Holds the reason.
     #[error("{0}")]
     Rule(&'static str),
 }
@@ -251,9 +256,14 @@ impl ClusterConfig {
             .map_or(if has_expiry { Deadline::Expiry } else { Deadline::Default }, |DeadlineKey(deadline)| deadline)
     }
 
+    pub fn publisher_threshold(&self) -> u32 {
+        self.publisher_threshold.unwrap_or(1)
+    }
+
     /// Returns the settings for a new cluster.
     pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, ClusterError> {
         let deadline = self.deadline();
+        let publisher_threshold = self.publisher_threshold();
         let mut settings = Settings { curve, ..Settings::recommended(registry) };
         set(&mut settings.ledger_version, self.ledger_version.map(|LedgerVersion(version)| version));
         set(&mut settings.quorums.numbers, self.quorums);
@@ -292,7 +302,8 @@ impl ClusterConfig {
         set(&mut settings.publishers, self.publishers);
         set(&mut settings.trial.tasks, self.trial_tasks);
         set(&mut settings.trial.disagreements, self.trial_disagreements);
-        match settings.problem().or(deadline_problem(&settings, deadline.millis(&settings))) {
+        let problem = settings.problem().or(deadline_problem(&settings, deadline.millis(&settings)));
+        match problem.or(threshold_problem(&settings, publisher_threshold)) {
             Some(problem) => Err(ClusterError::Rule(problem)),
             None => Ok(settings),
         }

@@ -464,6 +464,7 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
         ("verifier", avs.verifier.is_some()),
         ("operator-set", avs.operator_set != 0),
         ("eigenlayer-avs", avs.eigenlayer_avs.is_some() && avs.registry_kind != RegistryKind::EcdsaStakeRegistry),
+        ("rewards-coordinator", avs.rewards_coordinator.is_some()),
         ("source-rpc", avs.source_rpc.is_some()),
         ("allocate", avs.allocate.is_some()),
     ];
@@ -477,6 +478,9 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     }
     if avs.publishers().len() > 64 {
         found.push("publishers: give 64 at most".to_owned());
+    }
+    if !avs.trusted_publishers().is_valid() {
+        found.push("publisher-threshold: give 1 to the number of distinct accounts in publishers".to_owned());
     }
     found.extend(provided::check(avs).err().map(|error| error.to_string()));
     // The curve is checked above.

@@ -1,7 +1,7 @@
 //! Checks everything that a node needs, and suggests fixes.
 //!
 //! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `sources`, `scheme`, `tables`, `batch`,
-//! `history` and `cluster` have the other checks. `finding` collects their outcomes.
+//! `permissions`, `history` and `cluster` have the other checks. `finding` collects their outcomes.
 
 mod batch;
 mod chain;
@@ -10,6 +10,7 @@ mod finding;
 mod history;
 mod hosts;
 mod machine;
+mod permissions;
 mod plugin;
 mod scheme;
 mod sources;
@@ -180,6 +181,12 @@ async fn check_avs(
             }
             for finding in tables::check(&operator).await {
                 report.add(&label("tables"), finding);
+            }
+            if let Some(finding) = permissions::check_slashing(&operator).await {
+                report.add(&label("slashing"), finding);
+            }
+            if let Some(finding) = permissions::check_join_signer(&operator).await {
+                report.add(&label("join authorization"), finding);
             }
             for finding in batch::check(&operator, &files, settings).await {
                 report.add(&label("batch"), finding);

@@ -27,7 +27,7 @@ pub enum JoinError {
     /// No member of the cluster is known, or none replies.
     #[error("no member replies ({0}): name one with --member, or add --bootstrap if there is no cluster yet")]
     NoMember(String),
-    /// A member reports another service, cluster id, registry, curve or list of publishers than the descriptor.
+    /// A member reports another service, cluster id, registry, curve, list of publishers or publisher threshold than the descriptor.
     #[error("the member {url} and the descriptor differ in `{key}`: ask the AVS's team for the current descriptor")]
     OtherCluster { url: String, key: &'static str },
     /// `--bootstrap` was given, but the descriptor has a `cluster-id`, or a member replies.

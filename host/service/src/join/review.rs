@@ -142,7 +142,7 @@ const fn is_gone(error: &SourceError) -> bool {
 async fn fetch(client: &Client, source: &Source, descriptor: &Descriptor) -> Result<(Bundle, Manifest), ServiceError> {
     let release = client.pull(source).await?.release;
     block_in_place(|| {
-        release.verify(&descriptor.service(), &descriptor.publishers)?;
+        release.verify_threshold(&descriptor.service(), &descriptor.publishers, descriptor.publisher_threshold)?;
         if let Some(why) = files::structural_error(release.bundle.component()) {
             return Err(JoinError::Release(why.to_owned()).into());
         }
@@ -221,6 +221,7 @@ fn difference(status: &AvsStatus, avs: &AvsConfig) -> Option<&'static str> {
         ("registry", settings.is_some_and(|settings| settings.registry == avs.registry())),
         ("curve", settings.is_some_and(|settings| settings.curve == avs.curve)),
         ("publishers", settings.is_some_and(|settings| set(&settings.publishers) == set(&avs.publishers()))),
+        ("publisher-threshold", status.publishers().threshold == avs.publisher_threshold()),
     ];
     agreements.into_iter().find(|(_, agrees)| !agrees).map(|(key, _)| key)
 }

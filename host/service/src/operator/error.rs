@@ -39,6 +39,20 @@ pub enum OperatorError {
          signing key {key}, or run this command once with `operator-key`"
     )]
     ConsentNeedsKey { key: Address },
+    #[error(
+        "with this AVS's registry, only the operator's own key can sign a join, so a contract such as a Safe cannot be an operator, and \
+         --join-signer has no use: register an ordinary account"
+    )]
+    NoDelegates,
+    #[error("the operator {0} is a contract, which cannot sign a join: name an ordinary account with --join-signer")]
+    NoJoinSigner(Address),
+    #[error("{0} is a contract, which cannot sign a join: name an ordinary account with --join-signer")]
+    ContractSigner(Address),
+    #[error(
+        "the cluster has ledger version {0}, which admits only joins that the operator's own key has signed: ask its operators to run \
+         `eigenshift cluster upgrade` until it has version 5"
+    )]
+    OldCluster(u32),
     /// A step's transaction was mined, but the step still appears to be missing. Holds the description of the step.
     #[error(
         "the transaction to {0} was mined, but the endpoint still shows this step as missing; it is not sent again: check the \

@@ -1,12 +1,16 @@
 //! Registers an operator with EigenLayer and with its AVS.
 //!
-//! `steps` finds the next transaction. `send` sends it, or describes it for the operator's wallet, and `safe` writes it
-//! to a file for a Safe multisig. `readiness` finds what a registered operator still lacks. `stake_registry` has what
+//! `register` runs the registration, for which `steps` finds the next transactions. `send` sends them, or describes them
+//! for the operator's wallet, and [`safe`] writes them to a file for a Safe multisig. `delegate` has what is special to
+//! an operator whose joins another account signs.
+//! `readiness` finds what a registered operator still lacks. `stake_registry` has what
 //! is special to an `ECDSAStakeRegistry`. `error` says why a step is not possible.
 
+mod delegate;
 mod error;
 mod readiness;
-mod safe;
+mod register;
+pub mod safe;
 mod send;
 mod stake_registry;
 mod steps;
@@ -20,6 +24,8 @@ use eigenshift_types::Address;
 
 pub use self::error::{NotYet, OperatorError};
 pub use self::readiness::Shortfall;
+pub use self::register::{Registration, slashing};
+use self::steps::{NAME_SENDER, Step};
 pub use self::steps::{PUBLISH, is_foreign_socket};
 use crate::config::{AvsConfig, NodeConfig};
 use crate::keys::{self, SigningKey};
@@ -32,6 +38,16 @@ pub struct Delivery {
     pub dry_run: bool,
     /// Write the transaction to this file for Safe's Transaction Builder.
     pub safe: Option<PathBuf>,
+    /// The operator's admin, which sends what EigenLayer lets an admin send. By default, the operator sends everything.
+    pub from: Option<Address>,
+}
+
+/// Connects to the chain on which the AVS's operators register.
+pub(crate) async fn connect_source(env: &Env, avs: &AvsConfig) -> Result<EthereumChain, eigenshift_chain::Error> {
+    match &avs.source_rpc {
+        Some(rpc) => avs.connect(rpc, None, env).await,
+        None => avs.connect(&avs.rpc, Some(avs.chain_id), env).await,
+    }
 }
 
 pub(crate) fn log_progress(text: &str) {
@@ -99,12 +115,17 @@ impl Operator {
         Ok(sender.ok_or(OperatorError::NoSender)?)
     }
 
-    /// Delivers the transaction that names the sender, if `contract` accepts only named senders and does not know this one.
-    pub async fn name_sender_if_needed(&self, contract: Address) -> Result<(), ServiceError> {
-        let step = match self.name_sender_request(contract).await {
-            Ok(None) | Err(ServiceError::Operator(OperatorError::NoOperatorOf(_))) => return Ok(()),
-            step => step?,
-        };
-        self.deliver(("name the sender", ""), &self.chain, step, &Delivery::default()).await
+    /// Delivers the transactions that name the sender, for those of `contracts` that accept only named senders and do
+    /// not know this one. For a Safe, they are one batch.
+    pub async fn name_sender_if_needed(&self, contracts: &[Address], delivery: &Delivery) -> Result<(), ServiceError> {
+        let mut steps = Vec::new();
+        for contract in contracts {
+            match self.name_sender_request(*contract).await {
+                Ok(None) | Err(ServiceError::Operator(OperatorError::NoOperatorOf(_))) => {}
+                Ok(Some(request)) => steps.push(Step::new(NAME_SENDER, request)),
+                Err(error) => return Err(error),
+            }
+        }
+        self.deliver_steps(&self.chain, &steps, delivery).await
     }
 }

@@ -1,4 +1,4 @@
-//! Write a transaction as a batch file for Safe's Transaction Builder (`apps/tx-builder` in `safe-global/safe-wallet-monorepo`).
+//! Write transactions as a batch file for Safe's Transaction Builder (`apps/tx-builder` in `safe-global/safe-wallet-monorepo`).
 
 use std::path::Path;
 
@@ -10,19 +10,24 @@ use serde_json::{Value, json};
 /// Size limit when checking whether an existing file is an earlier batch.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns a Transaction Builder batch that contains one transaction.
-pub(super) fn batch(what: &str, chain_id: u64, safe: Address, request: &TransactionRequest, unix_ms: u64) -> Value {
+/// Returns a Transaction Builder batch whose calls `safe` makes in one transaction, in order.
+#[must_use]
+pub fn batch(what: &str, chain_id: u64, safe: Address, requests: &[TransactionRequest], unix_ms: u64) -> Value {
+    let transaction = |request: &TransactionRequest| {
+        json!({
+            "to": request.to.unwrap_or_default().to_string(),
+            "value": request.value.to_string(),
+            "data": request.data.to_string(),
+        })
+    };
+    let transactions: Vec<Value> = requests.iter().map(transaction).collect();
     let build_batch = |meta: Value| {
         json!({
             "version": "1.0",
             "chainId": chain_id.to_string(),
             "createdAt": unix_ms,
             "meta": meta,
-            "transactions": [{
-                "to": request.to.unwrap_or_default().to_string(),
-                "value": request.value.to_string(),
-                "data": request.data.to_string(),
-            }],
+            "transactions": transactions,
         })
     };
     // Without the checksum, the Transaction Builder warns of a changed file. The checksum does not cover the name.
@@ -49,7 +54,7 @@ fn checksum_preimage(value: &Value) -> String {
 }
 
 /// Writes the batch. Overwrites an earlier batch, but no other file: key files end in `.json`, too.
-pub(super) fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
+pub fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
     if path.exists() {
         let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE_BYTES)?).unwrap_or_default();
         if old.get("transactions").is_none() {
@@ -66,7 +71,7 @@ mod tests {
     #[test]
     fn a_batch_has_the_checksum_that_the_transaction_builder_computes() {
         let request = TransactionRequest::call(Address::repeat_byte(0x22), vec![0xab_u8, 0xcd]);
-        let made = batch("leave the AVS", 1, Address::repeat_byte(0x11), &request, 1_700_000_000_000);
+        let made = batch("leave the AVS", 1, Address::repeat_byte(0x11), &[request], 1_700_000_000_000);
         // Computed in Node.js as its `src/lib/checksum.ts` does.
         assert_eq!(made["meta"]["checksum"], "0xc9e24f1c911f6baa81016eb39cc5244d3d864dad0f3b51b3436dc1706d4622f2");
     }

@@ -4,7 +4,7 @@ use eigenshift_chain::registry::stake_enrol::{RegistrationStatus, StakeRegistryC
 use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_types::Address;
 
-use super::steps::REGISTER;
+use super::steps::{BECOME_OPERATOR, REGISTER};
 use super::{Operator, OperatorError, Shortfall};
 use crate::ServiceError;
 
@@ -50,7 +50,7 @@ impl Operator {
         let status = contracts.registration_status(account).await?;
         if !status.is_registered {
             if let Some(request) = contracts.become_operator(account, metadata_url).await? {
-                return Ok(Some(("become an operator of EigenLayer", request)));
+                return Ok(Some((BECOME_OPERATOR, request)));
             }
             if self.wallet.is_elsewhere() {
                 return Err(OperatorError::ConsentNeedsKey { key }.into());

@@ -20,8 +20,30 @@ pub(super) const REGISTER: &str = "register with the AVS";
 const SET_DELAY_STEP: &str = "set the allocation delay, which EigenLayer needs before the first allocation";
 /// Describes the transaction of [`Operator::publish_request`].
 pub const PUBLISH: &str = "publish the node's URL";
+pub(super) const BECOME_OPERATOR: &str = "become an operator of EigenLayer";
+pub(super) const NAME_SENDER: &str = "name the sender";
+const ALLOCATE: &str = "allocate stake to the AVS";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
+
+/// One transaction of the operator.
+pub(super) struct Step {
+    pub what: &'static str,
+    pub request: TransactionRequest,
+    /// Whether a waiting period ends with the next block, so that a simulation would still fail.
+    pub needs_next_block: bool,
+}
+
+impl Step {
+    pub const fn new(what: &'static str, request: TransactionRequest) -> Self {
+        Self { what, request, needs_next_block: false }
+    }
+}
+
+/// Whether a step's contract takes its caller for the operator, so that no admin can send it.
+pub(super) fn needs_own_account(what: &str) -> bool {
+    [BECOME_OPERATOR, PUBLISH, NAME_SENDER].contains(&what)
+}
 
 /// Returns whether another program published this socket (the operator's address string in the registry). EigenShift nodes always publish
 /// HTTP URLs.
@@ -60,7 +82,8 @@ impl Operator {
         match self.avs.registry() {
             Registry::OperatorRegistry(_) => return self.own_registry_step().await,
             Registry::OperatorSet(set) | Registry::EcdsaOperatorSet(set) => {
-                return self.operator_set_step(set, metadata_url).await;
+                let steps = self.operator_set_steps(set, metadata_url, false).await?;
+                return Ok(steps.into_iter().next().map(|step| (step.what, step.request)));
             }
             Registry::EcdsaStakeRegistry(_) => return self.stake_registry_step(metadata_url).await,
             Registry::Middleware { .. } => {}
@@ -70,7 +93,7 @@ impl Operator {
         let registration_status = coordinator.registration_status(account, &self.quorums).await?;
         self.check_key(registration_status.key)?;
         if !registration_status.is_operator {
-            return Ok(Some(("become an operator of EigenLayer", coordinator.become_operator(metadata_url))));
+            return Ok(Some((BECOME_OPERATOR, coordinator.become_operator(metadata_url))));
         }
         let missing: Vec<u8> =
             registration_status.quorums.iter().filter(|quorum| !quorum.is_member).map(|quorum| quorum.number).collect();
@@ -83,6 +106,14 @@ impl Operator {
         }
         let is_up_to_date = registration_status.socket == url || is_foreign_socket(&registration_status.socket);
         Ok((!is_up_to_date).then(|| (PUBLISH, coordinator.update_socket(url))))
+    }
+
+    /// Returns the next step. If `is_batch`, also the later steps that can succeed in the same transaction.
+    pub(super) async fn next_steps(&self, metadata_url: &str, is_batch: bool) -> Result<Vec<Step>, ServiceError> {
+        if let Some(set) = self.avs.registry().tables() {
+            return self.operator_set_steps(set, metadata_url, is_batch).await;
+        }
+        Ok(Vec::from_iter(self.next_step(metadata_url).await?.map(|(what, request)| Step::new(what, request))))
     }
 
     /// Returns the transaction that publishes the node's URL. Returns `None` if the URL is already published.
@@ -130,54 +161,75 @@ impl Operator {
         Ok(contracts)
     }
 
-    /// Does the same as `next_step` for an operator set. Once all steps are done, the next operator table includes the operator.
-    async fn operator_set_step(
+    /// Does the same as `next_steps` for an operator set. Once all steps are done, the next operator table includes the operator.
+    async fn operator_set_steps(
         &self,
         set: TableRegistry,
         metadata_url: &str,
-    ) -> Result<Option<(&'static str, TransactionRequest)>, ServiceError> {
+        is_batch: bool,
+    ) -> Result<Vec<Step>, ServiceError> {
         let contracts = self.set_contracts(set).await?;
         let account = self.wallet.address();
-        let registration_status = contracts.registration_status(&self.chain, account).await?;
-        self.check_key(registration_status.key)?;
-        if !registration_status.is_operator {
-            return Ok(Some(("become an operator of EigenLayer", contracts.become_operator(metadata_url))));
+        let status = contracts.registration_status(&self.chain, account).await?;
+        self.check_key(status.key)?;
+        let mut steps = Vec::new();
+        if !status.is_operator {
+            steps.push(Step::new(BECOME_OPERATOR, contracts.become_operator(metadata_url)));
         }
-        if registration_status.key.is_none() {
+        // The key signs its own registration, so the operator's account may be a contract.
+        if status.key.is_none() && (is_batch || steps.is_empty()) {
             let request = match &self.key {
                 SigningKey::Local(secret) => contracts.register_key(account, secret).await?,
                 SigningKey::Remote(signer) => contracts.register_ecdsa_key(account, signer.as_ref()).await?,
             };
             let what =
                 if self.avs.registry_kind.is_ecdsa() { "register the signing key" } else { "register the BLS key" };
-            return Ok(Some((what, request)));
+            steps.push(Step::new(what, request));
         }
-        if registration_status.allocations.is_empty() {
+        if !is_batch && !steps.is_empty() {
+            return Ok(steps);
+        }
+        if status.allocations.is_empty() {
             return Err(OperatorError::NoStrategies.into());
         }
         let is_allocated = |part: &Allocation| part.magnitude > 0 || part.pending > 0;
+        let percent = self.avs.allocate.filter(|_| !status.allocations.iter().any(is_allocated));
         let manager = contracts.allocation_manager();
         let allocations = Allocations { source: &self.source, manager, operator: account };
-        if let Some(percent) = self.avs.allocate.filter(|_| !registration_status.allocations.iter().any(is_allocated)) {
-            match allocations.until_allocating().await? {
+        if let Some(percent) = percent {
+            // Before core 1.9, a new operator's allocation delay takes effect in a later block.
+            if !status.is_operator {
+                return Ok(steps);
+            }
+            let wait = allocations.until_allocating().await?;
+            let next_block = self.source.head().await?.block.number + 1;
+            match wait {
                 Wait::No => {}
+                Wait::Until(block) if is_batch && block <= next_block => {}
+                Wait::Forever => {
+                    steps.push(Step::new(SET_DELAY_STEP, allocations.set_delay()));
+                    return Ok(steps);
+                }
+                _ if !steps.is_empty() => return Ok(steps),
                 Wait::Until(block) => return Err(self.not_yet_error(block, MAY_ALLOCATE).await?),
                 Wait::Unknown => return Err(NotYet::Unknown { what: MAY_ALLOCATE }.into()),
-                Wait::Forever => return Ok(Some((SET_DELAY_STEP, allocations.set_delay()))),
             }
-            return Ok(Some(("allocate stake to the AVS", contracts.allocate(account, percent).await?)));
+            let request = contracts.allocate(account, percent).await?;
+            steps.push(Step { what: ALLOCATE, request, needs_next_block: wait != Wait::No });
         }
-        if registration_status.is_member {
-            return Ok(None);
+        if status.is_member || (!is_batch && !steps.is_empty()) {
+            return Ok(steps);
         }
         match allocations.until_joining(&set).await? {
             Wait::No | Wait::Forever => {}
+            _ if !steps.is_empty() => return Ok(steps),
             Wait::Until(block) => return Err(self.not_yet_error(block, MAY_JOIN).await?),
             Wait::Unknown => return Err(NotYet::Unknown { what: MAY_JOIN }.into()),
         }
         // EigenLayer registrars that store sockets decode the socket from this data. Other registrars ignore the data.
         let socket = Bytes::from((self.url.clone(),).abi_encode_params());
-        Ok(Some((REGISTER, contracts.join(account, socket))))
+        steps.push(Step::new(REGISTER, contracts.join(account, socket)));
+        Ok(steps)
     }
 
     /// Returns the error for a step that is not possible before `block`.

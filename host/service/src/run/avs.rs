@@ -12,7 +12,8 @@ use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::spending::default_limit;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
-    AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Source, TransactionOptions,
+    AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Publishers, Source,
+    TransactionOptions,
 };
 use eigenshift_plugin::egress::{Host, Target};
 use eigenshift_plugin::{Manifest, TenantLimits, TenantOptions};
@@ -181,6 +182,9 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     setup.first_bundle = avs.first_bundle;
+    setup.publisher_threshold = avs.publisher_threshold();
+    setup.cluster_publisher_threshold = avs.cluster.as_ref().map_or(1, |cluster| cluster.publisher_threshold());
+    setup.rewards_coordinator = avs.rewards_coordinator;
     setup.plugin_limits = Some(provided::limits(avs));
     setup.source_chains = source_chains::connect(avs, &shared.endpoints, &shared.env).await?;
     // Sending fails only while the node shuts down.
@@ -309,6 +313,11 @@ impl Source for ConfigSource {
     async fn plugin_limits(&self, avs: &AvsId) -> Result<Option<TenantLimits>, NodeError> {
         let (_, limits) = self.section(avs, |section| Ok(provided::limits(section))).await?;
         Ok(Some(limits))
+    }
+
+    async fn publishers(&self, avs: &AvsId) -> Result<Option<Publishers>, NodeError> {
+        let (_, publishers) = self.section(avs, |section| Ok(section.trusted_publishers())).await?;
+        Ok(Some(publishers))
     }
 
     fn found(&self, avs: &AvsId) {

@@ -20,6 +20,7 @@ use eigenshift_types::{
 use super::{Loot, batches, ecdsa, pick};
 use crate::checker::{INVENTED, Record};
 use crate::cluster::{Cluster, Forgery, Operator};
+use crate::publishers;
 use crate::questions::{self, Request, Response, Style};
 
 /// What a malicious member knows when it chooses a command.
@@ -46,6 +47,8 @@ macro_rules! generators {
         pub const fn name(command: &Command) -> &'static str {
             match command {
                 $(Command::$variant { .. } => stringify!($variant),)*
+                // The generator of `ClusterSettings` returns it. A generator of its own would change the draws of all seeds.
+                Command::SettingsWithThreshold { .. } => "SettingsWithThreshold",
             }
         }
     };
@@ -61,7 +64,12 @@ generators! {
     },
     ClusterSettings: 1 => |view| {
         let settings = Box::new(Settings { publishers: vec![view.account()], ..view.settings()?.clone() });
-        Some(Command::ClusterSettings { settings, revision: view.state.settings_revision + 1, approvals: Vec::new() })
+        let revision = view.state.settings_revision + 1;
+        let approvals = Vec::new();
+        Some(match view.cluster.cosigners {
+            Some(_) => Command::SettingsWithThreshold { settings, deadline_ms: None, publisher_threshold: 1, revision, approvals },
+            None => Command::ClusterSettings { settings, revision, approvals },
+        })
     },
     OperatorSet: 2 => operator_set,
     PlanTask: 3 => plan_task,
@@ -89,8 +97,11 @@ generators! {
     },
     ProposeBundle: 1 => |view| {
         let signature = view.operator.keys.wallet.sign_hash(view.hash()).ok()?;
-        let publication = Publication { sequence: view.state.activations, shadow: None, signature };
-        let bundle = ProposeBundle { digest: view.hash(), component_bytes: 1, manifest_bytes: 1, publication };
+        let digest = view.hash();
+        let sequence = view.state.activations;
+        let forged = publishers::forge(view.cluster, view.operator, digest, sequence, view.dice);
+        let publication = forged.unwrap_or(Publication { sequence, shadow: None, signature });
+        let bundle = ProposeBundle { digest, component_bytes: 1, manifest_bytes: 1, publication };
         Some(Command::ProposeBundle(Box::new(bundle)))
     },
     BundleReady: 1 => |view| Some(Command::BundleReady { digest: view.state.bundle }),
@@ -246,6 +257,7 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
         start_block: 0,
         queue: view.state.queue.clone(),
         publication: None,
+        publisher_threshold: None,
     })))
 }
 

@@ -7,10 +7,11 @@
 //! - this file: the run. `scripts`: named tactics, for the planted bugs.
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 //! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
-//! - `requests`: a forged body for each kind of request.
+//! - `requests`: a forged body for each kind of request. `delegation`: joins that another account signs for an operator.
 
 pub mod batches;
 mod commands;
+pub mod delegation;
 mod ecdsa;
 mod loot;
 mod messages;

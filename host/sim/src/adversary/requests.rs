@@ -120,7 +120,9 @@ impl Adversary {
             RequestKind::Stance => {
                 let publishers = vec![operator.keys.wallet.address()];
                 let settings = Settings { publishers, ..avs.read(|state| state.settings.clone())? };
-                let approves = Some(Proposal::new(avs.read(|state| state.settings_revision) + 1, settings));
+                let proposal = Proposal::new(avs.read(|state| state.settings_revision) + 1, settings);
+                let publisher_threshold = avs.read(|state| state.publisher_threshold.map(|_| 1));
+                let approves = Some(Proposal { publisher_threshold, ..proposal });
                 let signature = Some(NodeSignature::default());
                 tolerated(json!(SettingsApproval { release: "9\n".repeat(100), ledger: 0..=9, approves, signature }))
             }

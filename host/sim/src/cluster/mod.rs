@@ -33,6 +33,7 @@ use tracing::Instrument;
 
 use self::limits::{FeeSettings, Limits};
 use crate::contract::{self, THRESHOLD};
+use crate::cosigners::Cosigners;
 use crate::endpoint::Endpoint;
 use crate::questions::{self, Digests, Style};
 use crate::registry;
@@ -57,6 +58,9 @@ const MAX_OPEN_TASKS_WITH_BATCHES: u32 = 16;
 /// Only the runs with hundreds of questions allow this many open tasks.
 const LARGE_CAPACITY: u32 = 256;
 
+/// The operators of [`Kind::Large`] join in groups of this size. A member looks up as many accounts at once.
+const CONCURRENT_JOINS: usize = 4;
+
 /// The data directory of every node.
 const DATA: &str = "/data";
 
@@ -70,6 +74,8 @@ pub enum Kind {
     Steady(Mode),
     /// Like [`Kind::Steady`], but leadership also moves after each task.
     Rotating(Mode),
+    /// Any number of operators with the default settings, and the AVS of [`Kind::Steady`].
+    Large,
     /// Like [`Kind::Drawn`], on a chain with slow finality. Each node runs a second AVS, with the same account.
     Shared,
     /// The contract of [`Kind::Drawn`] with the settings of [`Kind::Steady`]. All but the first three operators are outbound-only.
@@ -214,6 +220,8 @@ pub struct Cluster {
     /// Owns the contracts.
     pub owner: Wallet,
     pub publisher: Wallet,
+    /// If set, a version needs the signatures of two publishers.
+    pub cosigners: Option<Cosigners>,
     pub env: Env,
     pub service: Service,
     /// Whether answers go to the contract.
@@ -336,7 +344,7 @@ impl Cluster {
         let dice = Dice::new(seed.wrapping_add(1));
         let fee_dice = Dice::new(seed ^ 0xfee5);
         // The chain and its owner are on a machine that never fails.
-        let env = Machine::new(&world, 200).env();
+        let env = Machine::new(&world, nodes.saturating_add(1).max(200)).env();
         let wallet = || async { Wallet::random(&env) };
         let owner = set_up("the owner", wallet()).await;
         let publisher = set_up("the publisher", wallet()).await;
@@ -413,6 +421,7 @@ impl Cluster {
                 observer_mode: Arc::default(),
                 is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none() && !has_outbound_only),
                 join_authorization: Mutex::default(),
+                join_signer: Mutex::default(),
                 backup: Mutex::default(),
                 replaced: Mutex::default(),
                 orders: sender,
@@ -426,6 +435,7 @@ impl Cluster {
             Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
             Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
             Kind::Steady(mode) | Kind::OutboundOnly(mode) => steady(mode, registry, publisher.address(), nodes),
+            Kind::Large => Settings { publishers: vec![publisher.address()], ..Settings::recommended(registry) },
             Kind::Rotating(mode) => {
                 let steady = steady(mode, registry, publisher.address(), nodes);
                 Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
@@ -438,6 +448,12 @@ impl Cluster {
             settings.rotation.mode = Mode::Assignment;
             settings.max_open_tasks = settings.max_open_tasks.max(MAX_OPEN_TASKS_WITH_BATCHES);
         }
+        let has_cosigners = seed % 2 == 1 && settings.rules().allows_publisher_thresholds();
+        let cosigners = has_cosigners.then(Cosigners::fixed).flatten();
+        if let Some(Cosigners { honest, stolen }) = &cosigners {
+            settings.publishers.extend([honest.address(), stolen.address()]);
+            truth.expect_several_publishers();
+        }
         let neighbour = (kind == Kind::Shared || fees.neighbour.is_some()).then(|| {
             let endpoints = (0..nodes).map(|_| endpoint(fees.neighbour.unwrap_or_default())).collect();
             Neighbour { settings: steady(Mode::Assignment, registry, publisher.address(), nodes), endpoints }
@@ -448,6 +464,7 @@ impl Cluster {
             chain: chain.clone(),
             owner: owner.clone(),
             publisher,
+            cosigners,
             env: env.clone(),
             service,
             submits,
@@ -473,11 +490,18 @@ impl Cluster {
             fees,
             fee_dice,
         });
+        let group_size = if kind == Kind::Large { CONCURRENT_JOINS } else { 1 };
+        let mut running = 0;
         for (at, orders) in orders.into_iter().enumerate() {
             let operating = Arc::clone(&cluster);
             let span = tracing::error_span!("operator", operator = at + 1);
             tokio::spawn(async move { operating.operate(at, orders).await }.instrument(span));
-            cluster.until_running(at).await;
+            if at.is_multiple_of(group_size) || at + 1 == cluster.operators.len() {
+                for starting in running..=at {
+                    cluster.until_running(starting).await;
+                }
+                running = at + 1;
+            }
         }
         if kind == Kind::Shared {
             // Wait, so that a reorg cannot move events into blocks before the cluster's start block.

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Attack, Cluster, DATA, Operator, Order, Ports, until};
+use super::{Attack, Cluster, DATA, Kind, Operator, Order, Ports, until};
 use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
 use crate::releases::{Plugin, Release};
@@ -36,7 +36,7 @@ impl Cluster {
         let ip = operator.machine.lock().ip();
         let stuck_after = Duration::from_secs(15).max(self.fees.block_interval * 5);
         // Each snapshot encodes all waiting questions.
-        let is_large = self.attack.is_some_and(Attack::is_large);
+        let is_large = self.kind == Kind::Large || self.attack.is_some_and(Attack::is_large);
         let options = NodeOptions {
             raft: (ip, *operator.raft_port.lock()).into(),
             http: (ip, 9001).into(),
@@ -66,7 +66,8 @@ impl Cluster {
             return JoinMode::Found { settings: Box::new(settings.clone()), start_block };
         }
         let others = self.operators.iter().filter(|other| other.number != operator.number);
-        let urls = others.map(|other| format!("http://{}:9001", other.machine.lock().ip())).collect();
+        let contacts = if self.kind == Kind::Large { 1 } else { usize::MAX };
+        let urls = others.take(contacts).map(|other| format!("http://{}:9001", other.machine.lock().ip())).collect();
         JoinMode::Join { urls, registry: settings.registry }
     }
 
@@ -118,7 +119,7 @@ impl Cluster {
             None => Logic::NativeVersions { first: Arc::new(oracle), others },
         };
         let options = AvsOptions::new(self.service.clone(), join_mode, operator.keys.clone(), chain, logic);
-        AvsOptions { publishers: vec![self.publisher.address()], share_bls_key: self.neighbour.is_some(), ..options }
+        AvsOptions { publishers: self.settings.publishers.clone(), share_bls_key: self.neighbour.is_some(), ..options }
     }
 
     pub fn oracle(&self, operator: &Operator, env: &Env, chain: &Arc<dyn Chain>) -> Oracle {
@@ -144,6 +145,10 @@ impl Cluster {
         setup.events_only = self.attack.is_some_and(|attack| attack.style == Style::EventsOnly);
         setup.options.transactions.max_per_day = operator.endpoint.limits.daily_amount();
         setup.settings_pause = SETTINGS_DELAY;
+        if self.cosigners.is_some() {
+            setup.publisher_threshold = crate::cosigners::THRESHOLD;
+            setup.cluster_publisher_threshold = crate::cosigners::THRESHOLD;
+        }
         if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
             setup.deadline = Deadline::After(deadline);
         }
@@ -172,7 +177,12 @@ impl Cluster {
             urls,
             members: Some(&members),
         };
-        sign_join(wallet, draft.message(&env, &self.chain).await.ok()?).await.ok()
+        let join = draft.message(&env, &self.chain).await.ok()?;
+        let delegate = operator.join_signer.lock().clone();
+        match delegate {
+            Some(delegate) => Some(SignedJoin { signature: delegate.sign_hash(join.signing_hash()).ok()?, join }),
+            None => sign_join(wallet, join).await.ok(),
+        }
     }
 
     async fn run(self: &Arc<Self>, operator: &Operator) -> Result<Node, NodeError> {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use eigenshift_bls::SecretKey;
+use eigenshift_chain::Wallet;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::{Machine, SimDisk};
 use eigenshift_env::{Disk, Env};
@@ -83,6 +84,8 @@ pub struct Operator {
     /// Whether the account key stays in an external wallet. `join_authorization` is signed by that wallet.
     pub is_keyless: AtomicBool,
     pub join_authorization: Mutex<Option<SignedJoin>>,
+    /// If set, this account signs the next join authorization instead of the operator.
+    pub join_signer: Mutex<Option<Wallet>>,
     pub backup: Mutex<Vec<(PathBuf, Vec<u8>)>>,
     /// The path and the previous content of the file that was restored last.
     pub(super) replaced: Mutex<Option<(PathBuf, Vec<u8>)>>,

@@ -3,6 +3,7 @@
 pub mod anvil;
 pub mod endpoint;
 pub mod questions;
+pub mod safe;
 pub mod stake;
 pub mod web3signer;
 

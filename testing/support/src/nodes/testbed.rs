@@ -28,9 +28,14 @@ pub struct Testbed {
 impl Testbed {
     /// Starts a chain without contracts, which mines a block for each transaction.
     pub async fn start(client: &'static dyn Client) -> Self {
+        Self::start_with(client, &[]).await
+    }
+
+    /// Like [`Self::start`], with further arguments for this particular client.
+    pub async fn start_with(client: &'static dyn Client, arguments: &[&str]) -> Self {
         let env = Env::real();
         let chain_folder = tempfile::tempdir().unwrap();
-        let chain_node = ChainNode::start(client, free_port(), chain_folder.path());
+        let chain_node = ChainNode::start_with(client, free_port(), chain_folder.path(), arguments);
         let options = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
         let chain = EthereumChain::connect(&chain_node.url().parse().unwrap(), options, &env).await.unwrap();
         let folder = tempfile::tempdir().unwrap();

@@ -36,6 +36,15 @@ pub fn eigenlayer_contracts() -> PathBuf {
     provide(&FILE, "EIGENSHIFT_EIGENLAYER", eigenlayer::contracts)
 }
 
+/// The npm package with Safe's contracts. `EIGENSHIFT_SAFE` overrides it.
+pub fn safe_contracts() -> PathBuf {
+    static FOLDER: Provided = OnceLock::new();
+    provide(&FOLDER, "EIGENSHIFT_SAFE", |workspace| {
+        let folder = packages::npm(workspace, &workspace.root.join("xtask/safe"), "safe", "Safe's contracts")?;
+        Ok(folder.join("node_modules/@safe-global/safe-contracts"))
+    })
+}
+
 /// A failure is cached too, so that the other tests in the process fail immediately instead of repeating the setup.
 type Provided = OnceLock<Result<PathBuf>>;
 

@@ -65,6 +65,8 @@ pub fn npm(workspace: &Workspace, source: &Path, name: &str, what: &str) -> Resu
         }
         let mut npm = Command::new("npm");
         npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(folder);
+        // Installs only what the lock lists. Safe's artifacts declare a library as a peer dependency.
+        npm.arg("--legacy-peer-deps");
         // `cargo xtask anvil` prints a path for scripts, so npm must not write to standard output.
         workspace::run(npm.stdout(std::io::stderr()), "npm ci")
     })

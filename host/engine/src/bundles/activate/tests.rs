@@ -59,6 +59,7 @@ fn member() -> Member {
         challenge: B256::ZERO,
     };
     Member {
+        pinned_block: None,
         join: SignedJoin { join, signature: Bytes::new() },
         joined_at: 1,
         down: false,
@@ -257,6 +258,20 @@ fn a_removed_publishers_bundle_is_never_run_activated_or_approved() {
     assert!(objection(&state, NEW, ME, true, false).is_some());
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(reports(&state, &local(&[OLD, NEW])), []);
+}
+
+#[test]
+fn a_raised_publisher_threshold_stops_an_open_proposal() {
+    let mut state = State { settings_revision: 1, ..ready() };
+    let signer = eigenshift_testing::ledger::Sim::empty().operators.remove(0);
+    state.settings.as_mut().unwrap().publishers = vec![signer.address()];
+    let hash = eigenshift_ledger::command::activation_hash(&state.cluster.as_ref().unwrap().service, NEW, 0);
+    state.proposals.get_mut(&NEW).unwrap().publication.signature =
+        eigenshift_testing::ledger::sign_hash(&signer.account, hash);
+    assert!(objection(&state, NEW, ME, true, false).is_none());
+    state.publisher_threshold = Some(2);
+    assert!(objection(&state, NEW, ME, true, false).is_some());
+    assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
 }
 
 fn ready_on(version: u32) -> State {

@@ -378,7 +378,12 @@ fn settings_approvals(lines: &mut Lines) {
     let mut approvals = vec![approval(None)];
     for variant in variants {
         let deadline_ms = (variant.rotation.mode == Mode::Assignment).then_some(60_000);
-        approvals.push(approval(Some(Proposal { revision: 11, settings: variant, deadline_ms })));
+        approvals.push(approval(Some(Proposal {
+            revision: 11,
+            settings: variant,
+            deadline_ms,
+            publisher_threshold: None,
+        })));
     }
     let bodies: Vec<_> = approvals.into_iter().map(Some).collect();
     lines.exchange::<messages::Stance>(&bodies, &bodies);

@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use super::error::TriggerError;
+use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
@@ -139,11 +140,12 @@ pub(super) async fn combined_request(
     }
 }
 
-/// The members that are up and in the set, with their positions.
-pub(super) fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
+/// The members that are up, in the set, and whose observations count, with their positions.
+pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
+    let counted = ctx.delegations.counted(Purpose::Propose).await;
     let positions: BTreeMap<_, _> = set.operators.iter().map(|record| record.address).zip(0..).collect();
     ctx.ledger.read(|state| {
-        let up = state.members.iter().filter(|(_, member)| !member.down);
+        let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));
         up.filter_map(|(node, member)| {
             Some((*node, *positions.get(&member.operator())?, (member.operator(), *member.key())))
         })
@@ -159,7 +161,7 @@ async fn collect(
     rules: &Rules<'_>,
     wait: Duration,
 ) -> Result<Vec<Entry>, GatherError> {
-    let members = observers(ctx, rules.set);
+    let members = observers(ctx, rules.set).await;
     let clock = &ctx.env.clock;
     let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =

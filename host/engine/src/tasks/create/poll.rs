@@ -222,7 +222,7 @@ pub(super) async fn poll_members(
     let deadline = ctx.now() + 2 * time + GATHER_TIMEOUT;
     let mut round = Round { set, quorums, members: BTreeMap::new(), deadline, wait, reached_at: None };
     let mut replies = FuturesUnordered::new();
-    for (node, position, author) in observers(ctx, set) {
+    for (node, position, author) in observers(ctx, set).await {
         let status = Status::Awaited(ctx.now() + GATHER_TIMEOUT);
         let reason = "it does not reply".to_owned();
         round.members.insert(node, Member { position, author, status, capacity: None, polls: 0, reason });

@@ -12,6 +12,7 @@ use eigenshift_types::{Address, NodeId, OperatorSet, Quorums};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
+use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::logic::long_calls::{CallKey, Stage};
@@ -90,11 +91,10 @@ impl Poll {
     /// Collects replies until `is_decided`, so that a silent member rarely causes a delay.
     pub async fn run(&mut self, ctx: &AvsContext, id: TaskId, is_decided: fn(&Self) -> bool) {
         // A member that is marked as down may still sign.
-        let members: Vec<(NodeId, Address)> =
-            ctx.ledger.read(|state| state.members.iter().map(|(node, member)| (*node, member.operator())).collect());
+        let members = ctx.delegations.counted(Purpose::Accept).await;
         let mut pending = FuturesUnordered::new();
-        for (node, account) in members {
-            pending.push(ask(ctx, node, account, id));
+        for (node, member) in members {
+            pending.push(ask(ctx, node, member.operator, id));
         }
         while let Some(reply) = pending.next().await {
             self.replies.extend(reply);

@@ -12,6 +12,7 @@ use eigenshift_types::{BlockRef, NodeId};
 use futures::future::join_all;
 
 use super::MIN_CREATION_TIMEOUT;
+use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
@@ -219,8 +220,9 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     if own.is_none() && ctx.leads() {
         return Ok(false);
     }
+    let counted = ctx.delegations.counted(Purpose::Accept).await;
     let (members, settings) = ctx.ledger.read(|state| {
-        let up = state.members.iter().filter(|(_, member)| !member.down);
+        let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));
         (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
     });
     let settings = settings.ok_or(StepError::NoSettings)?;

@@ -15,10 +15,12 @@ use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, Quorums, Task
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
+use crate::chain::delegations::{Credential, Purpose};
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::logic::observed::{
-    Author, Entry, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
+    Entry, InvalidObservations, MAX_LOGGED_AGE, ObservationError, ObservationRequest, Observed, Rules,
+    SignedObservation, VALUE_LIFETIME, signed,
 };
 use crate::logic::{Observer, catch_panic};
 use crate::peers::bodies::ObservationProgress;
@@ -28,6 +30,7 @@ use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::slow_values::{SlowValues, record};
 use crate::telemetry::counters::Counter;
+use crate::util::cache::Cache;
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -66,7 +69,10 @@ pub(crate) struct ObservationService {
     /// When this process started (monotonic).
     started: Duration,
     /// Node keys of observers. An observer may leave the cluster before its task arrives, and the ledger then no longer has its key.
-    authors: Mutex<BTreeMap<NodeId, Author>>,
+    authors: Mutex<BTreeMap<NodeId, Credential>>,
+    /// Hashes of the requests that this node found valid in the ledger. Revoking a signer does not undo that, because
+    /// the operators that have signed can sign no other answer.
+    accepted: Cache<B256, (), MAX_KEPT>,
 }
 
 fn not_observed_error(why: impl std::fmt::Display) -> RequestError {
@@ -92,10 +98,6 @@ fn observing_bundles(state: &State, spec: &TaskSpec) -> Vec<B256> {
     [&spec.bundle_digest].into_iter().chain(others).copied().collect()
 }
 
-fn member_keys(state: &State) -> BTreeMap<NodeId, Author> {
-    state.members.iter().map(|(node, member)| (*node, (member.operator(), *member.key()))).collect()
-}
-
 /// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
 pub(crate) async fn carry_over(
     ctx: &AvsContext,
@@ -105,11 +107,20 @@ pub(crate) async fn carry_over(
     set: &Arc<OperatorSet>,
 ) -> Result<Option<Bytes>, NoResponse> {
     let Some(Observed { entries, .. }) = Observed::decode(&old.spec.request) else { return Ok(None) };
-    let (authors, bundles) = ctx.ledger.read(|state| (member_keys(state), observing_bundles(state, spec)));
+    let mut authors = ctx.delegations.members();
+    authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
+    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
+        // A failing endpoint is no reason to give up an observation.
+        if let Some(error) = failure {
+            return Err(NoResponse::later(error));
+        }
+        authors.remove(&node);
+    }
+    let bundles = ctx.ledger.read(|state| observing_bundles(state, spec));
     // Positions are not signed, and differ between operator tables.
     let relocate = |entry: Entry| {
-        let (account, _) = authors.get(&entry.node)?;
-        Some(Entry { position: set.operators.iter().position(|record| record.address == *account)?, ..entry })
+        let account = authors.get(&entry.node)?.operator;
+        Some(Entry { position: set.operators.iter().position(|record| record.address == account)?, ..entry })
     };
     let mut entries: Vec<Entry> = entries.into_iter().filter_map(relocate).collect();
     entries.sort_by_key(|entry| entry.position);
@@ -134,7 +145,11 @@ struct Check {
     quorums: Quorums,
     max_bytes: u32,
     max_age: Duration,
-    authors: BTreeMap<NodeId, Author>,
+    authors: BTreeMap<NodeId, Credential>,
+    /// Whether this node has verified the signers of the observers' joins for an earlier attempt.
+    are_signers_verified: bool,
+    /// When this node first saw the task (monotonic), if a fault leads to a complaint.
+    arrived: Option<Duration>,
 }
 
 impl Check {
@@ -145,7 +160,7 @@ impl Check {
         bundles: Vec<B256>,
         spec: &TaskSpec,
         set: &Arc<OperatorSet>,
-        authors: BTreeMap<NodeId, Author>,
+        authors: BTreeMap<NodeId, Credential>,
     ) -> Self {
         let digest = |bundle: B256| ObservationRequest { bundle, ..query.clone() }.digest(ctx.identity);
         Self {
@@ -155,6 +170,8 @@ impl Check {
             max_bytes: observer.settings().max_bytes,
             max_age: MAX_LOGGED_AGE + ctx.extra_time(spec.bundle_digest),
             authors,
+            are_signers_verified: false,
+            arrived: None,
         }
     }
 
@@ -165,18 +182,47 @@ impl Check {
         entries: Vec<Entry>,
         now: Option<u64>,
     ) -> Result<Option<String>, NoResponse> {
-        let Self { questions, set, quorums, max_bytes, max_age, authors } = self;
+        let Self { questions, set, quorums, max_bytes, max_age, authors, are_signers_verified, arrived } = self;
+        let observers: BTreeMap<NodeId, Credential> =
+            entries.iter().filter_map(|entry| Some((entry.node, *authors.get(&entry.node)?))).collect();
+        let uncounted = if are_signers_verified {
+            BTreeMap::new()
+        } else {
+            ctx.delegations.uncounted(&observers, Purpose::Accept).await
+        };
+        let mut excused = None;
+        for (node, credential) in &observers {
+            if !matches!(uncounted.get(node), Some(None)) {
+                continue;
+            }
+            let fault = InvalidObservations::Entry { node: *node, source: ObservationError::UnauthorizedSigner };
+            // The leader chose the observers up to `max_age` earlier, perhaps before it could know of the revocation.
+            let chosen_at = arrived.map(|arrived| arrived.saturating_sub(max_age));
+            if chosen_at.is_none_or(|time| ctx.delegations.was_refusal_known(*credential, time)) {
+                return Ok(Some(fault.to_string()));
+            }
+            excused = Some(fault.to_string());
+        }
+        // A failure of this node's endpoint says nothing about the task.
+        if let Some(error) = uncounted.into_values().flatten().next() {
+            return Err(NoResponse::later(error));
+        }
         let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, max_age));
         let validate = move || {
             let mut first_fault = None;
             for question in questions {
                 let rules = Rules { question, set: &set, quorums: &quorums, max_bytes, now, oldest };
-                let fault = rules.check(&entries, |node| authors.get(&node).copied()).err()?;
+                let fault = rules
+                    .check(&entries, |node| observers.get(&node).map(|known| (known.operator, known.key)))
+                    .err()?;
                 first_fault = first_fault.or(Some(fault.to_string()));
             }
             first_fault
         };
-        ctx.bls_pool.run(validate).await.map_err(NoResponse::never)
+        match (ctx.bls_pool.run(validate).await.map_err(NoResponse::never)?, excused) {
+            (None, Some(why)) => Err(NoResponse::later(why)),
+            (fault, _) => Ok(fault),
+        }
     }
 }
 
@@ -192,6 +238,7 @@ impl ObservationService {
             entry_added: Notify::new(),
             calls,
             authors: Mutex::default(),
+            accepted: Cache::default(),
         }
     }
 
@@ -405,13 +452,12 @@ impl ObservationService {
     }
 
     fn cache_member_keys(&self) {
-        self.ctx.ledger.read(|state| {
-            let mut authors = self.authors.lock();
-            if authors.len() >= MAX_AUTHORS {
-                authors.clear();
-            }
-            authors.extend(member_keys(state));
-        });
+        let members = self.ctx.delegations.members();
+        let mut authors = self.authors.lock();
+        if authors.len() >= MAX_AUTHORS {
+            authors.clear();
+        }
+        authors.extend(members);
     }
 
     /// Checks that `request` is that of `spec` with fresh observations.
@@ -428,7 +474,7 @@ impl ObservationService {
         let observed =
             observed.ok_or_else(|| NoResponse::invalid("the attempt has no observations for its request"))?;
         let query = ObservationRequest::of(trigger, spec, observed.request);
-        let check = Check::new(ctx, observer, query, vec![spec.bundle_digest], spec, set, ctx.ledger.read(member_keys));
+        let check = Check::new(ctx, observer, query, vec![spec.bundle_digest], spec, set, ctx.delegations.members());
         check.fault(ctx, observed.entries, Some(self.time())).await?.map_or(Ok(()), |why| Err(NoResponse::Invalid(why)))
     }
 
@@ -470,14 +516,23 @@ impl ObservationService {
         let authors = self.authors.lock().clone();
         let bundles =
             if is_retry { ctx.ledger.read(|state| observing_bundles(state, &spec)) } else { vec![spec.bundle_digest] };
+        let request_hash = keccak256(&spec.request);
         let fault = match observed {
             Some(Observed { request, entries }) => {
                 let query = ObservationRequest::of(&task.trigger, &spec, request);
-                Check::new(ctx, observer, query, bundles, &spec, &set, authors).fault(ctx, entries, Some(now)).await?
+                let check = Check {
+                    are_signers_verified: is_retry && self.accepted.contains(&request_hash),
+                    arrived: Some(arrived),
+                    ..Check::new(ctx, observer, query, bundles, &spec, &set, authors)
+                };
+                check.fault(ctx, entries, Some(now)).await?
             }
             None => Some("there are none".to_owned()),
         };
-        let Some(why) = fault else { return Ok(()) };
+        let Some(why) = fault else {
+            self.accepted.put(request_hash, ());
+            return Ok(());
+        };
         let why = format!("the task's observations are invalid: {why}");
         if gets_retries && !ran_at_observation_time {
             return Err(NoResponse::Final(why));

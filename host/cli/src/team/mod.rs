@@ -1,0 +1,42 @@
+//! `eigenshift team`: what an AVS's team does on chain.
+
+mod args;
+mod launch;
+mod operators;
+mod rewards;
+mod status;
+
+use clap::Subcommand;
+use eigenshift_devkit::rehearsal;
+
+use crate::CliError;
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum TeamCommand {
+    /// Register the AVS that a launch file describes, deploy its contracts, and write its descriptor. Run it again to resume.
+    Launch(launch::LaunchArgs),
+    /// Show the AVS's contracts and operators, and check the production checklist.
+    Status(status::StatusArgs),
+    /// Let operators register.
+    Allow(operators::AllowArgs),
+    /// Remove operators from the AVS. Run it again after the next operator table has arrived.
+    Eject(operators::EjectArgs),
+    /// Plan and submit the operators' rewards.
+    Rewards {
+        #[command(subcommand)]
+        command: rewards::RewardsCommand,
+    },
+    /// Run a local chain on which to rehearse a launch.
+    Rehearse(rehearsal::RehearseArgs),
+}
+
+pub(crate) async fn run(command: TeamCommand) -> Result<(), CliError> {
+    match command {
+        TeamCommand::Launch(args) => launch::run(&args).await,
+        TeamCommand::Status(args) => status::run(&args).await,
+        TeamCommand::Allow(args) => operators::allow(&args).await,
+        TeamCommand::Eject(args) => operators::eject(&args).await,
+        TeamCommand::Rewards { command } => rewards::run(command).await,
+        TeamCommand::Rehearse(args) => Ok(rehearsal::run(args).await?),
+    }
+}

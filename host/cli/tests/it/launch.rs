@@ -1,0 +1,222 @@
+//! Follows the page "Launch an AVS" with real processes, on EigenLayer's own contracts, with a genuine Safe as the owner.
+
+mod contracts;
+mod operator;
+mod rehearsal;
+
+use std::time::Duration;
+
+use alloy_primitives::{Address, B256, U256};
+use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
+use eigenshift_chain::{Chain, TransactionRequest};
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_testing::chain::safe::read;
+use eigenshift_testing::process::{Finished, alone};
+use eigenshift_types::RegistryKind;
+use serde_json::json;
+
+use self::operator::Operator;
+use self::rehearsal::Rehearsal;
+use crate::joining::shown;
+use crate::operators::write;
+
+const LAUNCH: &str = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --safe batch.json";
+const STATUS: &str = "eigenshift team status launch.toml --rpc $rpc --source-rpc $source_rpc";
+const ALLOW: &str = "eigenshift team allow launch.toml $operator --sender $sender --rpc $rpc --source-rpc $source_rpc --safe batch.json";
+const EJECT: &str = "eigenshift team eject launch.toml $operator --rpc $rpc --source-rpc $source_rpc --safe batch.json";
+const SUBMIT: &str =
+    "eigenshift team rewards submit launch.toml plan.json --rpc $rpc --source-rpc $source_rpc --safe batch.json";
+
+const DAY_SECONDS: u64 = 86_400;
+const REWARD: u128 = 4_000 * 10_u128.pow(18);
+
+sol! {
+    function ask(uint256 number);
+    function fee(uint32 callbackGas) returns (uint256);
+    function count() returns (uint32);
+    function answers(uint32 index) returns (uint256);
+    event Refunded(uint32 indexed index, address indexed sender, uint256 amount);
+
+    function mint(address account, uint256 amount);
+    function balanceOf(address account) returns (uint256);
+}
+
+/// Launches the AVS, publishes its first version, and has four operators join. The second one is a Safe.
+async fn launch_and_join(kind: RegistryKind) -> (Rehearsal, Vec<Operator>) {
+    let mut rehearsal = Rehearsal::start(kind).await;
+    let mut operators = Operator::prepare_four(&rehearsal).await;
+    rehearsal.write_launch_file(&operators[..3]);
+
+    let before = rehearsal.folder_listing();
+    rehearsal.follow("eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --dry-run").success();
+    assert_eq!(rehearsal.folder_listing(), before, "a dry run writes nothing");
+    rehearsal.follow_with_safe(LAUNCH).await;
+    let said = rehearsal.follow(LAUNCH).success();
+    assert!(!rehearsal.has_batch(), "a finished launch has no transactions: {said}");
+
+    rehearsal.set("operator", operators[3].account);
+    rehearsal.set("sender", operators[3].sender.address());
+    rehearsal.follow_with_safe(ALLOW).await;
+    rehearsal.write_launch_file(&operators);
+
+    rehearsal.set("service_manager", rehearsal.locked("service-manager"));
+    rehearsal
+        .follow("eigenshift plugin release --id my-avs --chain-id $chain_id --service-manager $service_manager --sequence 0 --unsigned")
+        .success();
+    let publish = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --release release.wasm";
+    rehearsal.sign_release(0);
+    assert_undersigned(&rehearsal.follow(publish));
+    rehearsal.sign_release(2);
+    rehearsal.follow(publish).success();
+
+    for joined in 0..operators.len() {
+        operators[joined].join(&rehearsal, joined == 0).await;
+        let all_vote = |status: &AvsStatus| {
+            status.settings.is_some() && status.members.iter().filter(|member| member.voter).count() == joined + 1
+        };
+        operator::until_all(&rehearsal, &operators[..=joined], "the operators are voters", all_vote).await;
+        rehearsal.set("member", operators[0].url());
+        rehearsal
+            .follow("eigenshift avs describe --member $member --id my-avs --channel $channel --out my-avs.toml")
+            .success();
+    }
+    rehearsal.until_table_has(&operators).await;
+    (rehearsal, operators)
+}
+
+fn assert_undersigned(command: &Finished) {
+    assert!(command.code == Some(1) && command.err.contains("release-undersigned"), "{command:?}");
+}
+
+struct Question {
+    index: u32,
+    block: u64,
+}
+
+/// A user pays for a question, and waits until the contract has the right answer.
+async fn ask_and_wait(rehearsal: &Rehearsal, number: u64) -> Question {
+    let user = rehearsal.payer();
+    let contract = rehearsal.locked("service-manager");
+    let index = read(&user, contract, &countCall {}).await;
+    // The base fee can rise before the question is mined.
+    let value = read(&user, contract, &feeCall { callbackGas: 0 }).await * U256::from(2) + U256::from(10_u64.pow(16));
+    let question = TransactionRequest::call(contract, askCall { number: U256::from(number) }.abi_encode());
+    assert!(user.run(&question).await.is_err(), "a question without its fee is refused");
+    let block = user.run(&TransactionRequest { value, ..question }).await.unwrap().block.number;
+    let answer = async || Some(read(&user, contract, &answersCall { index }).await).filter(|answer| !answer.is_zero());
+    assert_eq!(rehearsal.until("the question has an answer", answer).await, U256::from(number * number));
+    Question { index, block }
+}
+
+/// Checks that the account that sent an answer has lost no money with it.
+async fn check_refund(rehearsal: &Rehearsal, operators: &[Operator], index: u32) {
+    let logs = rehearsal.events(rehearsal.locked("service-manager"), Refunded::SIGNATURE_HASH).await;
+    let log = logs.iter().find(|log| log.topics[1] == B256::from(U256::from(index))).expect("the answer has a refund");
+    let sender = Address::from_word(log.topics[2]);
+    let operator = operators.iter().find(|operator| operator.sender.address() == sender).unwrap();
+    let balance = async |block: u64| -> U256 {
+        let reply = rehearsal.chain.raw_request("eth_getBalance", json!([sender, format!("{block:#x}")])).await;
+        serde_json::from_value(reply.unwrap()).unwrap()
+    };
+    let before = balance(log.block.number - 1).await;
+    let after = balance(log.block.number).await;
+    let refund = U256::abi_decode(&log.data).unwrap();
+    let cost = before + refund - after;
+    println!("the answer cost {cost} wei, and its refund is {refund} wei");
+    assert!(refund >= cost && refund < cost * U256::from(2), "a refund of {refund} wei for a cost of {cost} wei");
+    operator.until_table_shows(rehearsal, "/gas_refunded_wei", refund).await;
+}
+
+async fn release_next_version(rehearsal: &mut Rehearsal, operators: &[Operator]) {
+    let manifest = rehearsal.text("avs.toml");
+    write(&rehearsal.team, "avs.toml", &manifest.replace("version = \"0.1.0\"", "version = \"0.2.0\""));
+    let said = rehearsal.follow("eigenshift plugin release --for my-avs.toml --unsigned").success();
+    let digest: B256 = shown(&said, "bundle").unwrap().split(' ').next().unwrap().parse().unwrap();
+    let push = "eigenshift plugin push release.wasm $channel --for my-avs.toml --wait";
+    rehearsal.sign_release(1);
+    assert_undersigned(&rehearsal.follow(push));
+    rehearsal.sign_release(2);
+    rehearsal.follow(push).success();
+    operator::until_all(rehearsal, operators, "the new version is active", |status| status.bundles.active == digest)
+        .await;
+}
+
+/// Pays for two days, once they are over, and has each operator claim its share.
+async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_day: u64) {
+    rehearsal.advance_clock(Duration::from_secs(2 * DAY_SECONDS)).await;
+    let token = rehearsal.token;
+    let amount = U256::from(REWARD);
+    rehearsal.payer().send(token, mintCall { account: rehearsal.safe.address, amount }.abi_encode()).await.unwrap();
+    rehearsal.set("first_day", rehearsal::date(first_day));
+    rehearsal.set("last_day", rehearsal::date(first_day + 1));
+    rehearsal.set("token", token);
+    rehearsal
+        .follow("eigenshift team rewards plan launch.toml --rpc $rpc --source-rpc $source_rpc --from $first_day --to $last_day --token $token --amount 4000")
+        .success();
+    let plan = operators[0].verify_plan(rehearsal);
+    let earners = plan["operators"].as_object().unwrap();
+    let count = |key| earners.values().map(|earner| earner["participation"][key].as_u64().unwrap()).sum::<u64>();
+    assert!(
+        count("certificates") == 2 * 4 && count("signed") >= 2 * 3,
+        "two answers by three or four operators: {plan}"
+    );
+    rehearsal.follow_with_safe(SUBMIT).await;
+    rehearsal.follow(SUBMIT).success();
+    assert!(!rehearsal.has_batch(), "a plan is paid once");
+
+    let submitted = rehearsal.submitted_rewards().await;
+    let share = amount / U256::from(operators.len());
+    assert_eq!(submitted, operators.iter().map(|operator| (operator.account, share)).collect());
+    // Nodes look for rewards every 50 blocks.
+    rehearsal.chain.raw_request("anvil_mine", json!([60, 0])).await.unwrap();
+    operators[1].until_table_shows(rehearsal, "/rewards_submitted/tokens/0/amount", share).await;
+    for operator in operators {
+        rehearsal.claim(operator, share).await;
+        assert_eq!(read(&rehearsal.payer(), token, &balanceOfCall { account: operator.account }).await, share);
+    }
+}
+
+#[test]
+fn the_page_lists_the_items_that_team_status_checks() {
+    let checklist = rehearsal::PAGE.split("## Production checklist").nth(1).unwrap();
+    let items: Vec<&str> = checklist.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    assert_eq!(items, eigenshift_team::status::CHECKS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in the stage `shipping`"]
+async fn a_safe_launches_an_avs_whose_operators_are_paid_and_one_is_ejected() {
+    let _alone = alone();
+    let (mut rehearsal, operators) = launch_and_join(RegistryKind::OperatorSet).await;
+    let first_day = rehearsal.chain.head().await.unwrap().timestamp / DAY_SECONDS;
+    let first = ask_and_wait(&rehearsal, 12).await;
+    check_refund(&rehearsal, &operators, first.index).await;
+    release_next_version(&mut rehearsal, &operators).await;
+    ask_and_wait(&rehearsal, 13).await;
+    println!("{}", rehearsal.follow(STATUS).success());
+    pay_rewards(&mut rehearsal, &operators, first_day).await;
+
+    let earlier_block = rehearsal.chain.head().await.unwrap().block.number;
+    let old_table = rehearsal.newest_table().await.unwrap();
+    rehearsal.set("operator", operators[3].account);
+    rehearsal.follow_with_safe(EJECT).await;
+    rehearsal.until_table_has(&operators[..3]).await;
+    let later_block = ask_and_wait(&rehearsal, 14).await.block;
+    let said = rehearsal.follow(EJECT).success();
+    assert!(!rehearsal.has_batch(), "the question has noted the table: {said}");
+
+    // The ejected operator and two others have enough stake in the old table.
+    let certify = async |block| rehearsal.check_certificate(&old_table, &operators[1..], block).await;
+    certify(earlier_block).await.unwrap();
+    let refusal = certify(later_block).await.unwrap_err().to_string();
+    assert!(refusal.contains("TableSuperseded"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "runs in the stage `shipping`"]
+async fn an_avs_with_ecdsa_keys_launches_and_answers() {
+    let _alone = alone();
+    let (rehearsal, operators) = launch_and_join(RegistryKind::EcdsaOperatorSet).await;
+    let first = ask_and_wait(&rehearsal, 12).await;
+    check_refund(&rehearsal, &operators, first.index).await;
+}

@@ -1,0 +1,165 @@
+//! An operator's machine, and the wallet or Safe that holds its account.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use alloy_primitives::{Address, B256, U256, keccak256};
+use eigenshift_bls::{Curve, Scheme, SecretKey};
+use eigenshift_chain::{TransactionRequest, Wallet};
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_node::local::setup;
+use eigenshift_testing::chain::safe::Safe;
+use eigenshift_testing::process::{Running, finish, free_port, private_folder, share_compiled};
+use eigenshift_testing::wait::STEP_TIMEOUT;
+use serde_json::Value;
+
+use super::rehearsal::Rehearsal;
+use crate::joining::shown;
+use crate::machines::wallet;
+use crate::operators::{printed, write};
+use crate::program::eigenshift;
+
+pub struct Operator {
+    pub account: Address,
+    pub sender: Wallet,
+    pub scheme: Scheme,
+    pub signing_key: SecretKey,
+    /// The account's key, or the join signer of a Safe.
+    wallet: Wallet,
+    safe: Option<Safe>,
+    folder: PathBuf,
+    http_port: u16,
+    /// `avs join`, which becomes the node.
+    process: Option<Running>,
+}
+
+impl Operator {
+    /// The second operator is a Safe.
+    pub async fn prepare_four(rehearsal: &Rehearsal) -> Vec<Self> {
+        let mut operators = Vec::new();
+        for number in 1..=4 {
+            let folder = rehearsal.folder.path().join(format!("operator-{number}"));
+            private_folder(&folder);
+            share_compiled(&folder.join("data"));
+            let wallet = wallet(number);
+            let sender = Wallet::from_bytes(&keccak256(format!("sender {number}")).0).unwrap();
+            for account in [&wallet, &sender] {
+                rehearsal.chain_node.fund(&account.address().to_string(), 10);
+            }
+            let scheme = if rehearsal.kind.is_ecdsa() { Scheme::Ecdsa } else { Curve::Bn254.into() };
+            let secret = [number; 32];
+            write(&folder, "signing.key", &hex::encode(secret));
+            write(&folder, "sender.key", &hex::encode(sender.to_bytes().as_slice()));
+            let safe = if number == 2 { Some(Safe::deploy(&rehearsal.payer(), "operator").await) } else { None };
+            operators.push(Self {
+                account: safe.as_ref().map_or(wallet.address(), |safe| safe.address),
+                sender,
+                scheme,
+                signing_key: SecretKey::from_bytes(scheme, &secret).unwrap(),
+                wallet,
+                safe,
+                folder,
+                http_port: free_port(),
+                process: None,
+            });
+        }
+        operators
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.http_port)
+    }
+
+    fn run(&self, line: &str) -> String {
+        finish(&mut eigenshift(&self.folder, line.split_whitespace()), STEP_TIMEOUT).success()
+    }
+
+    /// Sends a transaction from the operator's account.
+    pub async fn send(&self, rehearsal: &Rehearsal, request: TransactionRequest) {
+        match &self.safe {
+            Some(safe) => safe.execute(&rehearsal.payer(), &[request]).await.unwrap(),
+            None => setup(&rehearsal.chain, &rehearsal.env, &self.wallet).run(&request).await.unwrap(),
+        };
+    }
+
+    /// Runs `avs join` with the team's current descriptor, and plays the wallet or the Safe until the command needs nothing more.
+    pub async fn join(&mut self, rehearsal: &Rehearsal, bootstraps: bool) {
+        write(&self.folder, "my-avs.toml", &rehearsal.text("my-avs.toml"));
+        let mut join = format!(
+            "avs join my-avs.toml --rpc {} --operator {} --allocate 10 --signing-key signing.key --sender-key sender.key \
+             --config node.toml --poll 100ms --channel-every 1s --channel-addresses 127.0.0.1=127.0.0.1 \
+             --raft 127.0.0.1:{} --http 127.0.0.1:{} --admin 127.0.0.1:{}",
+            rehearsal.chain_node.url(),
+            self.account,
+            free_port(),
+            self.http_port,
+            free_port(),
+        );
+        if bootstraps {
+            join += " --bootstrap";
+        }
+        if self.safe.is_some() {
+            join += &format!(" --safe batch.json --join-signer {}", self.wallet.address());
+        }
+        let terms = self.run(&format!("{join} --check"));
+        assert!(
+            terms.contains("slash") && terms.contains(&rehearsal.safe.address.to_string()),
+            "who can slash? {terms}"
+        );
+        join += &format!(" --accept {}", shown(&terms, "digest").unwrap());
+        let log = self.folder.join("log");
+        let mut process = Running::start(&mut eigenshift(&self.folder, join.split_whitespace()), &log);
+
+        let mut handled = 0;
+        let play_wallet = async || {
+            let has_ended = process.wait(Duration::ZERO).is_some();
+            let said = fs::read_to_string(&log).unwrap();
+            assert!(!has_ended, "{said}");
+            if let Some(safe) = &self.safe {
+                if said.matches("Load batch.json").count() > handled {
+                    safe.execute_file(&rehearsal.payer(), &self.folder.join("batch.json")).await.unwrap();
+                    handled += 1;
+                }
+            } else if let Some(request) = printed(&said).into_iter().nth(handled) {
+                self.send(rehearsal, request).await;
+                handled += 1;
+            }
+            said.contains("Waiting for the signature").then_some(said)
+        };
+        let said = rehearsal.until("the operator is registered", play_wallet).await;
+        let hash: B256 = shown(&said, "signing hash").unwrap_or_else(|| panic!("{said}")).parse().unwrap();
+        let signature = self.wallet.sign_hash(hash).unwrap();
+        self.run(&format!("operator authorize my-avs.avs/join.json --config node.toml --signature {signature}"));
+        self.process = Some(process);
+    }
+
+    /// Recomputes the team's plan with nothing but the file. Returns the plan.
+    pub fn verify_plan(&self, rehearsal: &Rehearsal) -> Value {
+        let plan = rehearsal.text("plan.json");
+        write(&self.folder, "plan.json", &plan);
+        self.run(&format!("team rewards verify plan.json --rpc {}", rehearsal.chain_node.url()));
+        serde_json::from_str(&plan).unwrap()
+    }
+
+    /// Waits until the AVS's row in the operator's table has this amount at a JSON pointer.
+    pub async fn until_table_shows(&self, rehearsal: &Rehearsal, pointer: &str, amount: U256) {
+        let probe = async || {
+            let table: Value = serde_json::from_str(&self.run("status --all --json --config node.toml")).unwrap();
+            (table["avss"][0].pointer(pointer)?.as_str()? == amount.to_string()).then_some(())
+        };
+        rehearsal.until(&format!("the operator's table has {amount} at {pointer}"), probe).await;
+        println!("{}", self.run("status --all --config node.toml"));
+    }
+}
+
+/// Waits until the public status of each operator's node satisfies `holds`.
+pub async fn until_all(rehearsal: &Rehearsal, operators: &[Operator], what: &str, holds: impl Fn(&AvsStatus) -> bool) {
+    for operator in operators {
+        let probe = async || {
+            let reply = rehearsal.http.get(&operator.url(), "/v1/avs/my-avs/status", Duration::from_secs(5)).await;
+            reply.ok().filter(|status: &AvsStatus| holds(status))
+        };
+        rehearsal.until(what, probe).await;
+    }
+}

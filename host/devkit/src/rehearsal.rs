@@ -1,0 +1,108 @@
+//! `eigenshift team rehearse`: play EigenLayer on a local anvil. It deploys the contracts, delegates stake to each new operator, and
+//! transports operator tables when they change.
+
+use std::time::Duration;
+
+use alloy_primitives::{Address, U256};
+use clap::Args;
+use eigenshift_chain::ethereum::anvil;
+use eigenshift_chain::registry::table::SetTable;
+use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl, Wallet};
+use eigenshift_eigenlayer::code::Deployer;
+use eigenshift_eigenlayer::network::Network;
+use eigenshift_env::Env;
+use eigenshift_node::local::setup;
+
+use crate::demo::eigenlayer::read_contracts;
+use crate::{Error, note};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// In the chain's time. Keeps unchanged tables from going stale when the team advances the clock.
+const TRANSPORT_INTERVAL_SECONDS: u64 = 86_400;
+const ETHER: u128 = 10_u128.pow(18);
+const DELEGATED_TOKENS: u128 = 1_000 * ETHER;
+
+#[derive(Args, Debug)]
+pub struct RehearseArgs {
+    /// JSON-RPC endpoint of a local anvil.
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
+    pub rpc: RpcUrl,
+    /// Print the addresses for `ecdsa-operator-set` instead of `operator-set`.
+    #[arg(long)]
+    pub ecdsa: bool,
+}
+
+struct Rehearsal {
+    env: Env,
+    chain: EthereumChain,
+    network: Network,
+    /// Owns EigenLayer's contracts. It is none of anvil's accounts, whose nonces belong to the team.
+    owner: Wallet,
+    /// The first block that has not been searched for new operators.
+    next_block: u64,
+    transported: Vec<SetTable>,
+    transported_at: u64,
+}
+
+/// Runs until the process is stopped, or the chain is gone.
+pub async fn run(args: RehearseArgs) -> Result<(), Error> {
+    let contracts = tokio::task::block_in_place(read_contracts)?;
+    let env = Env::real();
+    let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
+    let chain = EthereumChain::connect(&args.rpc, options, &env).await.map_err(Error::NotAnvil)?;
+    let owner = funded_account(&chain, &env).await.map_err(Error::NotAnvil)?;
+    let next_block = chain.head().await?.block.number;
+    let network = Network::deploy(&Deployer::new(&setup(&chain, &env, &owner), &contracts).await?).await?;
+
+    println!("{}", network.launch_section(chain.chain_id(), args.ecdsa));
+    println!("# Put this section into your launch file, and keep this command running.");
+    println!("# Anybody may call mint(address,uint256) on the token {}", network.source.core.token);
+    let mut rehearsal =
+        Rehearsal { env, chain, network, owner, next_block, transported: Vec::new(), transported_at: 0 };
+    loop {
+        rehearsal.env.clock.sleep(ROUND_INTERVAL).await;
+        let head = rehearsal.chain.head().await?;
+        // One team's broken calculator, or a table that changes during a transport, must not end the rehearsal.
+        if let Err(error) = rehearsal.round(head.block.number, head.timestamp).await {
+            note(&error.to_string());
+        }
+    }
+}
+
+async fn funded_account(chain: &EthereumChain, env: &Env) -> Result<Wallet, eigenshift_chain::Error> {
+    let wallet = Wallet::random(env)?;
+    anvil::fund(chain, &[wallet.address()], U256::from(1_000 * ETHER)).await?;
+    Ok(wallet)
+}
+
+impl Rehearsal {
+    async fn round(&mut self, head: u64, now: u64) -> Result<(), Error> {
+        if head < self.next_block {
+            return Ok(());
+        }
+        let operators = self.network.new_operators(&self.chain, self.next_block, head).await?;
+        self.next_block = head + 1;
+        for operator in operators {
+            if let Err(error) = self.delegate_to(operator).await {
+                note(&format!("cannot delegate to {operator}: {error}"));
+            }
+        }
+        let tables = self.network.tables(&self.chain).await?;
+        let is_due = tables != self.transported || now >= self.transported_at + TRANSPORT_INTERVAL_SECONDS;
+        if is_due && !tables.is_empty() {
+            self.network.transport(&setup(&self.chain, &self.env, &self.owner)).await?;
+            self.transported = tables;
+            self.transported_at = now;
+            note("transported the operator tables");
+        }
+        Ok(())
+    }
+
+    async fn delegate_to(&self, operator: Address) -> Result<(), Error> {
+        let staker = funded_account(&self.chain, &self.env).await?;
+        self.network.delegate(&setup(&self.chain, &self.env, &staker), operator, DELEGATED_TOKENS).await?;
+        note(&format!("delegated {} tokens to {operator}", DELEGATED_TOKENS / ETHER));
+        Ok(())
+    }
+}

@@ -1,0 +1,327 @@
+//! Verifies delegated joins through this node's own endpoint.
+//!
+//! The ledger admits a delegated join on the voters' word, and the operator can revoke its signer later. So whatever a
+//! node key says counts with the operator's stake only while this node sees the signer authorized on chain. A member
+//! whose operator signed its join needs no read. See `docs/internals/protocol.md`, "Delegated joins".
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::registry::permissions;
+use eigenshift_chain::{Chain, Error};
+use eigenshift_env::Env;
+use eigenshift_ledger::State;
+use eigenshift_types::{Address, NodeId, NodePublicKey, Registry, SignedJoin};
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use crate::Replica;
+use crate::util::cache::Cache;
+
+/// Interval at which each delegated member is checked, with or without tasks.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a verdict is used without another read. Longer than the interval, so that tasks rarely wait for a read.
+const VERDICT_LIFETIME: Duration = Duration::from_secs(90);
+/// How long a failed read is not repeated.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Nodes notice a change at different times. For this long, a leader still shuns a signer that it saw refused, and a
+/// member still accepts one that it saw authorized. Otherwise an operator could split the signers of a task by
+/// revoking and appointing.
+const GRACE_PERIOD: Duration = Duration::from_secs(300);
+/// Enough for all members and as many former members.
+const MAX_CACHED: usize = 2048;
+
+/// What a member's join says.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Credential {
+    pub operator: Address,
+    pub key: NodePublicKey,
+    /// The account that signed the join.
+    pub signer: Address,
+}
+
+/// Why this node asks whether a member counts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    /// To put its word into a task that the others must accept.
+    Propose,
+    /// To accept its word.
+    Accept,
+}
+
+/// This node's reads of one delegation. Times are monotonic.
+#[derive(Default)]
+struct Reads {
+    latest: Option<(Duration, Result<bool, Error>)>,
+    authorized_at: Option<Duration>,
+    refused_at: Option<Duration>,
+    /// The first refusal since the signer was last seen authorized.
+    refused_since: Option<Duration>,
+}
+
+impl Reads {
+    /// The latest outcome, unless it has expired.
+    fn current(&self, now: Duration, lifetime: Duration) -> Option<Result<bool, Error>> {
+        let (at, outcome) = self.latest.as_ref()?;
+        let lifetime = if outcome.is_ok() { lifetime } else { FAILURE_LIFETIME };
+        (now.saturating_sub(*at) < lifetime).then(|| outcome.clone())
+    }
+
+    fn record(&mut self, now: Duration, outcome: Result<bool, Error>) {
+        match outcome {
+            Ok(true) => {
+                self.authorized_at = Some(now);
+                self.refused_since = None;
+            }
+            Ok(false) => {
+                self.refused_at = Some(now);
+                self.refused_since = self.refused_since.or(Some(now));
+            }
+            Err(_) => {}
+        }
+        self.latest = Some((now, outcome));
+    }
+
+    /// Whether every verdict from before the revocation had expired at `time`, on any node.
+    fn was_refusal_known(&self, time: Duration) -> bool {
+        self.refused_since.is_some_and(|since| time.saturating_sub(since) > VERDICT_LIFETIME + READ_TIMEOUT)
+    }
+
+    /// The verdict that the grace period dictates, whatever the chain says now.
+    fn in_grace(&self, now: Duration, purpose: Purpose) -> Option<bool> {
+        let is_recent = |at: Option<Duration>| at.is_some_and(|at| now.saturating_sub(at) < GRACE_PERIOD);
+        match purpose {
+            Purpose::Propose => is_recent(self.refused_at).then_some(false),
+            Purpose::Accept => is_recent(self.authorized_at).then_some(true),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Delegation {
+    reads: Mutex<Reads>,
+    /// Held during a read, so that concurrent callers share it.
+    reading: tokio::sync::Mutex<()>,
+}
+
+pub(crate) struct Delegations {
+    env: Env,
+    /// The chain on which operators register.
+    source: Arc<dyn Chain>,
+    replica: Replica,
+    service_manager: Address,
+    /// The recovered signer of each member's current join.
+    signers: Mutex<BTreeMap<NodeId, (SignedJoin, Address)>>,
+    /// Keyed by operator and signer.
+    known: Cache<(Address, Address), Arc<Delegation>, MAX_CACHED>,
+}
+
+impl Delegations {
+    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service_manager: Address) -> Self {
+        Self { env, source, replica, service_manager, signers: Mutex::default(), known: Cache::default() }
+    }
+
+    /// The credentials of all members, unverified. Reads the ledger, so do not call it within a ledger read.
+    pub fn members(&self) -> BTreeMap<NodeId, Credential> {
+        self.replica.read(|state| self.credentials(state))
+    }
+
+    fn credentials(&self, state: &State) -> BTreeMap<NodeId, Credential> {
+        let mut signers = self.signers.lock();
+        signers.retain(|node, (join, _)| state.members.get(node).is_some_and(|member| member.join == *join));
+        let may_be_delegated = state.rules().allows_delegated_joins();
+        let mut credentials = BTreeMap::new();
+        for (node, member) in &state.members {
+            let operator = member.operator();
+            let recover = || (member.join.clone(), member.join.signer().unwrap_or_default());
+            let signer = if may_be_delegated { signers.entry(*node).or_insert_with(recover).1 } else { operator };
+            credentials.insert(*node, Credential { operator, key: *member.key(), signer });
+        }
+        credentials
+    }
+
+    fn registry(&self) -> Result<Registry, Error> {
+        let registry = self.replica.read(|state| state.settings.as_ref().map(|settings| settings.registry));
+        registry.ok_or_else(|| Error::InvalidInput("the ledger has no settings yet".to_owned()))
+    }
+
+    /// Whether `signer` may sign the operator's joins now. Bypasses the cache, which joins must not be able to fill.
+    pub async fn read(&self, operator: Address, signer: Address) -> Result<bool, Error> {
+        let registry = self.registry()?;
+        let read = permissions::may_sign_joins(self.source.as_ref(), registry, self.service_manager, operator, signer);
+        let outcome = self.env.timeout(READ_TIMEOUT, read).await;
+        outcome.unwrap_or(Err(Error::Timeout { what: "reading the operator's permissions" }))
+    }
+
+    /// Lists the accounts that may sign the operator's joins now.
+    pub async fn read_signers(&self, operator: Address) -> Result<Vec<Address>, Error> {
+        let registry = self.registry()?;
+        permissions::join_signers(self.source.as_ref(), registry, self.service_manager, operator).await
+    }
+
+    /// `None` if the operator signed the join.
+    fn delegation(&self, credential: Credential) -> Option<Arc<Delegation>> {
+        let Credential { operator, signer, .. } = credential;
+        (signer != operator).then(|| Arc::clone(self.known.lock().get_or_insert((operator, signer), Arc::default)))
+    }
+
+    async fn verdict(
+        &self,
+        credential: Credential,
+        delegation: &Delegation,
+        lifetime: Duration,
+    ) -> Result<bool, Error> {
+        let current = || delegation.reads.lock().current(self.env.clock.monotonic(), lifetime);
+        if let Some(outcome) = current() {
+            return outcome;
+        }
+        let _reading = delegation.reading.lock().await;
+        if let Some(outcome) = current() {
+            return outcome;
+        }
+        let outcome = self.read(credential.operator, credential.signer).await;
+        delegation.reads.lock().record(self.env.clock.monotonic(), outcome.clone());
+        outcome
+    }
+
+    /// Whether the member's word counts with its operator's stake. An error is no verdict: the endpoint has failed.
+    async fn counts(&self, credential: Credential, purpose: Purpose) -> Result<bool, Error> {
+        let Some(delegation) = self.delegation(credential) else { return Ok(true) };
+        let in_grace = delegation.reads.lock().in_grace(self.env.clock.monotonic(), purpose);
+        match in_grace {
+            Some(verdict) => Ok(verdict),
+            None => self.verdict(credential, &delegation, VERDICT_LIFETIME).await,
+        }
+    }
+
+    /// Returns those of `members` that do not count, each with the endpoint's error if that is the reason.
+    pub async fn uncounted(
+        &self,
+        members: &BTreeMap<NodeId, Credential>,
+        purpose: Purpose,
+    ) -> BTreeMap<NodeId, Option<Error>> {
+        let mut nodes = Vec::new();
+        let mut checks = Vec::new();
+        for (node, credential) in members {
+            if credential.signer != credential.operator {
+                nodes.push(*node);
+                checks.push(self.counts(*credential, purpose));
+            }
+        }
+        let mut uncounted = BTreeMap::new();
+        for (node, verdict) in nodes.into_iter().zip(join_all(checks).await) {
+            if verdict != Ok(true) {
+                uncounted.insert(node, verdict.err());
+            }
+        }
+        uncounted
+    }
+
+    /// Whether an honest leader must have known at `time` (monotonic) that the member does not count.
+    pub fn was_refusal_known(&self, credential: Credential, time: Duration) -> bool {
+        self.delegation(credential).is_some_and(|delegation| delegation.reads.lock().was_refusal_known(time))
+    }
+
+    /// Returns the members that are known to count.
+    pub async fn counted(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
+        let mut members = self.members();
+        let uncounted = self.uncounted(&members, purpose).await;
+        members.retain(|node, _| !uncounted.contains_key(node));
+        members
+    }
+
+    /// Describes each member whose signer was refused at the latest verdict. `own` is this node.
+    pub fn warnings(&self, own: NodeId) -> Vec<String> {
+        let warning = |(node, Credential { operator, signer, .. }): (NodeId, Credential)| {
+            let delegation = self.known.get(&(operator, signer))?;
+            let reads = delegation.reads.lock();
+            (reads.refused_at > reads.authorized_at).then(|| {
+                if node == own {
+                    format!(
+                        "this node's observations do not count: {signer}, which signed its join, does not act for the \
+                         operator; appoint it again with `eigenshift operator register --join-signer {signer}`, or \
+                         leave with `eigenshift avs remove` and join with another signer"
+                    )
+                } else {
+                    format!(
+                        "the observations of node {node} do not count: {signer}, which signed its join, does not act \
+                         for {operator}; remove the node with `eigenshift cluster remove {node}`"
+                    )
+                }
+            })
+        };
+        self.members().into_iter().filter_map(warning).collect()
+    }
+
+    /// Keeps the members' verdicts current, and checks a new member as soon as it has joined. Never returns.
+    pub async fn watch(&self) {
+        // Node ids only grow.
+        let newest_member = || self.replica.read(|state| state.members.keys().next_back().copied());
+        let mut changes = self.replica.changes();
+        loop {
+            let checked = newest_member();
+            for (node, credential) in self.members() {
+                let Some(delegation) = self.delegation(credential) else { continue };
+                if let Err(error) = self.verdict(credential, &delegation, FAILURE_LIFETIME).await {
+                    tracing::warn!("cannot check who signed the join of node {node}: {error}");
+                }
+            }
+            let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
+            let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_leader_drops_a_revoked_signer_before_members_refuse_it() {
+        let mut reads = Reads::default();
+        reads.record(Duration::ZERO, Ok(true));
+        reads.record(REFRESH_INTERVAL, Ok(false));
+        assert_eq!(reads.in_grace(REFRESH_INTERVAL, Purpose::Propose), Some(false));
+        assert_eq!(reads.in_grace(GRACE_PERIOD - SECOND, Purpose::Accept), Some(true));
+        assert_eq!(reads.in_grace(GRACE_PERIOD, Purpose::Accept), None);
+    }
+
+    #[test]
+    fn a_leader_waits_before_it_uses_a_signer_that_is_appointed_again() {
+        let mut reads = Reads::default();
+        reads.record(Duration::ZERO, Ok(false));
+        reads.record(SECOND, Ok(true));
+        assert_eq!(reads.in_grace(GRACE_PERIOD - SECOND, Purpose::Propose), Some(false));
+        assert_eq!(reads.in_grace(GRACE_PERIOD, Purpose::Propose), None);
+    }
+
+    #[test]
+    fn a_failed_read_is_no_verdict_and_expires_sooner_than_one() {
+        let mut reads = Reads::default();
+        reads.record(Duration::ZERO, Err(Error::Stopped));
+        assert_eq!([Purpose::Propose, Purpose::Accept].map(|purpose| reads.in_grace(SECOND, purpose)), [None, None]);
+        assert_eq!(reads.current(SECOND, VERDICT_LIFETIME), Some(Err(Error::Stopped)));
+        assert_eq!(reads.current(FAILURE_LIFETIME, VERDICT_LIFETIME), None);
+        reads.record(Duration::ZERO, Ok(true));
+        assert_eq!(reads.current(FAILURE_LIFETIME, VERDICT_LIFETIME), Some(Ok(true)));
+        assert_eq!(reads.current(VERDICT_LIFETIME, VERDICT_LIFETIME), None);
+    }
+
+    #[test]
+    fn a_leader_is_blamed_only_after_its_own_verdict_has_expired() {
+        let mut reads = Reads::default();
+        let expired = VERDICT_LIFETIME + READ_TIMEOUT + SECOND;
+        assert!(!reads.was_refusal_known(expired));
+        reads.record(Duration::ZERO, Ok(false));
+        reads.record(REFRESH_INTERVAL, Ok(false));
+        assert!(!reads.was_refusal_known(VERDICT_LIFETIME));
+        assert!(reads.was_refusal_known(expired));
+        reads.record(expired, Ok(true));
+        reads.record(expired + SECOND, Ok(false));
+        assert!(!reads.was_refusal_known(expired + VERDICT_LIFETIME));
+    }
+}

@@ -1,0 +1,198 @@
+//! Why a team command fails.
+
+use std::path::PathBuf;
+
+use eigenshift_env::files::FileError;
+use eigenshift_release::DescriptorError;
+use eigenshift_types::Address;
+
+/// A team command cannot take its next step.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TeamError {
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// An endpoint failed, or a transaction reverted.
+    #[error(transparent)]
+    Chain(#[from] eigenshift_chain::Error),
+    /// The command needs contracts that `team launch` has not deployed yet.
+    #[error("the launch is not finished: run `eigenshift team launch` with this file first")]
+    NotLaunched,
+    /// The key belongs to another account than the launch file's `owner`.
+    #[error("the key is that of {account}, but the AVS's owner is {owner}: pass the owner's key, or --safe")]
+    NotOwner { account: Address, owner: Address },
+    /// The launch file is not valid TOML, lacks a key, or has invalid values. The message has a line for each problem.
+    #[error("{0}")]
+    InvalidFile(String),
+    /// The lock file was written for other chains, or for another owner, id, registry kind or operator set.
+    #[error(
+        "{path} belongs to another launch, with a different `{key}`: restore that key, or give this launch a folder of its own",
+        path = path.display()
+    )]
+    OtherLock { path: PathBuf, key: &'static str },
+    /// The descriptor names a deployed contract that the lock lacks, and the launch would use another one.
+    #[error(
+        "the descriptor names the deployed contract {address}, which {path} lacks: restore that file, or add {key} = \"{address}\" at \
+         its top; to launch a second AVS, move the descriptor away",
+        path = path.display()
+    )]
+    Unrecorded { path: PathBuf, key: &'static str, address: Address },
+    /// An earlier launch created the operator set. Its lock is missing, so its contracts may exist at other addresses.
+    #[error(
+        "the operator set is launched, but {path} is missing: restore it, or write the addresses of `checker` and `service-manager` \
+         into it; to deploy new contracts, create it empty",
+        path = path.display()
+    )]
+    LostLock { path: PathBuf },
+    /// An endpoint serves another chain than the launch file names.
+    #[error("{flag} serves chain {found}, but the launch file names chain {expected}: correct the URL or `chain-id`")]
+    WrongChain { flag: &'static str, expected: u64, found: u64 },
+    /// Operators register on another chain than the AVS's, and there is no endpoint for it.
+    #[error("operators register on chain {0}: give an endpoint of that chain with --source-rpc")]
+    NoSourceRpc(u64),
+    /// The chain lacks the standard CREATE2 factory, through which all contracts are deployed.
+    #[error(
+        "chain {0} has no CREATE2 factory at 0x4e59b44847b379578588920cA78FbF26c0B4956C: deploy the deterministic deployment proxy first"
+    )]
+    NoFactory(u64),
+    /// The owner is a Safe, but has no code on one of the chains. Nobody, or somebody else, would control the contracts there.
+    #[error("the owner {owner} has no code on chain {chain_id}: deploy the Safe there first, or correct `owner`")]
+    NoSafe { owner: Address, chain_id: u64 },
+    /// An address in the launch file holds no contract.
+    #[error("there is no contract at `{key}` ({address}): correct the address, or the endpoint")]
+    NoCode { key: &'static str, address: Address },
+    /// EigenLayer's `StrategyManager` accepts no deposits into a strategy of the launch file.
+    #[error(
+        "the strategy {0} is not whitelisted, so nobody can deposit into it: give the strategy's address, not its token's"
+    )]
+    Strategy(Address),
+    /// Eigen Labs' calculators add up the shares of all strategies, whatever they are worth.
+    #[error(
+        "the calculator adds up the shares of all strategies, without prices: list one strategy, name a calculator of your own, or set \
+         equal-shares = true if a share of each has the same value"
+    )]
+    UnequalShares,
+    /// The table calculator reverts, or its table is for the other signature scheme. EigenLayer would transport no tables.
+    #[error("the calculator {0} returns no operator table of this `registry-kind`: correct `calculator`")]
+    Calculator(Address),
+    /// Tables would expire before the next one arrives, or stay valid after an operator's stake has stopped being slashable.
+    #[error(
+        "staleness is {seconds} s: choose at least {min} s, the interval between operator tables, and less than {max} s, the \
+         deallocation delay"
+    )]
+    Staleness { seconds: u32, min: u32, max: u64 },
+    /// The AVS's chain is not among the destinations of EigenLayer's `CrossChainRegistry`.
+    #[error(
+        "EigenLayer transports no operator tables to chain {0}: choose another chain, or registry-kind = \"operator-registry\""
+    )]
+    Destination(u64),
+    /// The certificate verifier is not the one that receives the tables of this signature scheme.
+    #[error("the tables of this `registry-kind` go to another verifier: set verifier = \"{expected}\"")]
+    Verifier { expected: Address },
+    /// The operator set or its checker exists with other values than the launch file has. A launch never changes them.
+    #[error(
+        "the operator set exists with {key} = {found}: write that into the launch file, or launch with another owner"
+    )]
+    SetDiffers { key: &'static str, found: String },
+    /// EigenLayer keeps one registrar for each AVS. Replacing it would close the owner's other operator sets.
+    #[error(
+        "the owner already has an operator set with the registrar {0}: restore the lock file of that launch, or choose another owner"
+    )]
+    OtherRegistrar(Address),
+    /// The artifact has no deployable bytecode, or the arguments do not suit its constructor.
+    #[error(transparent)]
+    Artifact(FileError),
+    /// The contract's constructor gives authority to `msg.sender`, which is the CREATE2 factory.
+    #[error(
+        "the CREATE2 factory, not you, is the owner of the contract at {0}: let its constructor take the owner as an argument"
+    )]
+    FactoryOwns(Address),
+    /// The contract's constructor gives authority to `tx.origin`. Anybody can send a deployment to the CREATE2 factory first.
+    #[error(
+        "whoever deploys the contract at {0} would be its owner: let its constructor take the owner as an argument, not from `tx.origin`"
+    )]
+    OriginOwns(Address),
+    /// The contract would verify answers with another checker than this launch's.
+    #[error(
+        "the contract's `registry()` is {found}, but this launch's checker is {checker}: deploy the contract with that checker"
+    )]
+    OtherChecker { found: Address, checker: Address },
+    /// The contract would refuse the answers of a cluster with these settings.
+    #[error("the contract needs {key} = {needed}: correct that key under [cluster], or delete it")]
+    ClusterDiffers { key: &'static str, needed: String },
+    /// `[contract]` names neither an artifact nor an address, so the launch stops after the checker.
+    #[error(
+        "the checker is ready: deploy your contract with the checker {0}, set `address` under [contract], and run this command again"
+    )]
+    NoContract(Address),
+    /// A transaction reverts in the simulation that precedes the first one. A constructor's reason is not visible.
+    #[error(
+        "the transaction to {what} would revert ({reason}); nothing was sent: correct the cause, and run the command again"
+    )]
+    WouldRevert { what: String, reason: String },
+    /// The owner had pending transactions, so the state that the command has read is outdated.
+    #[error("earlier transactions of the owner were mined meanwhile; nothing was sent: run the command again")]
+    Outdated,
+    /// An earlier transaction of the owner has been pending for five minutes.
+    #[error(
+        "a transaction of {0} is stuck: speed it up or cancel it in the account's wallet, and run the command again"
+    )]
+    Stuck(Address),
+    /// The release is a local file, and the launch file has no OCI registry to push it to.
+    #[error(
+        "operators cannot fetch a local file: set channel = \"oci://HOST/NAME:TAG\", or upload the release and pass its URL"
+    )]
+    NoChannel,
+    /// The descriptor has a `cluster-id`, so its cluster is running.
+    #[error(
+        "{path} describes a running cluster: ship versions with `eigenshift plugin push`, and update it with `eigenshift avs describe`",
+        path = path.display()
+    )]
+    ClusterRuns { path: PathBuf },
+    /// `avs join` would refuse the descriptor.
+    #[error(transparent)]
+    Descriptor(#[from] DescriptorError),
+}
+
+impl TeamError {
+    /// Returns the stable, machine-readable name of the error.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::File(_) => "team-file",
+            Self::Chain(_) => "team-chain",
+            Self::NotLaunched => "not-launched",
+            Self::NotOwner { .. } => "not-owner",
+            Self::InvalidFile(_) => "launch-file-invalid",
+            Self::OtherLock { .. } => "launch-other-lock",
+            Self::Unrecorded { .. } => "launch-unrecorded-contract",
+            Self::LostLock { .. } => "launch-lost-lock",
+            Self::WrongChain { .. } => "launch-wrong-chain",
+            Self::NoSourceRpc(_) => "launch-no-source-rpc",
+            Self::NoFactory(_) => "launch-no-factory",
+            Self::NoSafe { .. } => "launch-no-safe",
+            Self::NoCode { .. } => "launch-no-code",
+            Self::Strategy(_) => "launch-strategy",
+            Self::UnequalShares => "launch-unequal-shares",
+            Self::Calculator(_) => "launch-calculator",
+            Self::Staleness { .. } => "launch-staleness",
+            Self::Destination(_) => "launch-destination",
+            Self::Verifier { .. } => "launch-verifier",
+            Self::SetDiffers { .. } => "launch-set-differs",
+            Self::OtherRegistrar(_) => "launch-other-registrar",
+            Self::Artifact(_) => "launch-artifact",
+            Self::FactoryOwns(_) => "launch-factory-owns",
+            Self::OriginOwns(_) => "launch-origin-owns",
+            Self::OtherChecker { .. } => "launch-other-checker",
+            Self::ClusterDiffers { .. } => "launch-cluster-differs",
+            Self::NoContract(_) => "launch-no-contract",
+            Self::WouldRevert { .. } => "team-would-revert",
+            Self::Outdated => "team-outdated",
+            Self::Stuck(_) => "team-stuck-transaction",
+            Self::NoChannel => "launch-no-channel",
+            Self::ClusterRuns { .. } => "launch-cluster-runs",
+            Self::Descriptor(error) => error.code(),
+        }
+    }
+}

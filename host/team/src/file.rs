@@ -1,0 +1,286 @@
+//! The launch file: everything that a team decides before its AVS exists.
+
+mod check;
+mod presets;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use eigenshift_config::lookalikes::{Lookalike, replace_with_ascii};
+use eigenshift_config::toml::{TomlError, from_str};
+use eigenshift_config::{FromText, ValueError, text};
+use eigenshift_env::files::{is_utf16, not_utf8, read_text};
+use eigenshift_release::Source;
+use eigenshift_types::{Address, AvsId, RegistryKind};
+use serde::{Deserialize, Deserializer};
+
+use crate::TeamError;
+
+const MAX_FILE_BYTES: u64 = 256 * 1024;
+
+/// A checked launch file. Keys that a descriptor also has mean the same in both.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct LaunchFile {
+    pub id: AvsId,
+    /// EIP-155 id of the chain that gets the answers.
+    pub chain_id: u64,
+    /// The account or Safe that owns every contract. EigenLayer knows the AVS by this address.
+    #[serde(with = "text")]
+    pub owner: Address,
+    /// `operator-set`, `ecdsa-operator-set` or `operator-registry`.
+    pub registry_kind: RegistryKind,
+    #[serde(with = "text")]
+    pub publishers: Vec<Address>,
+    #[serde(default = "one")]
+    pub publisher_threshold: u32,
+    #[serde(default, with = "text")]
+    pub channel: Option<Source>,
+    #[serde(default = "yes")]
+    pub events_only: bool,
+    pub contract: Contract,
+    /// Present exactly for operator sets.
+    pub eigenlayer: Option<EigenLayer>,
+    /// The operators that the launch admits.
+    #[serde(default)]
+    pub operators: Vec<Operator>,
+    /// The descriptor's `[cluster]`.
+    pub cluster: Option<toml::Table>,
+}
+
+/// The team's contract: either `address`, or `artifact` with `arguments`. With neither, the launch stops after the checker.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Contract {
+    #[serde(default, with = "text")]
+    pub address: Option<Address>,
+    /// The compiler's JSON, relative to the launch file.
+    pub artifact: Option<PathBuf>,
+    /// The constructor's arguments. The words `checker` and `owner` stand for those addresses.
+    #[serde(default)]
+    pub arguments: Vec<toml::Value>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct EigenLayer {
+    /// EIP-155 id of the chain where operators register. Ethereum and Sepolia have defaults for the addresses below.
+    pub chain_id: u64,
+    pub metadata_url: String,
+    #[serde(default)]
+    pub operator_set: u32,
+    #[serde(with = "text")]
+    pub strategies: Vec<Address>,
+    /// Confirms that a share of each strategy has the same value, because EigenLayer's calculator adds them up.
+    #[serde(default)]
+    pub equal_shares: bool,
+    /// How long an operator table stays valid.
+    #[serde(default, with = "text")]
+    pub staleness: Option<Duration>,
+    /// `None` is written `"none"`.
+    #[serde(deserialize_with = "slasher")]
+    pub slasher: Option<Address>,
+    /// `CrossChainRegistry`.
+    #[serde(default, with = "text")]
+    pub registry: Option<Address>,
+    #[serde(default, with = "text")]
+    pub calculator: Option<Address>,
+    /// The certificate verifier, on the AVS's chain.
+    #[serde(default, with = "text")]
+    pub verifier: Option<Address>,
+    #[serde(default, with = "text")]
+    pub rewards_coordinator: Option<Address>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Operator {
+    #[serde(with = "text")]
+    pub address: Address,
+    /// The account that pays for the operator's transactions. A contract with fees refunds it.
+    #[serde(default, with = "text")]
+    pub sender: Option<Address>,
+    /// Only for `operator-registry`, where it defaults to 1.
+    pub stake: Option<u64>,
+}
+
+const fn one() -> u32 {
+    1
+}
+
+const fn yes() -> bool {
+    true
+}
+
+struct Slasher(Option<Address>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; or write \"none\"")]
+struct InvalidSlasher(ValueError);
+
+impl FromText for Slasher {
+    type Error = InvalidSlasher;
+
+    fn from_text(text: &str) -> Result<Self, InvalidSlasher> {
+        if text == "none" {
+            return Ok(Self(None));
+        }
+        Address::from_text(text).map(|address| Self(Some(address))).map_err(InvalidSlasher)
+    }
+}
+
+fn slasher<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Address>, D::Error> {
+    text::deserialize::<Slasher, D>(deserializer).map(|Slasher(address)| address)
+}
+
+impl EigenLayer {
+    /// Returns `staleness` as the contracts store it.
+    #[must_use]
+    pub fn staleness_seconds(&self) -> u32 {
+        u32::try_from(self.staleness.unwrap_or_default().as_secs()).unwrap_or(u32::MAX)
+    }
+}
+
+impl LaunchFile {
+    /// Reads and checks a launch file, and fills in the defaults of `[eigenlayer]`. Afterwards, `registry`, `calculator`, `verifier` and
+    /// `staleness` are set.
+    pub fn read(path: &Path) -> Result<Self, TeamError> {
+        Self::parse(path, &read_text(path, MAX_FILE_BYTES)?)
+    }
+
+    /// Does the same for the text of the file at `path`.
+    pub fn parse(path: &Path, text: &str) -> Result<Self, TeamError> {
+        let invalid = |problems: &[String]| {
+            let lines: Vec<String> = problems.iter().map(|problem| format!("{}: {problem}", path.display())).collect();
+            TeamError::InvalidFile(lines.join("\n"))
+        };
+        let mut file: Self = from_str(text).map_err(|error| invalid(&[explain(text, &error)]))?;
+        if let Some(eigenlayer) = &mut file.eigenlayer {
+            presets::fill(eigenlayer, file.chain_id, file.registry_kind);
+        }
+        let problems = check::problems(path, text, &file);
+        if !problems.is_empty() {
+            return Err(invalid(&problems));
+        }
+        let adds_unlike_shares = |eigenlayer: &EigenLayer| {
+            eigenlayer.strategies.len() > 1
+                && !eigenlayer.equal_shares
+                && eigenlayer.calculator.is_some_and(presets::is_standard_calculator)
+        };
+        if file.eigenlayer.as_ref().is_some_and(adds_unlike_shares) {
+            return Err(TeamError::UnequalShares);
+        }
+        Ok(file)
+    }
+
+    /// Returns the id of the chain where operators register.
+    #[must_use]
+    pub fn source_chain_id(&self) -> u64 {
+        self.eigenlayer.as_ref().map_or(self.chain_id, |eigenlayer| eigenlayer.chain_id)
+    }
+
+    /// Whether a cluster of this AVS can be bootstrapped with these keys under `[cluster]`.
+    pub(crate) fn accepts_cluster(&self, cluster: &toml::Table) -> bool {
+        check::cluster_problem(self, cluster).is_none()
+    }
+}
+
+/// Describes a parse error, or its cause if an editor does not show that: UTF-16, or a character that looks like ASCII.
+fn explain(text: &str, error: &TomlError) -> String {
+    if is_utf16(text.as_bytes()) {
+        return not_utf8(text.as_bytes());
+    }
+    let line = error.line;
+    let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+    // Comments and strings may contain any character, so blame one only if the line is valid without it.
+    let is_cause = || {
+        let repaired = text.replace(content, &replace_with_ascii(content));
+        !from_str::<LaunchFile>(&repaired).is_err_and(|next| next.line == line)
+    };
+    match Lookalike::find(content) {
+        Some((column, lookalike)) if is_cause() => format!("line {line}, column {column} has {lookalike}"),
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// An operator set on Ethereum, for an AVS on Base.
+    pub(crate) const EXAMPLE: &str = r#"id = "squares"
+chain-id = 8453
+owner = "0x1111111111111111111111111111111111111111"
+registry-kind = "operator-set"
+publishers = ["0x2222222222222222222222222222222222222222"]
+
+[contract]
+artifact = "Squares.json"
+
+[eigenlayer]
+chain-id = 1
+metadata-url = "https://example.org/avs.json"
+strategies = ["0x3333333333333333333333333333333333333333"]
+slasher = "none"
+
+[[operators]]
+address = "0x4444444444444444444444444444444444444444"
+sender = "0x5555555555555555555555555555555555555555"
+"#;
+
+    pub(crate) fn parse(text: &str) -> Result<LaunchFile, TeamError> {
+        LaunchFile::parse(Path::new("launch.toml"), text)
+    }
+
+    #[test]
+    fn presets_depend_on_the_scheme_and_can_be_overridden() {
+        let eigenlayer = |text: &str| parse(text).unwrap().eigenlayer.unwrap();
+        let bn254 = eigenlayer(EXAMPLE);
+        let ecdsa = eigenlayer(&EXAMPLE.replace("\"operator-set", "\"ecdsa-operator-set").replace('\n', "\r\n"));
+        assert_eq!(bn254.registry, ecdsa.registry);
+        assert!(bn254.calculator != ecdsa.calculator && bn254.verifier != ecdsa.verifier);
+        assert_eq!((bn254.slasher, bn254.staleness_seconds()), (None, 9 * 86_400));
+        let own = Address::repeat_byte(6);
+        let changed = eigenlayer(&EXAMPLE.replace("\"none\"", &format!("\"{own}\"\ncalculator = \"{own}\"")));
+        assert_eq!((changed.slasher, changed.calculator), (Some(own), Some(own)));
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        let repeated = "[[operators]]\naddress = \"0x4444444444444444444444444444444444444444\"\n[[operators]]";
+        for (old, new, expected) in [
+            ("slasher = \"none\"", "", "`eigenlayer.slasher` is missing"),
+            ("\"none\"", "\"nobody\"", "or write \"none\""),
+            ("strategies", "stratgies", "did you mean `strategies`"),
+            ("\"operator-set", "\"operator\u{2011}set", "a typographic dash"),
+            ("\"operator-set", "\"middleware", "line 4 (registry-kind)"),
+            ("\"operator-set", "\"operator-registry", "delete this section"),
+            ("0x11111111", "0xAbCdEfAb", "EIP-55"),
+            ("1111111111111111111111111111111111111111", "0000000000000000000000000000000000000000", "zero address"),
+            ("[contract]", "publisher-threshold = 2\n[contract]", "(publisher-threshold)"),
+            ("[contract]", "channel = \"release.wasm\"\n[contract]", "(channel)"),
+            ("[contract]", "[cluster]\nthresholds = [40]\n[contract]", "(cluster)"),
+            ("[contract]", "[cluster]\nwindw = \"1s\"\n[contract]", "did you mean `window`"),
+            ("chain-id = 1\n", "chain-id = 11155111\n", "add `calculator`"),
+            ("[[operators]]", repeated, "listed twice"),
+            ("sender", "stake = 1\nsender", "only operator-registry"),
+            ("\"squares\"", "\"launch\"", "rename the launch file"),
+        ] {
+            let error = parse(&EXAMPLE.replace(old, new)).unwrap_err();
+            assert!(error.code() == "launch-file-invalid" && error.to_string().contains(expected), "{new}: {error}");
+        }
+    }
+
+    #[test]
+    fn all_invalid_values_are_reported_at_once() {
+        let text = EXAMPLE.replace("https://", "").replace("[contract]", "publisher-threshold = 0\n[contract]");
+        assert_eq!(parse(&text).unwrap_err().to_string().lines().count(), 2);
+    }
+
+    #[test]
+    fn the_standard_calculator_needs_shares_of_equal_value() {
+        let two = EXAMPLE.replace("strategies = [", &format!("strategies = [\"{}\", ", Address::repeat_byte(6)));
+        assert_eq!(parse(&two).unwrap_err().code(), "launch-unequal-shares");
+        parse(&two.replace("slasher", "equal-shares = true\nslasher")).unwrap();
+    }
+}

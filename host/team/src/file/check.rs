@@ -1,0 +1,176 @@
+//! Finds the mistakes in a launch file that show without a chain.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use eigenshift_bls::Curve;
+use eigenshift_config::mistyped_addresses;
+use eigenshift_config::toml::{TomlErrorKind, from_str, line_of};
+use eigenshift_config::url::Target;
+use eigenshift_service::config::{ClusterConfig, contradiction};
+use eigenshift_types::{Address, Registry, RegistryKind, TableRegistry};
+use serde::Deserialize;
+use toml::{Table, Value};
+
+use super::{EigenLayer, LaunchFile};
+
+/// The ledger's limit.
+const MAX_PUBLISHERS: usize = 64;
+/// The limit of EigenLayer's middleware. Each strategy adds to the gas of every table.
+const MAX_STRATEGIES: usize = 32;
+/// Keeps a whole launch within the gas of one transaction of a Safe.
+const MAX_OPERATORS: usize = 64;
+
+const CHAIN_ID: &str = "give the chain's number";
+
+#[derive(Deserialize)]
+struct Sections {
+    cluster: Option<ClusterConfig>,
+}
+
+/// The problems found so far, each with its line.
+struct Problems<'a> {
+    text: &'a str,
+    found: Vec<String>,
+}
+
+impl Problems<'_> {
+    fn add_if(&mut self, applies: bool, key: &str, fix: &str) {
+        if applies {
+            let line = line_of(self.text, key).map(|line| format!("line {line} ")).unwrap_or_default();
+            self.found.push(format!("{line}({key}): {fix}"));
+        }
+    }
+
+    /// Refuses the zero address, and duplicates.
+    fn addresses(&mut self, key: &str, addresses: impl IntoIterator<Item = Address>) {
+        let mut seen = BTreeSet::new();
+        for address in addresses {
+            self.add_if(address.is_zero(), key, "this is the zero address: give the real one");
+            self.add_if(!seen.insert(address), key, &format!("{address} is listed twice: delete one"));
+        }
+    }
+}
+
+fn is_chain_id(id: u64) -> bool {
+    id != 0 && i64::try_from(id).is_ok()
+}
+
+pub(super) fn problems(path: &Path, text: &str, file: &LaunchFile) -> Vec<String> {
+    let mut problems = Problems { text, found: mistyped_addresses(text).iter().map(ToString::to_string).collect() };
+    let is_descriptor = path.file_name().is_some_and(|name| name == format!("{}.toml", file.id).as_str());
+    problems.add_if(is_descriptor, "id", "the descriptor will have this file's name: rename the launch file");
+    problems.add_if(!is_chain_id(file.chain_id), "chain-id", CHAIN_ID);
+    problems.addresses("owner", [file.owner]);
+    check_publishing(&mut problems, file);
+    check_contract(&mut problems, file);
+    check_operators(&mut problems, file);
+    check_cluster(&mut problems, file);
+    match (file.registry_kind, &file.eigenlayer) {
+        (RegistryKind::OperatorRegistry, eigenlayer) => {
+            problems.add_if(
+                eigenlayer.is_some(),
+                "eigenlayer",
+                "operator-registry does not use it: delete this section",
+            );
+        }
+        (RegistryKind::OperatorSet | RegistryKind::EcdsaOperatorSet, Some(eigenlayer)) => {
+            check_eigenlayer(&mut problems, eigenlayer);
+        }
+        (RegistryKind::OperatorSet | RegistryKind::EcdsaOperatorSet, None) => {
+            problems.add_if(true, "registry-kind", "an operator set needs the section [eigenlayer]");
+        }
+        (RegistryKind::Middleware | RegistryKind::EcdsaStakeRegistry, _) => {
+            problems.add_if(true, "registry-kind", "write operator-set, ecdsa-operator-set or operator-registry");
+        }
+    }
+    problems.found
+}
+
+fn check_publishing(problems: &mut Problems<'_>, file: &LaunchFile) {
+    let count = file.publishers.len();
+    problems.add_if(!(1..=MAX_PUBLISHERS).contains(&count), "publishers", "give 1 to 64 accounts");
+    problems.addresses("publishers", file.publishers.iter().copied());
+    let is_reachable = usize::try_from(file.publisher_threshold).is_ok_and(|k| (1..=count.max(1)).contains(&k));
+    problems.add_if(!is_reachable, "publisher-threshold", "write a number from 1 to the number of publishers");
+    problems.add_if(
+        file.channel.as_ref().is_some_and(|channel| channel.is_file() || channel.is_pinned()),
+        "channel",
+        "write oci://HOST/NAME:TAG, or an https URL without a digest",
+    );
+}
+
+fn check_contract(problems: &mut Problems<'_>, file: &LaunchFile) {
+    let contract = &file.contract;
+    let has_artifact = contract.artifact.is_some();
+    problems.addresses("contract.address", contract.address);
+    problems.add_if(has_artifact && contract.address.is_some(), "contract", "give address or artifact, not both");
+    problems.add_if(!has_artifact && !contract.arguments.is_empty(), "contract.arguments", "it needs artifact");
+}
+
+fn check_operators(problems: &mut Problems<'_>, file: &LaunchFile) {
+    let operators = &file.operators;
+    problems.add_if(operators.len() > MAX_OPERATORS, "operators", "list at most 64, and add more with `team allow`");
+    problems.addresses("operators", operators.iter().map(|operator| operator.address));
+    problems.addresses("operators", operators.iter().filter_map(|operator| operator.sender));
+    let has_stake = operators.iter().any(|operator| operator.stake.is_some());
+    problems.add_if(has_stake && file.registry_kind.has_tables(), "operators", "only operator-registry takes `stake`");
+    let has_zero = operators.iter().any(|operator| operator.stake == Some(0));
+    problems.add_if(has_zero, "operators", "give a stake above 0, or delete the operator");
+}
+
+fn check_eigenlayer(problems: &mut Problems<'_>, eigenlayer: &EigenLayer) {
+    problems.add_if(!is_chain_id(eigenlayer.chain_id), "eigenlayer.chain-id", CHAIN_ID);
+    let is_url = Target::of(&eigenlayer.metadata_url).is_ok();
+    problems.add_if(!is_url, "eigenlayer.metadata-url", "write the https URL of the AVS's metadata");
+    let strategies = &eigenlayer.strategies;
+    problems.add_if(!(1..=MAX_STRATEGIES).contains(&strategies.len()), "eigenlayer.strategies", "give 1 to 32");
+    problems.addresses("eigenlayer.strategies", strategies.iter().copied());
+    problems.addresses("eigenlayer.slasher", eigenlayer.slasher);
+    problems.addresses("eigenlayer.rewards-coordinator", eigenlayer.rewards_coordinator);
+    let contracts =
+        [("registry", eigenlayer.registry), ("calculator", eigenlayer.calculator), ("verifier", eigenlayer.verifier)];
+    for (key, address) in contracts {
+        problems.add_if(address.is_none(), "eigenlayer", &format!("add `{key}`, which has no default on these chains"));
+        problems.addresses(&format!("eigenlayer.{key}"), address);
+    }
+}
+
+fn check_cluster(problems: &mut Problems<'_>, file: &LaunchFile) {
+    let Some(cluster) = &file.cluster else { return };
+    if let Some(key) = ["publishers", "publisher-threshold"].into_iter().find(|key| cluster.contains_key(*key)) {
+        problems.add_if(true, &format!("cluster.{key}"), "move this key above the first section");
+    } else if let Err(error) = from_str::<Sections>(problems.text) {
+        problems.found.push(error.to_string());
+    } else if let Some(problem) = cluster_problem(file, cluster) {
+        problems.add_if(true, "cluster", &problem);
+    }
+}
+
+/// Returns why the bootstrap node would refuse these keys.
+pub(super) fn cluster_problem(file: &LaunchFile, cluster: &Table) -> Option<String> {
+    let mut cluster = cluster.clone();
+    // The launch adds the contract's threshold for each quorum.
+    if let Some(count) = cluster.get("quorums").and_then(Value::as_array).map(Vec::len) {
+        cluster.entry("thresholds").or_insert(Value::Array(vec![Value::Integer(100); count]));
+    }
+    let text = Table::from_iter([("cluster".to_owned(), Value::Table(cluster))]).to_string();
+    let config = match from_str::<Sections>(&text) {
+        Ok(sections) => sections.cluster.unwrap_or_default(),
+        Err(error) => return Some(if let TomlErrorKind::Value(fix) = error.kind { fix } else { error.key }),
+    };
+    // The rules depend on the kind of registry, not on its addresses.
+    let set = TableRegistry { registry: file.owner, verifier: file.owner, avs: file.owner, id: 0 };
+    let registry = match file.registry_kind {
+        RegistryKind::OperatorSet => Registry::OperatorSet(set),
+        RegistryKind::EcdsaOperatorSet => Registry::EcdsaOperatorSet(set),
+        _ => Registry::OperatorRegistry(file.owner),
+    };
+    match config.settings(registry, Curve::Bn254) {
+        Err(error) => Some(error.to_string()),
+        Ok(settings) if file.publisher_threshold > 1 && !settings.rules().allows_publisher_thresholds() => {
+            Some("publisher-threshold needs ledger version 5".to_owned())
+        }
+        Ok(settings) => contradiction(&settings).map(str::to_owned),
+    }
+}

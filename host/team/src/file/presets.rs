@@ -1,0 +1,87 @@
+//! The addresses of EigenLayer's public deployments, from the tables in `Layr-Labs/eigenlayer-contracts` (version 1.9.0) and from Eigen
+//! Labs' DevKit.
+
+use std::time::Duration;
+
+use alloy_primitives::address;
+use eigenshift_chain::rewards::rewards_coordinator;
+use eigenshift_types::{Address, RegistryKind};
+
+use super::EigenLayer;
+
+/// Ethereum's tables arrive weekly, and its deallocation delay is 14 days.
+const DEFAULT_STALENESS: Duration = Duration::from_secs(9 * 86_400);
+
+/// One contract for each signature scheme.
+#[derive(Clone, Copy)]
+struct Schemes {
+    bn254: Address,
+    ecdsa: Address,
+}
+
+struct Network {
+    chain_id: u64,
+    /// The chains that have the verifiers, at the same addresses.
+    destinations: [u64; 2],
+    registry: Address,
+    verifiers: Schemes,
+    calculators: Option<Schemes>,
+}
+
+const ETHEREUM_CALCULATORS: Schemes = Schemes {
+    bn254: address!("0x55F4b21681977F412B318eCB204cB933bD1dF57c"),
+    ecdsa: address!("0xA933CB4cbD0C4C208305917f56e0C3f51ad713Fa"),
+};
+
+/// DevKit and Hourglass name different ones, so neither is a default.
+const SEPOLIA_CALCULATORS: [Schemes; 2] = [
+    Schemes {
+        bn254: address!("0xa19E3B00cf4aC46B5e6dc0Bbb0Fb0c86D0D65603"),
+        ecdsa: address!("0xaCB5DE6aa94a1908E6FA577C2ade65065333B450"),
+    },
+    Schemes {
+        bn254: address!("0x797d076aB96a5d4104062C15c727447fD8b71eB0"),
+        ecdsa: address!("0xbcff2Cb40eD4A80e3A9EB095840986F9c8395a38"),
+    },
+];
+
+static NETWORKS: [Network; 2] = [
+    Network {
+        chain_id: 1,
+        destinations: [1, 8453],
+        registry: address!("0x9376A5863F2193cdE13e1aB7c678F22554E2Ea2b"),
+        verifiers: Schemes {
+            bn254: address!("0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"),
+            ecdsa: address!("0xd0930ee96D07de4F9d493c259232222e46B6EC25"),
+        },
+        calculators: Some(ETHEREUM_CALCULATORS),
+    },
+    Network {
+        chain_id: 11_155_111,
+        destinations: [11_155_111, 84_532],
+        registry: address!("0x287381B1570d9048c4B4C7EC94d21dDb8Aa1352a"),
+        verifiers: Schemes {
+            bn254: address!("0xff58A373c18268F483C1F5cA03Cf885c0C43373a"),
+            ecdsa: address!("0xb3Cd1A457dEa9A9A6F6406c6419B1c326670A96F"),
+        },
+        calculators: None,
+    },
+];
+
+/// Sets the keys that the file omits, as far as they have defaults.
+pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: RegistryKind) {
+    eigenlayer.staleness = eigenlayer.staleness.or(Some(DEFAULT_STALENESS));
+    eigenlayer.rewards_coordinator = eigenlayer.rewards_coordinator.or(rewards_coordinator(eigenlayer.chain_id));
+    let Some(network) = NETWORKS.iter().find(|network| network.chain_id == eigenlayer.chain_id) else { return };
+    let select = |schemes: Schemes| if kind.is_ecdsa() { schemes.ecdsa } else { schemes.bn254 };
+    let verifiers = network.destinations.contains(&avs_chain_id).then_some(network.verifiers);
+    eigenlayer.registry = eigenlayer.registry.or(Some(network.registry));
+    eigenlayer.calculator = eigenlayer.calculator.or(network.calculators.map(select));
+    eigenlayer.verifier = eigenlayer.verifier.or(verifiers.map(select));
+}
+
+/// Whether a calculator is one of Eigen Labs', which add up the shares of all strategies.
+pub(super) fn is_standard_calculator(calculator: Address) -> bool {
+    let mut all = SEPOLIA_CALCULATORS.into_iter().chain([ETHEREUM_CALCULATORS]);
+    all.any(|schemes| schemes.bn254 == calculator || schemes.ecdsa == calculator)
+}

@@ -1,0 +1,177 @@
+//! Reads the team's compiled contract, and encodes its constructor's arguments.
+
+use std::path::Path;
+
+use alloy_dyn_abi::{DynSolType, DynSolValue, Specifier};
+use alloy_json_abi::{JsonAbi, Param};
+use alloy_primitives::hex;
+use eigenshift_config::{ValueError, verify_checksums};
+use eigenshift_env::files::{FileError, file_error, read_text};
+use eigenshift_types::Address;
+use toml::Value;
+
+const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Where Hardhat and this project, Foundry, and solc keep the creation code.
+const BYTECODE_POINTERS: [&str; 4] = ["/bytecode", "/bytecode/object", "/bin", "/evm/bytecode/object"];
+/// Parameters that need no argument, in lower case and without underscores.
+const CHECKER_NAMES: [&str; 4] = ["checker", "certificatechecker", "registry", "operatorregistry"];
+const OWNER_NAMES: [&str; 3] = ["owner", "initialowner", "firstowner"];
+
+#[derive(Debug, thiserror::Error)]
+enum ArtifactError {
+    #[error("invalid artifact: {0}; name the JSON file that the compiler wrote for the contract")]
+    Json(#[from] serde_json::Error),
+    #[error("there is no bytecode: name the artifact of one contract that is not abstract")]
+    NoBytecode,
+    #[error("the bytecode is not hexadecimal: link its libraries first")]
+    Unlinked,
+    #[error("give exactly these values in `arguments` under [contract]: ({0})")]
+    Arguments(String),
+    #[error("the argument {value:.80} is not of type {expected}: correct `arguments` under [contract]")]
+    Type { value: String, expected: String },
+    #[error("the ABI has the invalid type {0:?}: compile the contract again")]
+    Abi(String),
+    #[error(transparent)]
+    Checksum(#[from] ValueError),
+}
+
+/// The addresses that the words `checker` and `owner` stand for.
+#[derive(Clone, Copy)]
+pub(super) struct Words {
+    pub(super) checker: Address,
+    pub(super) owner: Address,
+}
+
+#[derive(Debug)]
+pub(super) struct Artifact {
+    pub(super) code: Vec<u8>,
+    pub(super) arguments: Vec<u8>,
+    /// Whether the contract refunds senders.
+    pub(super) has_fees: bool,
+}
+
+impl Artifact {
+    /// Blocks.
+    pub(super) fn read(path: &Path, arguments: &[Value], words: Words) -> Result<Self, FileError> {
+        Self::parse(&read_text(path, MAX_ARTIFACT_BYTES)?, arguments, words).map_err(|why| file_error(path, why))
+    }
+
+    fn parse(text: &str, arguments: &[Value], words: Words) -> Result<Self, ArtifactError> {
+        let json: serde_json::Value = serde_json::from_str(text)?;
+        let digits = BYTECODE_POINTERS.into_iter().find_map(|pointer| json.pointer(pointer)?.as_str());
+        let code = hex::decode(digits.unwrap_or_default()).map_err(|_| ArtifactError::Unlinked)?;
+        if code.is_empty() {
+            return Err(ArtifactError::NoBytecode);
+        }
+        let abi: JsonAbi = serde_json::from_value(json.get("abi").cloned().unwrap_or_default())?;
+        let params = abi.constructor.as_ref().map(|constructor| constructor.inputs.as_slice()).unwrap_or_default();
+        let guessed: Vec<Value> = params.iter().filter_map(word_for).map(Value::from).collect();
+        let values = if arguments.is_empty() { guessed.as_slice() } else { arguments };
+        let arguments = words.tuple(params, values)?.abi_encode_params();
+        Ok(Self { code, arguments, has_fees: abi.function("setRefundable").is_some() })
+    }
+}
+
+fn word_for(param: &Param) -> Option<&'static str> {
+    let name = param.name.replace('_', "").to_lowercase();
+    match param.ty.as_str() {
+        "address" if CHECKER_NAMES.contains(&name.as_str()) => Some("checker"),
+        "address" if OWNER_NAMES.contains(&name.as_str()) => Some("owner"),
+        _ => None,
+    }
+}
+
+impl Words {
+    fn tuple(self, params: &[Param], values: &[Value]) -> Result<DynSolValue, ArtifactError> {
+        if params.len() != values.len() {
+            let declarations: Vec<String> =
+                params.iter().map(|param| format!("{} {}", param.selector_type(), param.name)).collect();
+            return Err(ArtifactError::Arguments(declarations.join(", ")));
+        }
+        let mut fields = Vec::new();
+        for (param, value) in params.iter().zip(values) {
+            let kind: DynSolType = param.resolve().map_err(|_| ArtifactError::Abi(param.ty.clone()))?;
+            fields.push(self.convert(&kind, &param.components, value)?);
+        }
+        Ok(DynSolValue::Tuple(fields))
+    }
+
+    /// `fields` are those of the struct that `kind` is, or is an array of.
+    fn convert(self, kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolValue, ArtifactError> {
+        let mismatch = || ArtifactError::Type { value: value.to_string(), expected: kind.to_string() };
+        let list = |item: &DynSolType, values: &[Value]| {
+            values.iter().map(|value| self.convert(item, fields, value)).collect::<Result<Vec<_>, _>>()
+        };
+        // `contract.toml` writes the words with a `$`.
+        let word = value.as_str().map(|word| word.trim_start_matches('$'));
+        match (kind, value) {
+            (DynSolType::Address, _) if word == Some("checker") => Ok(DynSolValue::Address(self.checker)),
+            (DynSolType::Address, _) if word == Some("owner") => Ok(DynSolValue::Address(self.owner)),
+            (DynSolType::Bool, Value::Boolean(flag)) => Ok(DynSolValue::Bool(*flag)),
+            (DynSolType::Int(_) | DynSolType::Uint(_), Value::Integer(number)) => {
+                kind.coerce_str(&number.to_string()).map_err(|_| mismatch())
+            }
+            (DynSolType::String, Value::String(text)) => Ok(DynSolValue::String(text.clone())),
+            (_, Value::String(text)) => {
+                verify_checksums(&kind.to_string(), text)?;
+                kind.coerce_str(text).map_err(|_| mismatch())
+            }
+            (DynSolType::Array(item), Value::Array(values)) => list(item, values).map(DynSolValue::Array),
+            (DynSolType::FixedArray(item, length), Value::Array(values)) if values.len() == *length => {
+                list(item, values).map(DynSolValue::FixedArray)
+            }
+            (DynSolType::Tuple(_), Value::Array(values)) => self.tuple(fields, values),
+            (DynSolType::Tuple(_), Value::Table(table)) if table.len() == fields.len() => {
+                let values: Vec<Value> = fields.iter().filter_map(|field| table.get(&field.name).cloned()).collect();
+                self.tuple(fields, &values)
+            }
+            _ => Err(mismatch()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_sol_types::SolValue;
+    use serde_json::json;
+
+    use super::*;
+
+    const WORDS: Words = Words { checker: Address::repeat_byte(1), owner: Address::repeat_byte(2) };
+
+    fn parse(
+        bytecode: serde_json::Value,
+        params: &[(&str, &str)],
+        arguments: &[Value],
+    ) -> Result<Artifact, ArtifactError> {
+        let inputs: Vec<_> = params.iter().map(|(kind, name)| json!({ "type": kind, "name": name })).collect();
+        let abi = json!([{ "type": "constructor", "stateMutability": "nonpayable", "inputs": inputs }]);
+        Artifact::parse(&json!({ "abi": abi, "bytecode": bytecode }).to_string(), arguments, WORDS)
+    }
+
+    #[test]
+    fn bytecode_is_read_from_each_format_and_must_be_deployable() {
+        for bytecode in [json!("0x6000"), json!({ "object": "0x6000" }), json!({ "object": "6000" })] {
+            assert_eq!(parse(bytecode, &[], &[]).unwrap().code, [0x60, 0]);
+        }
+        assert!(matches!(parse(json!("0x"), &[], &[]), Err(ArtifactError::NoBytecode)));
+        assert!(matches!(parse(json!("0x60__$ab$__"), &[], &[]), Err(ArtifactError::Unlinked)));
+    }
+
+    #[test]
+    fn only_checker_and_owner_are_filled_in() {
+        let encode = |params: &[(&str, &str)], arguments: &[Value]| {
+            parse(json!("0x00"), params, arguments).map(|artifact| artifact.arguments)
+        };
+        let known = [("address", "initialOwner"), ("address", "registry_")];
+        assert_eq!(encode(&known, &[]).unwrap(), (WORDS.owner, WORDS.checker).abi_encode_params());
+
+        let more = [("address", "checker"), ("uint32", "window"), ("string", "name")];
+        assert!(matches!(encode(&more, &[]), Err(ArtifactError::Arguments(_))));
+        let given = |window: i64| [Value::from("checker"), Value::from(window), Value::from("owner")];
+        let expected = (WORDS.checker, 60_u32, "owner".to_owned()).abi_encode_params();
+        assert_eq!(encode(&more, &given(60)).unwrap(), expected);
+        assert!(matches!(encode(&more, &given(-1)), Err(ArtifactError::Type { .. })));
+    }
+}

@@ -1,0 +1,172 @@
+//! Checks a launch file against the chains, and derives the missing transactions.
+//!
+//! `state` reads a snapshot, from which `plan` and `admission` derive the steps. `outcome` simulates them, and checks the result.
+//! `factory` and `artifact` prepare deployments, `eigenlayer` has the core contracts' functions, and `descriptor` writes the descriptor.
+
+mod admission;
+mod artifact;
+mod descriptor;
+mod eigenlayer;
+mod factory;
+mod outcome;
+mod plan;
+mod state;
+
+use eigenshift_chain::{Chain, Error, EthereumChain};
+use eigenshift_types::{Address, Service};
+use serde_json::json;
+use tokio::task::block_in_place;
+
+pub use self::admission::admission_steps;
+pub use self::descriptor::{Launched, descriptor_path, replaceable_descriptor};
+pub use self::factory::FACTORY;
+pub(crate) use self::outcome::check_contract;
+use self::state::{Slashing, State};
+use crate::lock::Contract;
+use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
+
+/// How the code of an account with an EIP-7702 delegation begins.
+const DELEGATION_PREFIX: &str = "0xef0100";
+
+async fn survey(team: &Team) -> Result<(Lock, State, Vec<Step>), TeamError> {
+    let lock = team.lock()?;
+    let state = State::read(team, &lock).await?;
+    let steps = plan::steps(&team.file, &state, &lock.ejected)?;
+    Ok((lock, state, steps))
+}
+
+/// Returns the transactions that the launch still needs. Writes nothing.
+#[eigenshift_env::boxed]
+pub async fn missing_steps(team: &Team) -> Result<Vec<Step>, TeamError> {
+    let (_, _, steps) = survey(team).await?;
+    Ok(steps)
+}
+
+/// Checks and simulates the whole launch, records its addresses in the lock, and delivers the missing transactions.
+#[eigenshift_env::boxed]
+pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamError> {
+    // An interrupted run may have left a transaction behind.
+    team.wait_for_pending(delivery).await?;
+    let (lock, state, steps) = survey(team).await?;
+    check_lock(team, &lock, &state).await?;
+    if !steps.is_empty() {
+        check_safe(team, delivery).await?;
+    }
+    if state.set.as_ref().is_some_and(|set| set.reservation.is_none()) {
+        outcome::check_calculator(team, &steps).await?;
+    }
+    if let Some(contract) = &state.contract {
+        check_contract(team, &steps, contract.address, state.checker.address).await?;
+    }
+    report(team, &state);
+    let updated = updated_lock(team, &lock, &state).await?;
+    if updated != lock && !matches!(delivery, Delivery::DryRun) {
+        block_in_place(|| updated.write(&team.path))?;
+    }
+    team.deliver(&format!("launch {}", team.file.id), &steps, delivery).await
+}
+
+/// Checks that the launch is finished, and that its deployed contract can serve a cluster. Writes nothing.
+#[eigenshift_env::boxed]
+pub async fn launched(team: &Team) -> Result<Launched, TeamError> {
+    let (_, state, steps) = survey(team).await?;
+    if !steps.is_empty() {
+        return Err(TeamError::NotLaunched);
+    }
+    let checker = state.checker.address;
+    let service_manager = state.contract.ok_or(TeamError::NoContract(checker))?.address;
+    let cluster = check_contract(team, &[], service_manager, checker).await?;
+    let service = Service { avs: team.file.id.clone(), chain_id: team.file.chain_id, service_manager };
+    Ok(Launched { service, checker, cluster })
+}
+
+/// Refuses to launch a second AVS because the lock of the first is lost, and today's bytecode has other addresses.
+async fn check_lock(team: &Team, lock: &Lock, state: &State) -> Result<(), TeamError> {
+    let path = Lock::path(&team.path);
+    // A file that is no descriptor is refused when the descriptor is written.
+    let descriptor = block_in_place(|| descriptor::existing(team)).ok().flatten();
+    if let Some(descriptor) = descriptor.filter(|descriptor| descriptor.chain_id == team.file.chain_id) {
+        // An operator set's descriptor names EigenLayer's registry.
+        let own_registry = state.set.is_none().then_some(&state.checker);
+        let named = [
+            (Contract::Checker, own_registry, descriptor.registry),
+            (Contract::ServiceManager, state.contract.as_ref(), descriptor.service_manager),
+        ];
+        for (contract, located, address) in named {
+            let differs = located.is_some_and(|located| located.address != address);
+            if differs && lock.candidates(contract).is_empty() && team.chain.has_code(address).await? {
+                return Err(TeamError::Unrecorded { path, key: contract.key(), address });
+            }
+        }
+    }
+    // A set without this launch's registrar was created in another way.
+    let was_launched =
+        state.set.as_ref().is_some_and(|set| set.strategies.is_some() && set.active_registrar == set.registrar.address);
+    if was_launched && !state.pending().is_empty() && matches!(block_in_place(|| path.try_exists()), Ok(false)) {
+        return Err(TeamError::LostLock { path });
+    }
+    Ok(())
+}
+
+/// An owner that is a contract on one chain must be one on both. A key controls its account everywhere.
+async fn check_safe(team: &Team, delivery: &Delivery) -> Result<(), TeamError> {
+    let owner = team.file.owner;
+    let mut is_safe = matches!(delivery, Delivery::Safe(_));
+    let mut missing_on = None;
+    for chain in team.chains() {
+        if is_contract(chain, owner).await? {
+            is_safe = true;
+        } else {
+            missing_on = Some(chain.chain_id());
+        }
+    }
+    match missing_on {
+        Some(chain_id) if is_safe => Err(TeamError::NoSafe { owner, chain_id }),
+        _ => Ok(()),
+    }
+}
+
+async fn is_contract(chain: &EthereumChain, account: Address) -> Result<bool, Error> {
+    let code = chain.raw_request("eth_getCode", json!([account, "latest"])).await?;
+    Ok(code.as_str().is_some_and(|code| code != "0x" && !code.starts_with(DELEGATION_PREFIX)))
+}
+
+async fn updated_lock(team: &Team, lock: &Lock, state: &State) -> Result<Lock, Error> {
+    let mut updated = Lock {
+        registrar: state.set.as_ref().map(|set| set.registrar.address),
+        checker: Some(state.checker.address),
+        service_manager: state.contract.as_ref().map(|contract| contract.address),
+        superseded: lock.superseded_by(&state.pending()),
+        ..lock.clone()
+    };
+    // Also replaces the numbers of a development chain that was reset. After a lost lock, they stay unknown.
+    if !state.checker.exists() {
+        updated.first_block = Some(team.chain.head().await?.block.number);
+    }
+    if !state.allowlist().exists() {
+        updated.first_source_block = Some(team.source.head().await?.block.number);
+    }
+    Ok(updated)
+}
+
+/// Prints comments, so that the output with `cast send` commands is a shell script.
+fn report(team: &Team, state: &State) {
+    let say = |text: String| (team.progress)(&format!("# {text}"));
+    if let Some(set) = &state.set {
+        say(format!("registrar        {}", set.registrar.address));
+    }
+    say(format!("{:<17}{}", if state.set.is_some() { "checker" } else { "registry" }, state.checker.address));
+    if let Some(contract) = &state.contract {
+        say(format!("service manager  {}", contract.address));
+    }
+    for key in &state.kept {
+        let lock = Lock::path(&team.path);
+        say(format!(
+            "`{key}` in {} is deployed and is kept, although its code or arguments have changed",
+            lock.display()
+        ));
+    }
+    if state.set.as_ref().is_some_and(|set| matches!(set.slashing, Slashing::Appointees(_))) {
+        say("on this version of EigenLayer, the owner can slash too, whatever `slasher` says".to_owned());
+    }
+}

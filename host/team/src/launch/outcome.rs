@@ -1,0 +1,158 @@
+//! Checks the state that a launch's steps would leave, before any of them is sent.
+
+use alloy_sol_types::{SolValue, sol};
+use eigenshift_types::{Address, B256};
+use toml::{Table, Value};
+
+use super::eigenlayer as abi;
+use super::factory::FACTORY;
+use crate::simulation::{Call, ORIGIN, decode, read_after};
+use crate::{LaunchFile, Step, Team, TeamError};
+
+/// The cluster's default. It replaces a contract's threshold with which two conflicting results could both be certified.
+const SAFE_THRESHOLD: u8 = 67;
+
+sol! {
+    // `AvsBase`.
+    function registry() returns (address);
+    function quorums() returns (bytes);
+    function thresholdPercentage() returns (uint8);
+    function responseWindow() returns (uint64);
+
+    // The usual ways to hold authority. The admin role of OpenZeppelin's `AccessControl` is zero.
+    function owner() returns (address);
+    function hasRole(bytes32 role, address account) returns (bool);
+}
+
+/// What the team's contract demands of answers, as far as it says.
+#[derive(Default)]
+struct Demands {
+    quorums: Option<Vec<u8>>,
+    threshold: Option<u8>,
+    window_seconds: Option<u64>,
+}
+
+/// Fails unless the calculator returns a table of the set's scheme. EigenLayer's transporter would silently skip the set.
+pub(super) async fn check_calculator(team: &Team, steps: &[Step]) -> Result<(), TeamError> {
+    let file = &team.file;
+    let Some(eigenlayer) = &file.eigenlayer else { return Ok(()) };
+    let calculator = eigenlayer.calculator.unwrap_or_default();
+    let set = abi::OperatorSet { avs: file.owner, id: eigenlayer.operator_set };
+    let reads = vec![Call::of(calculator, &abi::calculateOperatorTableBytesCall { set })];
+    let reply = read_after(&team.source, file.owner, steps, reads).await?.pop();
+    let table = decode::<abi::calculateOperatorTableBytesCall>(reply).unwrap_or_default();
+    // An empty BN254 table begins like an empty list, so decoding alone does not tell them apart.
+    let encoded = if file.registry_kind.is_ecdsa() {
+        <Vec<abi::EcdsaOperator> as SolValue>::abi_decode(&table).map(|table| table.abi_encode())
+    } else {
+        <abi::Bn254Table as SolValue>::abi_decode(&table).map(|table| table.abi_encode())
+    };
+    if encoded.is_ok_and(|encoded| encoded.len() == table.len()) {
+        Ok(())
+    } else {
+        Err(TeamError::Calculator(calculator))
+    }
+}
+
+/// Checks the team's contract. Returns the descriptor's `[cluster]`.
+pub(crate) async fn check_contract(
+    team: &Team,
+    steps: &[Step],
+    contract: Address,
+    checker: Address,
+) -> Result<Table, TeamError> {
+    let reads = vec![
+        Call::of(contract, &ownerCall {}),
+        Call::of(contract, &hasRoleCall { role: B256::ZERO, account: FACTORY }),
+        Call::of(contract, &hasRoleCall { role: B256::ZERO, account: ORIGIN }),
+        Call::of(contract, &registryCall {}),
+        Call::of(contract, &quorumsCall {}),
+        Call::of(contract, &thresholdPercentageCall {}),
+        Call::of(contract, &responseWindowCall {}),
+    ];
+    let mut replies = read_after(&team.chain, team.file.owner, steps, reads).await?.into_iter();
+    let owner = decode::<ownerCall>(replies.next());
+    let factory_is_admin = decode::<hasRoleCall>(replies.next()) == Some(true);
+    let origin_is_admin = decode::<hasRoleCall>(replies.next()) == Some(true);
+    if owner == Some(FACTORY) || factory_is_admin {
+        return Err(TeamError::FactoryOwns(contract));
+    }
+    if owner == Some(ORIGIN) || origin_is_admin {
+        return Err(TeamError::OriginOwns(contract));
+    }
+    if let Some(found) = decode::<registryCall>(replies.next()).filter(|found| *found != checker) {
+        return Err(TeamError::OtherChecker { found, checker });
+    }
+    let demands = Demands {
+        quorums: decode::<quorumsCall>(replies.next()).map(|numbers| numbers.to_vec()),
+        threshold: decode::<thresholdPercentageCall>(replies.next()),
+        window_seconds: decode::<responseWindowCall>(replies.next()),
+    };
+    cluster(&team.file, &demands)
+}
+
+/// Reads a list of numbers in any of the forms that a configuration accepts.
+fn numbers(value: &Value) -> Vec<u8> {
+    match value {
+        Value::Array(items) => items.iter().flat_map(numbers).collect(),
+        Value::String(list) => list.split(',').filter_map(|number| number.trim().parse().ok()).collect(),
+        other => other.as_integer().and_then(|number| u8::try_from(number).ok()).into_iter().collect(),
+    }
+}
+
+/// Completes the file's `[cluster]` with the contract's demands, and refuses values that contradict them.
+fn cluster(file: &LaunchFile, demands: &Demands) -> Result<Table, TeamError> {
+    let mut cluster = file.cluster.clone().unwrap_or_default();
+    if let Some(quorums) = &demands.quorums
+        && numbers(cluster.entry("quorums").or_insert(Value::from(quorums.clone()))) != *quorums
+    {
+        return Err(TeamError::ClusterDiffers { key: "quorums", needed: format!("{quorums:?}") });
+    }
+    if demands.threshold.is_some() || cluster.contains_key("quorums") {
+        let count = cluster.get("quorums").map_or(1, |quorums| numbers(quorums).len());
+        let default = demands.threshold.filter(|threshold| *threshold > 50).unwrap_or(SAFE_THRESHOLD);
+        let thresholds = numbers(cluster.entry("thresholds").or_insert(Value::from(vec![default; count])));
+        let needed = demands.threshold.unwrap_or(0);
+        if thresholds.len() != count || thresholds.iter().any(|threshold| *threshold < needed) {
+            let needed = format!("{:?} or more", vec![needed; count]);
+            return Err(TeamError::ClusterDiffers { key: "thresholds", needed });
+        }
+    }
+    if let Some(seconds) = demands.window_seconds {
+        let mut with_deadline = cluster.clone();
+        with_deadline.entry("deadline").or_insert(Value::String(format!("{seconds}s")));
+        // Other keys, such as `expiry-blocks`, may rule out a deadline.
+        if file.accepts_cluster(&with_deadline) {
+            cluster = with_deadline;
+        }
+    }
+    Ok(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::file::tests::{EXAMPLE, parse};
+
+    fn completed(keys: &str) -> Result<Table, TeamError> {
+        let demands = Demands { quorums: Some(vec![0, 1]), threshold: Some(75), window_seconds: Some(600) };
+        cluster(&parse(&format!("{EXAMPLE}[cluster]\n{keys}")).unwrap(), &demands)
+    }
+
+    #[test]
+    fn the_contract_fills_in_what_the_file_omits() {
+        let table = |text: &str| format!("quorums = [0, 1]\nthresholds = [75, 75]\n{text}").parse::<Table>().unwrap();
+        assert_eq!(completed("").unwrap(), table("deadline = \"600s\""));
+        for keys in ["deadline = \"1m\"", "expiry-blocks = 50"] {
+            assert_eq!(completed(keys).unwrap(), table(keys));
+        }
+        assert!(cluster(&parse(EXAMPLE).unwrap(), &Demands::default()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_cluster_whose_answers_the_contract_would_refuse_is_refused() {
+        for keys in ["quorums = [0]", "thresholds = [80]", "quorums = [0, 1]\nthresholds = [80, 74]"] {
+            assert_eq!(completed(keys).unwrap_err().code(), "launch-cluster-differs", "{keys}");
+        }
+    }
+}

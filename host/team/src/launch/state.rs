@@ -1,0 +1,290 @@
+//! Reads a snapshot of what a launch has done so far.
+
+use std::path::Path;
+
+use alloy_sol_types::{SolCall, sol};
+use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionRequest};
+use eigenshift_types::{Address, B256, U256};
+use tokio::task::block_in_place;
+
+use super::admission::Standing;
+use super::artifact::{Artifact, Words};
+use super::eigenlayer as abi;
+use super::factory::{Deployment, FACTORY};
+use crate::file::{EigenLayer, Operator};
+use crate::lock::Contract;
+use crate::simulation::try_read;
+use crate::team::read;
+use crate::{Lock, Team, TeamError};
+
+sol! {
+    // The table checkers.
+    function verifier() returns (address);
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct State {
+    /// `None` for `operator-registry`.
+    pub(super) set: Option<SetState>,
+    pub(super) checker: Deployment,
+    /// `None` if the launch file names none.
+    pub(super) contract: Option<Deployment>,
+    pub(super) operators: Vec<(Operator, Standing)>,
+    /// Ids of the chains that lack the CREATE2 factory.
+    pub(super) without_factory: Vec<u64>,
+    /// The lock's keys whose contracts are deployed, but would have another address today.
+    pub(super) kept: Vec<&'static str>,
+}
+
+/// Who can slash.
+#[derive(Clone, Debug)]
+pub(super) enum Slashing {
+    /// Before core 1.9: the AVS's account, and these appointees.
+    Appointees(Vec<Address>),
+    /// Only this account. Zero while the set does not exist.
+    Exclusive(Address),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reservation {
+    pub(super) calculator: Address,
+    pub(super) staleness_seconds: u32,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct SetState {
+    pub(super) allocations: Address,
+    pub(super) keys: Address,
+    pub(super) permissions: Address,
+    pub(super) registrar: Deployment,
+    /// The registrar that `AllocationManager` calls. By default, the AVS's own address.
+    pub(super) active_registrar: Address,
+    /// Whether the owner has any operator set.
+    pub(super) has_sets: bool,
+    pub(super) has_metadata: bool,
+    /// `None` while the set does not exist.
+    pub(super) strategies: Option<Vec<Address>>,
+    pub(super) curve: u8,
+    pub(super) reservation: Option<Reservation>,
+    pub(super) slashing: Slashing,
+    /// The launch file's strategies that are not whitelisted.
+    pub(super) unlisted: Vec<Address>,
+    pub(super) cadence_seconds: u32,
+    pub(super) deallocation_blocks: u32,
+    /// The verifier that receives this scheme's tables on the AVS's chain. `None` if that chain is no destination.
+    pub(super) destination: Option<Address>,
+    /// The verifier of the checker, if that is deployed.
+    pub(super) checker_verifier: Option<Address>,
+}
+
+impl State {
+    pub(super) async fn read(team: &Team, lock: &Lock) -> Result<Self, TeamError> {
+        let file = &team.file;
+        let mut kept = Vec::new();
+        let checker = locate(&team.chain, lock, Contract::Checker, Deployment::checker(file)?, &mut kept).await?;
+        let (contract, has_fees) = locate_contract(team, lock, checker.address, &mut kept).await?;
+        let set = match &file.eigenlayer {
+            Some(eigenlayer) => Some(SetState::read(team, eigenlayer, lock, &checker, &mut kept).await?),
+            None => None,
+        };
+        let deployed = |deployment: &Deployment| deployment.exists().then_some(deployment.address);
+        let allowlist = deployed(set.as_ref().map_or(&checker, |set| &set.registrar));
+        let deployed_contract = contract.as_ref().and_then(deployed);
+        let mut operators = Vec::new();
+        for entry in &file.operators {
+            let mut standing = Standing::read(team, allowlist, deployed_contract, entry).await?;
+            standing.lacks_refunds |= deployed_contract.is_none() && has_fees;
+            operators.push((*entry, standing));
+        }
+        let mut without_factory = Vec::new();
+        for chain in team.chains() {
+            if !chain.has_code(FACTORY).await? {
+                without_factory.push(chain.chain_id());
+            }
+        }
+        Ok(Self { set, checker, contract, operators, without_factory, kept })
+    }
+
+    /// Returns the contracts that are still to be deployed.
+    pub(super) fn pending(&self) -> Vec<(Contract, Address)> {
+        let all = [
+            (Contract::Registrar, self.set.as_ref().map(|set| &set.registrar)),
+            (Contract::Checker, Some(&self.checker)),
+            (Contract::ServiceManager, self.contract.as_ref()),
+        ];
+        all.into_iter()
+            .filter_map(|(contract, found)| {
+                found.filter(|found| !found.exists()).map(|found| (contract, found.address))
+            })
+            .collect()
+    }
+
+    /// Returns the contract that decides who may register.
+    pub(super) fn allowlist(&self) -> &Deployment {
+        self.set.as_ref().map_or(&self.checker, |set| &set.registrar)
+    }
+}
+
+/// Returns the newest of the lock's addresses for a contract that has code.
+async fn recorded(chain: &EthereumChain, lock: &Lock, contract: Contract) -> Result<Option<Address>, Error> {
+    for address in lock.candidates(contract) {
+        if chain.has_code(address).await? {
+            return Ok(Some(address));
+        }
+    }
+    Ok(None)
+}
+
+/// Prefers a recorded address that has code.
+async fn locate(
+    chain: &EthereumChain,
+    lock: &Lock,
+    contract: Contract,
+    derived: Deployment,
+    kept: &mut Vec<&'static str>,
+) -> Result<Deployment, Error> {
+    if let Some(address) = recorded(chain, lock, contract).await? {
+        if address != derived.address {
+            kept.push(contract.key());
+        }
+        return Ok(Deployment::existing(address));
+    }
+    Ok(if chain.has_code(derived.address).await? { Deployment::existing(derived.address) } else { derived })
+}
+
+/// Returns the team's contract, and whether its artifact refunds senders.
+async fn locate_contract(
+    team: &Team,
+    lock: &Lock,
+    checker: Address,
+    kept: &mut Vec<&'static str>,
+) -> Result<(Option<Deployment>, bool), TeamError> {
+    let file = &team.file;
+    if let Some(address) = file.contract.address {
+        require_code(&team.chain, "contract.address", address).await?;
+        return Ok((Some(Deployment::existing(address)), false));
+    }
+    let Some(path) = &file.contract.artifact else { return Ok((None, false)) };
+    let path = team.path.parent().unwrap_or(Path::new("")).join(path);
+    let words = Words { checker, owner: file.owner };
+    match block_in_place(|| Artifact::read(&path, &file.contract.arguments, words)) {
+        Ok(artifact) => {
+            let derived = Deployment::new(file, &artifact.code, &artifact.arguments);
+            let located = locate(&team.chain, lock, Contract::ServiceManager, derived, kept).await?;
+            Ok((Some(located), artifact.has_fees))
+        }
+        Err(error) => {
+            // A deployed contract needs no artifact, and a fresh checkout has none.
+            if let Some(address) = recorded(&team.chain, lock, Contract::ServiceManager).await? {
+                return Ok((Some(Deployment::existing(address)), false));
+            }
+            Err(TeamError::Artifact(error))
+        }
+    }
+}
+
+async fn require_code(chain: &EthereumChain, key: &'static str, address: Address) -> Result<(), TeamError> {
+    if chain.has_code(address).await? { Ok(()) } else { Err(TeamError::NoCode { key, address }) }
+}
+
+impl SetState {
+    async fn read(
+        team: &Team,
+        eigenlayer: &EigenLayer,
+        lock: &Lock,
+        checker: &Deployment,
+        kept: &mut Vec<&'static str>,
+    ) -> Result<Self, TeamError> {
+        let source = &team.source;
+        let avs = team.file.owner;
+        let id = eigenlayer.operator_set;
+        let set = || abi::OperatorSet { avs, id };
+        let registry = eigenlayer.registry.unwrap_or_default();
+        require_code(source, "eigenlayer.registry", registry).await?;
+        if let Some(coordinator) = eigenlayer.rewards_coordinator {
+            require_code(source, "eigenlayer.rewards-coordinator", coordinator).await?;
+        }
+        let at = source.head().await?.block.hash;
+        let allocations = read(source, registry, &abi::allocationManagerCall {}, at).await?;
+        let keys = read(source, registry, &abi::keyRegistrarCall {}, at).await?;
+        let permissions = read(source, registry, &abi::permissionControllerCall {}, at).await?;
+        let registrar = Deployment::registrar(&team.file, allocations, keys, id)?;
+
+        let mut strategies = None;
+        if read(source, allocations, &abi::isOperatorSetCall { set: set() }, at).await? {
+            strategies =
+                Some(read(source, allocations, &abi::getStrategiesInOperatorSetCall { set: set() }, at).await?);
+        }
+        let mut reservation = None;
+        if read(source, registry, &abi::hasActiveGenerationReservationCall { set: set() }, at).await? {
+            let calculator = read(source, registry, &abi::getOperatorTableCalculatorCall { set: set() }, at).await?;
+            let config = read(source, registry, &abi::getOperatorSetConfigCall { set: set() }, at).await?;
+            reservation = Some(Reservation { calculator, staleness_seconds: config.maxStalenessPeriod });
+        }
+        let slashing = match try_read(source, allocations, &abi::getSlasherCall { set: set() }, at).await? {
+            Some(slasher) => Slashing::Exclusive(slasher),
+            None => {
+                let selector = abi::slashOperatorCall::SELECTOR.into();
+                let call = abi::getAppointeesCall { account: avs, target: allocations, selector };
+                Slashing::Appointees(read(source, permissions, &call, at).await?)
+            }
+        };
+        let avs_at = team.chain.head().await?.block.hash;
+        let has_metadata = strategies.is_some() || has_metadata(source, allocations, avs).await?;
+        Ok(Self {
+            allocations,
+            keys,
+            permissions,
+            registrar: locate(source, lock, Contract::Registrar, registrar, kept).await?,
+            active_registrar: read(source, allocations, &abi::getAVSRegistrarCall { avs }, at).await?,
+            has_sets: !read(source, allocations, &abi::getOperatorSetCountCall { avs }, at).await?.is_zero(),
+            has_metadata,
+            strategies,
+            curve: read(source, keys, &abi::getOperatorSetCurveTypeCall { set: set() }, at).await?,
+            reservation,
+            slashing,
+            unlisted: unlisted(source, allocations, &eigenlayer.strategies, at).await?,
+            cadence_seconds: read(source, registry, &abi::getTableUpdateCadenceCall {}, at).await?,
+            deallocation_blocks: read(source, allocations, &abi::DEALLOCATION_DELAYCall {}, at).await?,
+            destination: destination(team, registry, at, avs_at).await?,
+            checker_verifier: try_read(&team.chain, checker.address, &verifierCall {}, avs_at).await?,
+        })
+    }
+}
+
+/// `AllocationManager` has no getter for this, but creates no sets for an AVS without metadata, not even none.
+async fn has_metadata(source: &EthereumChain, allocations: Address, avs: Address) -> Result<bool, Error> {
+    let call = abi::createOperatorSetsCall { avs, params: Vec::new() };
+    match source.prepare(&Elsewhere(avs), &TransactionRequest::call(allocations, call.abi_encode()), 0, 0).await {
+        // These come after the simulation.
+        Ok(_) | Err(Error::Signer(_) | Error::NoFunds { .. } | Error::FeeTooHigh { .. }) => Ok(true),
+        // Publishing it twice does no harm.
+        Err(Error::Reverted(_) | Error::Refused { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn unlisted(
+    source: &EthereumChain,
+    allocations: Address,
+    strategies: &[Address],
+    at: B256,
+) -> Result<Vec<Address>, Error> {
+    let delegation = read(source, allocations, &abi::delegationCall {}, at).await?;
+    let manager = read(source, delegation, &abi::strategyManagerCall {}, at).await?;
+    let mut unlisted = Vec::new();
+    for &strategy in strategies {
+        if !read(source, manager, &abi::strategyIsWhitelistedForDepositCall { strategy }, at).await? {
+            unlisted.push(strategy);
+        }
+    }
+    Ok(unlisted)
+}
+
+async fn destination(team: &Team, registry: Address, at: B256, avs_at: B256) -> Result<Option<Address>, Error> {
+    let chains = read(&team.source, registry, &abi::getSupportedChainsCall {}, at).await?;
+    let position = chains.ids.iter().position(|id| *id == U256::from(team.file.chain_id));
+    let Some(&updater) = position.and_then(|position| chains.updaters.get(position)) else { return Ok(None) };
+    let call = abi::getCertificateVerifierCall { curve: abi::curve(team.file.registry_kind) };
+    try_read(&team.chain, updater, &call, avs_at).await
+}

@@ -1,0 +1,186 @@
+//! The interface and the limits of EigenLayer's `RewardsCoordinator`.
+
+use alloy_primitives::aliases::U96;
+use eigenshift_chain::{Chain, Error, Header};
+use eigenshift_types::{B256, U256};
+
+use super::day::Day;
+use super::error::RewardsError;
+use super::plan::{Plan, Terms};
+use super::shares::Segment;
+use crate::team::read;
+
+/// The pause flag of operator-directed submissions for operator sets.
+const PAUSE_INDEX: u8 = 9;
+/// Weighs a staker's shares in a strategy. EigenLayer writes 1 as 10^18.
+const MULTIPLIER: u64 = 10_u64.pow(18);
+
+pub(super) mod abi {
+    alloy_sol_types::sol! {
+        struct OperatorSet { address avs; uint32 id; }
+        struct StrategyAndMultiplier { address strategy; uint96 multiplier; }
+        struct OperatorReward { address operator; uint256 amount; }
+        struct Submission {
+            StrategyAndMultiplier[] strategies;
+            address token;
+            OperatorReward[] rewards;
+            uint32 start;
+            uint32 duration;
+            string description;
+        }
+
+        event OperatorDirectedOperatorSetRewardsSubmissionCreated(
+            address indexed caller, bytes32 indexed hash, OperatorSet set, uint256 nonce, Submission submission
+        );
+        function createOperatorDirectedOperatorSetRewardsSubmission(OperatorSet set, Submission[] submissions);
+        function submissionNonce(address avs) returns (uint256);
+        function getOperatorSetSplit(address operator, OperatorSet set) returns (uint16);
+        function isOptedInForProtocolFee(address submitter) returns (bool);
+        function paused(uint8 index) returns (bool);
+        function CALCULATION_INTERVAL_SECONDS() returns (uint32);
+        function MAX_REWARDS_DURATION() returns (uint32);
+        function MAX_RETROACTIVE_LENGTH() returns (uint32);
+        function GENESIS_REWARDS_TIMESTAMP() returns (uint32);
+        function beaconChainETHStrategy() returns (address);
+        function strategyManager() returns (address);
+        // `CrossChainRegistry` has it too.
+        function allocationManager() returns (address);
+
+        // `StrategyManager` and `AllocationManager`.
+        function strategyIsWhitelistedForDeposit(address strategy) returns (bool);
+        function getMembers(OperatorSet set) returns (address[]);
+        function getStrategiesInOperatorSet(OperatorSet set) returns (address[]);
+
+        // ERC-20.
+        function decimals() returns (uint8);
+        function balanceOf(address account) returns (uint256);
+        function allowance(address owner, address spender) returns (uint256);
+        function approve(address spender, uint256 amount);
+    }
+}
+
+/// All in seconds.
+struct Limits {
+    interval: u32,
+    max_duration: u32,
+    max_age: u32,
+    genesis: u32,
+}
+
+impl Limits {
+    fn check(&self, segment: &Segment, chain_id: u64, now: u64) -> Result<(), RewardsError> {
+        let from = segment.from;
+        let to = segment.to;
+        let is_aligned = from.start().is_multiple_of(self.interval) && to.end().is_multiple_of(self.interval);
+        if !is_aligned || to.end() - from.start() > self.max_duration {
+            return Err(RewardsError::Duration { from, to, interval: self.interval, max: self.max_duration });
+        }
+        let earliest = now.saturating_sub(self.max_age.into()).max(self.genesis.into());
+        if u64::from(from.start()) < earliest {
+            return Err(RewardsError::TooOld { from, earliest: Day::containing(earliest) });
+        }
+        if u64::from(to.end()) < now { Ok(()) } else { Err(RewardsError::NotOver { chain_id, day: to }) }
+    }
+}
+
+/// Fails unless the coordinator belongs to the operator set's deployment of EigenLayer. It is about to get an allowance.
+pub(super) async fn check_identity(source: &dyn Chain, terms: &Terms, at: B256) -> Result<(), RewardsError> {
+    let call = abi::allocationManagerCall {};
+    let expected = read(source, terms.operator_set.registry, &call, at).await?;
+    match read(source, terms.rewards_coordinator, &call, at).await {
+        Ok(found) if found == expected => Ok(()),
+        Ok(_) | Err(Error::Reverted(_) | Error::Malformed(_)) => Err(RewardsError::NoCoordinator),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Checks what would make the submission revert, which a simulation cannot do before the approval.
+pub(super) async fn check_accepts(source: &dyn Chain, plan: &Plan, head: Header) -> Result<(), RewardsError> {
+    let coordinator = plan.terms.rewards_coordinator;
+    let at = head.block.hash;
+    if read(source, coordinator, &abi::pausedCall { index: PAUSE_INDEX }, at).await? {
+        return Err(RewardsError::Paused);
+    }
+    let limits = Limits {
+        interval: read(source, coordinator, &abi::CALCULATION_INTERVAL_SECONDSCall {}, at).await?,
+        max_duration: read(source, coordinator, &abi::MAX_REWARDS_DURATIONCall {}, at).await?,
+        max_age: read(source, coordinator, &abi::MAX_RETROACTIVE_LENGTHCall {}, at).await?,
+        genesis: read(source, coordinator, &abi::GENESIS_REWARDS_TIMESTAMPCall {}, at).await?,
+    };
+    for segment in &plan.segments {
+        limits.check(segment, source.chain_id(), head.timestamp)?;
+    }
+    let manager = read(source, coordinator, &abi::strategyManagerCall {}, at).await?;
+    let native = read(source, coordinator, &abi::beaconChainETHStrategyCall {}, at).await?;
+    for &strategy in &plan.terms.strategies {
+        let call = abi::strategyIsWhitelistedForDepositCall { strategy };
+        if strategy != native && !read(source, manager, &call, at).await? {
+            return Err(RewardsError::Strategy { strategy });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn operator_set(terms: &Terms) -> abi::OperatorSet {
+    abi::OperatorSet { avs: terms.operator_set.avs, id: terms.operator_set.id }
+}
+
+/// One call for all segments, so that a plan is paid entirely or not at all. The ordered maps give the order that the coordinator demands.
+pub(super) fn submission(plan: &Plan) -> abi::createOperatorDirectedOperatorSetRewardsSubmissionCall {
+    let description = plan.description();
+    let multiplier = U96::from(MULTIPLIER);
+    let submissions = plan.segments.iter().map(|segment| {
+        let strategies = plan.terms.strategies.iter();
+        let rewards = segment.amounts.iter();
+        abi::Submission {
+            strategies: strategies.map(|&strategy| abi::StrategyAndMultiplier { strategy, multiplier }).collect(),
+            token: plan.terms.token,
+            rewards: rewards
+                .map(|(&operator, amount)| abi::OperatorReward { operator, amount: U256::from(amount.0) })
+                .collect(),
+            start: segment.from.start(),
+            duration: segment.to.end() - segment.from.start(),
+            description: description.clone(),
+        }
+    });
+    abi::createOperatorDirectedOperatorSetRewardsSubmissionCall {
+        set: operator_set(&plan.terms),
+        submissions: submissions.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::super::day::DAY_SECONDS;
+    use super::*;
+
+    const DAY: u64 = 86_400;
+
+    #[test]
+    fn the_limits_hold_to_the_second() {
+        let daily = || Limits {
+            interval: DAY_SECONDS,
+            max_duration: 7 * DAY_SECONDS,
+            max_age: 30 * DAY_SECONDS,
+            genesis: 10 * DAY_SECONDS,
+        };
+        let weekly = || Limits { interval: 7 * DAY_SECONDS, ..daily() };
+        for (limits, from, to, now, refusal) in [
+            (daily(), 10, 16, 17 * DAY + 1, None),
+            (daily(), 10, 16, 17 * DAY, Some("rewards-not-over")),
+            (daily(), 10, 17, 20 * DAY, Some("rewards-duration")),
+            (daily(), 9, 10, 20 * DAY, Some("rewards-too-old")),
+            (daily(), 12, 12, 42 * DAY, None),
+            (daily(), 12, 12, 42 * DAY + 1, Some("rewards-too-old")),
+            (weekly(), 14, 20, 30 * DAY, None),
+            (weekly(), 15, 20, 30 * DAY, Some("rewards-duration")),
+            (weekly(), 14, 19, 30 * DAY, Some("rewards-duration")),
+        ] {
+            let segment =
+                Segment { from: Day::containing(from * DAY), to: Day::containing(to * DAY), amounts: BTreeMap::new() };
+            assert_eq!(limits.check(&segment, 1, now).err().map(|error| error.code()), refusal, "{from} {to} {now}");
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
+
+use eigenshift_service::diagnosis::enumerate;
+use eigenshift_types::{Address, duration};
+use serde::Serialize;
+
+use super::facts::{Facts, OperatorFacts, OwnerKind, TableFacts};
+use crate::launch::FACTORY;
+use crate::operators::rough_duration;
+use crate::operators::weights::{Margin, Weights, margin, reach};
+
+/// A table is nearly stale in the last eighth of its life. With nine days and weekly tables, the next one is then most of a day late.
+const NEARLY_STALE_DIVISOR: u64 = 8;
+
+const CHANGE_SETTING: &str = "in [cluster], or have the operators run `eigenshift cluster set`";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    Ok,
+    /// The command cannot see what the item needs.
+    CheckYourself,
+    Warning,
+    Failure,
+}
+
+/// One item of the checklist.
+#[derive(Clone, Debug, Serialize)]
+pub struct Finding {
+    /// One of [`CHECKS`].
+    pub name: &'static str,
+    pub verdict: Verdict,
+    pub text: String,
+    /// `None` exactly if the verdict is [`Verdict::Ok`].
+    pub fix: Option<String>,
+}
+
+struct Outcome(Verdict, String, Option<String>);
+
+impl Outcome {
+    fn named(self, name: &'static str) -> Finding {
+        let Self(verdict, text, fix) = self;
+        Finding { name, verdict, text, fix }
+    }
+}
+
+fn ok(text: impl Into<String>) -> Outcome {
+    Outcome(Verdict::Ok, text.into(), None)
+}
+
+fn unchecked(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+    Outcome(Verdict::CheckYourself, text.into(), Some(fix.into()))
+}
+
+fn warning(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+    Outcome(Verdict::Warning, text.into(), Some(fix.into()))
+}
+
+fn failure(text: impl Into<String>, fix: impl Into<String>) -> Outcome {
+    Outcome(Verdict::Failure, text.into(), Some(fix.into()))
+}
+
+macro_rules! checklist {
+    ($($name:literal => $check:ident,)*) => {
+        /// The names of the checklist's items, in their order. They stay the same between releases.
+        pub const CHECKS: &[&str] = &[$($name),*];
+
+        /// Returns one finding for each of [`CHECKS`].
+        #[must_use]
+        pub fn judge(facts: &Facts) -> Vec<Finding> {
+            vec![$($check(facts).named($name)),*]
+        }
+    };
+}
+
+checklist! {
+    "launch" => launch,
+    "owner" => owner,
+    "checker" => checker,
+    "contract-owner" => contract_owner,
+    "answers" => answers,
+    "fees" => fees,
+    "refunds" => refunds,
+    "operators" => operators,
+    "table" => table,
+    "ejected" => ejected,
+    "descriptor" => descriptor,
+    "publishers" => publishers,
+    "events-only" => events_only,
+    "members" => members,
+    "quorums" => quorums,
+    "thresholds" => thresholds,
+    "deadline" => deadline,
+    "confirmations" => confirmations,
+    "manifest" => manifest,
+    "nodes" => nodes,
+}
+
+/// Lists the operators that `selects` accepts. `None` if there is none.
+fn those(facts: &Facts, selects: impl Fn(&OperatorFacts) -> bool) -> Option<String> {
+    let selected = facts.operators.iter().filter(|operator| selects(operator));
+    let names: Vec<String> = selected.map(|operator| operator.address.to_string()).collect();
+    (!names.is_empty()).then(|| enumerate(&names))
+}
+
+fn weights(facts: &Facts) -> Weights {
+    let registered = facts.operators.iter().filter(|operator| operator.is_registered);
+    registered.map(|operator| (operator.address, operator.weights.clone())).collect()
+}
+
+fn no_settings() -> Outcome {
+    unchecked("no member reports the cluster's settings", "see the item `members`")
+}
+
+fn launch(facts: &Facts) -> Outcome {
+    if facts.unfinished.is_empty() {
+        return ok("the chains are as the launch file says");
+    }
+    failure(format!("unfinished: {}", enumerate(&facts.unfinished)), "run `eigenshift team launch`")
+}
+
+fn owner(facts: &Facts) -> Outcome {
+    let chains = &facts.owner.chains;
+    let is_one_key = |kind: OwnerKind| matches!(kind, OwnerKind::Key | OwnerKind::Safe { threshold: 0 | 1, .. });
+    if let Some((chain, _)) = chains.iter().find(|(_, kind)| is_one_key(*kind)) {
+        let text = format!("on chain {chain}, one key controls the AVS and its operators");
+        return warning(text, "launch with a Safe as `owner`, and give it a threshold above 1");
+    }
+    if let Some((chain, _)) = chains.iter().find(|(_, kind)| *kind == OwnerKind::OtherContract) {
+        let text = format!("on chain {chain}, the owner is a contract, but not a Safe");
+        return unchecked(text, "make sure that no single key controls it");
+    }
+    ok("a Safe with a threshold above 1")
+}
+
+fn checker(facts: &Facts) -> Outcome {
+    let ours = facts.checker;
+    match facts.contract.checker {
+        Some(found) if found == ours => ok("the contract verifies certificates with the launch's checker"),
+        Some(found) => failure(
+            format!("the contract verifies certificates with {found}, not with {ours}"),
+            "deploy it with the argument \"checker\"",
+        ),
+        None => unchecked(
+            "the contract has no `registry()`",
+            format!("make sure that it verifies certificates with {ours}"),
+        ),
+    }
+}
+
+fn contract_owner(facts: &Facts) -> Outcome {
+    match facts.contract.owner {
+        Some(found) if found == facts.owner.address => ok("the AVS's owner owns the contract"),
+        Some(found) if found == FACTORY => failure(
+            "the CREATE2 factory owns the contract, so nobody can administrate it",
+            "let the constructor take the owner, and deploy it with the argument \"owner\"",
+        ),
+        Some(found) => warning(format!("{found} owns the contract"), "transfer it to the launch file's `owner`"),
+        None => unchecked(
+            "the contract has no `owner()`",
+            "make sure that it gives no role to its deployer, which is a factory",
+        ),
+    }
+}
+
+fn answers(facts: &Facts) -> Outcome {
+    if facts.contract.has_base {
+        return ok("the contract has the functions of AvsBase, which binds each answer to one open question");
+    }
+    unchecked(
+        "the contract is not based on AvsBase",
+        "make sure that the digest covers the task, that repeated and late answers revert, and that each question calls `noteTable`",
+    )
+}
+
+fn fees(facts: &Facts) -> Outcome {
+    if facts.contract.has_fees {
+        return ok("each question pays for its answer");
+    }
+    warning(
+        "the contract does not use Fees, so operators pay for every answer",
+        "inherit Fees, or restrict who may ask",
+    )
+}
+
+fn refunds(facts: &Facts) -> Outcome {
+    if !facts.contract.has_fees {
+        return ok("not needed without fees");
+    }
+    if let Some(names) = those(facts, |operator| !operator.is_ejected && operator.is_refunded == Some(false)) {
+        return failure(
+            format!("the contract does not refund the sender of {names}"),
+            "run `eigenshift team allow` for them",
+        );
+    }
+    match those(facts, |operator| operator.is_registered && !operator.is_ejected && operator.sender.is_none()) {
+        Some(names) => warning(
+            format!("the launch file names no sender of {names}"),
+            "add `sender` under [[operators]], and run `eigenshift team launch`",
+        ),
+        None => ok("the contract refunds each operator's sender"),
+    }
+}
+
+fn operators(facts: &Facts) -> Outcome {
+    let Some(settings) = &facts.settings else { return no_settings() };
+    match margin(&weights(facts), &settings.quorums) {
+        Margin::Empty => {
+            failure("no operator has weight in one of the quorums", "have operators run `eigenshift avs join`")
+        }
+        Margin::Needs(operator) => warning(
+            format!("while {operator} is down, the others miss the threshold"),
+            "add operators, or balance their stakes: 67 % takes four equal ones",
+        ),
+        Margin::OneFailure => ok("the others meet the thresholds while any one is down"),
+    }
+}
+
+fn table(facts: &Facts) -> Outcome {
+    const TRANSPORT: &str = "ask Eigen Labs why no table arrives, and check that the calculator answers";
+    if !facts.registry_kind.has_tables() {
+        return ok("not needed with this registry");
+    }
+    let Some(TableFacts { age_seconds, staleness_seconds, is_disabled, .. }) = facts.table else {
+        return failure(
+            "the verifier has no table with operators",
+            "let operators register, and wait for the next table",
+        );
+    };
+    if is_disabled {
+        return failure("EigenLayer has disabled the newest table", "wait for the next table");
+    }
+    if staleness_seconds == 0 {
+        return warning(
+            "tables never go stale, so withdrawn stake can sign",
+            "set `maxStalenessPeriod` with `setOperatorSetConfig`",
+        );
+    }
+    let Some(left) = staleness_seconds.checked_sub(age_seconds) else {
+        return failure("the newest table is stale, so every answer reverts", TRANSPORT);
+    };
+    let text = format!("the newest table goes stale in {}", rough_duration(left));
+    if left < staleness_seconds / NEARLY_STALE_DIVISOR { warning(text, TRANSPORT) } else { ok(text) }
+}
+
+fn ejected(facts: &Facts) -> Outcome {
+    const EJECT: &str = "run `eigenshift team eject` for them again";
+    if let Some(names) = those(facts, |operator| operator.is_ejected && (operator.is_allowed || operator.is_registered))
+    {
+        return failure(format!("still allowed or registered: {names}"), EJECT);
+    }
+    if let Some(names) = those(facts, |operator| operator.is_ejected && operator.is_in_table == Some(true)) {
+        return warning(
+            format!("still in the newest table, and able to sign: {names}"),
+            format!("after the next table, {EJECT}"),
+        );
+    }
+    if let Some(table) = facts.table {
+        if let Some(names) = those(facts, |operator| operator.is_ejected && operator.is_in_table.is_none()) {
+            return unchecked(
+                format!("the newest table may still have {names}"),
+                "give an archive endpoint as --source-rpc",
+            );
+        }
+        // `AvsBase` notes the table with each question.
+        if !table.is_noted
+            && !facts.contract.has_base
+            && let Some(names) = those(facts, |operator| operator.is_ejected)
+        {
+            return warning(
+                format!("the checker has not noted the newest table, and may accept an older one with {names}"),
+                EJECT,
+            );
+        }
+    }
+    ok("no ejected operator can sign a new question")
+}
+
+fn descriptor(facts: &Facts) -> Outcome {
+    let descriptor = &facts.descriptor;
+    if let Some(error) = &descriptor.error {
+        return failure(error, "write it with `eigenshift team launch`, or name it with --descriptor");
+    }
+    if descriptor.differences.is_empty() {
+        return ok(format!("{} agrees with the launch", descriptor.path));
+    }
+    let text = format!("{} differs from the launch in: {}", descriptor.path, descriptor.differences.join(", "));
+    failure(text, "correct the launch file or the descriptor, and publish the descriptor again")
+}
+
+fn publishers(facts: &Facts) -> Outcome {
+    let listed = &facts.publishers;
+    let share = format!("{} of {}", listed.threshold, listed.accounts.len());
+    if let Some(cluster) = facts.cluster.as_ref().filter(|cluster| cluster.publishers != *listed) {
+        let found = &cluster.publishers;
+        let names: Vec<String> = found.accounts.iter().map(ToString::to_string).collect();
+        return failure(
+            format!("the cluster requires {} of [{}], unlike the launch file", found.threshold, enumerate(&names)),
+            "correct the launch file, or have the operators run `eigenshift cluster set`",
+        );
+    }
+    if facts.descriptor.differences.iter().any(|key| matches!(*key, "publishers" | "publisher-threshold")) {
+        return failure("the descriptor has other publishers or another threshold", "see the item `descriptor`");
+    }
+    if listed.threshold < 2 {
+        return warning("one key can replace what all operators sign", "set `publisher-threshold` to at least 2");
+    }
+    ok(format!("a release needs {share} publishers"))
+}
+
+fn events_only(facts: &Facts) -> Outcome {
+    if facts.descriptor.differences.contains(&"events-only") {
+        return failure("the descriptor and the launch file differ", "see the item `descriptor`");
+    }
+    if facts.events_only {
+        return ok("operators sign only tasks that events trigger");
+    }
+    warning("any member can create tasks", "set `events-only = true` if all tasks come from events")
+}
+
+fn members(facts: &Facts) -> Outcome {
+    const DESCRIBE: &str = "write the descriptor again with `eigenshift avs describe`";
+    let problems = facts.member_problems.join("; ");
+    let (Some(cluster), Some(settings)) = (&facts.cluster, &facts.settings) else {
+        if problems.is_empty() {
+            let text = "no descriptor lists a member, so the settings below are the planned ones";
+            return warning(text, format!("have one operator bootstrap the cluster, then {DESCRIBE}"));
+        }
+        return failure(problems, format!("have the operators start their nodes, or {DESCRIBE}"));
+    };
+    let weights = weights(facts);
+    let is_up = |operator: Address| cluster.member(operator).is_some_and(|member| !member.is_down);
+    let absent = those(facts, |operator| operator.is_registered && !is_up(operator.address));
+    let join = "have them run `eigenshift avs join`, or `eigenshift doctor`";
+    if let Some(names) = absent.as_ref().filter(|_| !reach(&weights, &settings.quorums, is_up)) {
+        return failure(format!("the running nodes miss the threshold, without {names}"), join);
+    }
+    if let Some(former) = cluster.members.iter().find(|member| !weights.contains_key(&member.operator)) {
+        return warning(
+            format!("node {} is a member, but its operator {} is not registered", former.node, former.operator),
+            format!("have one operator run `eigenshift cluster remove {}`", former.node),
+        );
+    }
+    if let Some(names) = absent {
+        return warning(format!("no running node of {names}"), join);
+    }
+    if !problems.is_empty() {
+        return warning(problems, format!("ask those operators, or {DESCRIBE}"));
+    }
+    ok("each registered operator runs a node")
+}
+
+fn quorums(facts: &Facts) -> Outcome {
+    let Some(settings) = &facts.settings else { return no_settings() };
+    let ours = &settings.quorums.numbers;
+    match &facts.contract.quorums {
+        Some(theirs) if theirs == ours => ok(format!("{ours:?}, as in the contract")),
+        Some(theirs) => failure(
+            format!("the cluster has {ours:?}, and the contract {:?}", theirs.get(..256).unwrap_or(theirs)),
+            format!("set the contract's `quorums` {CHANGE_SETTING}"),
+        ),
+        None => unchecked("the contract has no `quorums()`", format!("make sure that it checks the quorums {ours:?}")),
+    }
+}
+
+fn thresholds(facts: &Facts) -> Outcome {
+    let Some(settings) = &facts.settings else { return no_settings() };
+    let lowest = settings.quorums.thresholds.iter().copied().min().unwrap_or_default();
+    match facts.contract.threshold_percent {
+        Some(needed) if lowest >= needed => ok(format!("{lowest} %, and the contract requires {needed} %")),
+        Some(needed) => failure(
+            format!("the cluster certifies at {lowest} %, but the contract requires {needed} %"),
+            format!("raise `thresholds` {CHANGE_SETTING}"),
+        ),
+        None => {
+            unchecked("the contract has no `thresholdPercentage()`", format!("make sure that it accepts {lowest} %"))
+        }
+    }
+}
+
+fn deadline(facts: &Facts) -> Outcome {
+    let Some(settings) = &facts.settings else { return no_settings() };
+    let ours = settings.deadline_ms.map_or_else(|| "one attempt".to_owned(), duration::text);
+    let Some(seconds) = facts.contract.response_window_seconds else {
+        return unchecked(
+            "the contract has no `responseWindow()`",
+            format!("compare its window with the cluster's deadline, {ours}"),
+        );
+    };
+    let window_ms = seconds.saturating_mul(1000);
+    if settings.deadline_ms == Some(window_ms) {
+        return ok(format!("{ours}, as the contract's response window"));
+    }
+    let window = duration::text(window_ms);
+    warning(
+        format!("the cluster gives a question {ours}, but the contract {window}"),
+        format!("set `deadline = \"{window}\"` {CHANGE_SETTING}"),
+    )
+}
+
+fn confirmations(facts: &Facts) -> Outcome {
+    let Some(settings) = &facts.settings else { return no_settings() };
+    match settings.confirmations {
+        None => ok("operators wait for finality"),
+        Some(0) => warning(
+            "operators answer events that a reorg may drop",
+            format!("set `confirmations` above the chain's usual reorgs {CHANGE_SETTING}"),
+        ),
+        Some(blocks) => ok(format!("operators wait for {blocks} more blocks")),
+    }
+}
+
+fn manifest(_: &Facts) -> Outcome {
+    unchecked(
+        "the plugin's avs.toml",
+        "list in [[transactions]] only what the plugin calls, and cover each source chain's reorgs with `lag` or `finalized`",
+    )
+}
+
+fn nodes(_: &Facts) -> Outcome {
+    unchecked(
+        "each operator's configuration",
+        "recommend `max-spending-per-day` and `max-fee-per-gas`, name the endpoints and secrets, and ask for `eigenshift doctor` and alerts",
+    )
+}

@@ -1,0 +1,73 @@
+//! Reads a cluster's settings and members from the public listeners in its descriptor. Any member may be down, lagging or malicious.
+
+use std::collections::BTreeSet;
+
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_env::Env;
+use eigenshift_release::Descriptor;
+use eigenshift_release::descriptor::printable;
+use eigenshift_service::join::{JoinError, first_status};
+use eigenshift_types::{ClusterId, Registry, Service};
+use futures::future::join_all;
+
+use super::facts::{Cluster, ClusterSettings, Member, Publishers};
+
+pub(super) type View = (ClusterSettings, Cluster);
+
+#[derive(Default)]
+pub(super) struct Replies {
+    /// What most members report.
+    pub view: Option<View>,
+    pub problems: Vec<String>,
+}
+
+/// Asks each member once. Only those count that serve `service` with `registry`.
+pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, registry: Registry) -> Replies {
+    // A member that is listed twice must not confirm itself.
+    let urls: BTreeSet<&String> = descriptor.join.iter().collect();
+    let results = join_all(urls.iter().map(|url| first_status(env, std::slice::from_ref(*url), &service.avs))).await;
+    let mut views = Vec::new();
+    let mut problems = Vec::new();
+    for (url, result) in urls.into_iter().zip(results) {
+        match result.map(|(_, status)| view(&status, service, registry, descriptor.cluster_id)) {
+            Ok(Some(view)) => views.push((url.as_str(), view)),
+            Ok(None) => problems.push(printable(&format!("{url} serves another cluster, or has not joined yet"))),
+            Err(JoinError::NoMember(why)) => problems.push(printable(&format!("{url} sends no status: {why}"))),
+            Err(error) => problems.push(printable(&format!("{url} sends no status: {error}"))),
+        }
+    }
+    majority(&views, problems)
+}
+
+fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {
+    let settings = status.settings.as_ref()?;
+    let is_ours = status.service == *service
+        && settings.registry == registry
+        && cluster_id.is_none_or(|id| id == status.cluster_id);
+    // The quorums go into a call to the registry.
+    if !is_ours || settings.problem().is_some() {
+        return None;
+    }
+    let publishers = Publishers {
+        accounts: settings.publishers.iter().copied().collect(),
+        threshold: status.publishers().threshold,
+    };
+    let members = status.members.iter();
+    let members = members.map(|member| Member { node: member.node, operator: member.operator, is_down: member.down });
+    let settings = ClusterSettings {
+        quorums: settings.quorums.clone(),
+        confirmations: settings.confirmations,
+        deadline_ms: status.questions.deadline_ms,
+    };
+    Some((settings, Cluster { publishers, members: members.collect() }))
+}
+
+/// Selects the most frequent view, and reports every member that has another.
+pub(super) fn majority(views: &[(&str, View)], mut problems: Vec<String>) -> Replies {
+    let support = |view: &View| views.iter().filter(|(_, other)| other == view).count();
+    let chosen = views.iter().map(|(_, view)| view).max_by_key(|view| support(view));
+    for (url, _) in views.iter().filter(|(_, view)| Some(view) != chosen) {
+        problems.push(printable(&format!("{url} reports other settings or members than the rest")));
+    }
+    Replies { view: chosen.cloned(), problems }
+}

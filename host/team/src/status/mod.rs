@@ -1,0 +1,15 @@
+//! The production checklist. [`collect()`] reads the [`Facts`], and [`judge`] is a pure function of them.
+
+mod checks;
+mod cluster;
+mod collect;
+mod facts;
+#[cfg(test)]
+mod tests;
+
+pub use checks::{CHECKS, Finding, Verdict, judge};
+pub use collect::collect;
+pub use facts::{
+    Cluster, ClusterSettings, ContractFacts, DescriptorFacts, Facts, Member, OperatorFacts, Owner, OwnerKind,
+    Publishers, TableFacts,
+};

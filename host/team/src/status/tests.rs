@@ -1,0 +1,213 @@
+use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
+
+use super::Verdict::{CheckYourself, Failure, Warning};
+use super::cluster::majority;
+use super::*;
+
+const DAY: u64 = 86_400;
+const SAFE: OwnerKind = OwnerKind::Safe { threshold: 2, signers: 3 };
+
+fn account(number: u8) -> Address {
+    Address::with_last_byte(number)
+}
+
+fn operator(number: u8) -> OperatorFacts {
+    OperatorFacts {
+        address: account(number),
+        is_listed: true,
+        is_ejected: false,
+        is_allowed: true,
+        is_registered: true,
+        has_key: true,
+        weights: vec![Stake::from(10_u128)],
+        is_in_table: Some(true),
+        sender: Some(account(100 + number)),
+        is_refunded: Some(true),
+    }
+}
+
+fn member(number: u8) -> Member {
+    Member { node: NodeId(number.into()), operator: account(number), is_down: false }
+}
+
+/// Four equal operators, and a fifth whose ejection is finished.
+fn ready() -> Facts {
+    let publishers = Publishers { accounts: [50, 51, 52].map(account).into(), threshold: 2 };
+    let former = OperatorFacts {
+        is_ejected: true,
+        is_allowed: false,
+        is_registered: false,
+        weights: Vec::new(),
+        is_in_table: Some(false),
+        is_refunded: Some(false),
+        ..operator(4)
+    };
+    Facts {
+        registry_kind: RegistryKind::OperatorSet,
+        unfinished: Vec::new(),
+        owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
+        registrar: Some(account(61)),
+        checker: account(62),
+        contract: ContractFacts {
+            address: account(63),
+            checker: Some(account(62)),
+            owner: Some(account(60)),
+            quorums: Some(vec![0]),
+            threshold_percent: Some(67),
+            response_window_seconds: Some(DAY),
+            has_base: true,
+            has_fees: true,
+        },
+        slashing: Vec::new(),
+        table: Some(TableFacts {
+            time: 1,
+            age_seconds: 7 * DAY,
+            staleness_seconds: 9 * DAY,
+            is_disabled: false,
+            is_noted: true,
+        }),
+        operators: (0..4).map(operator).chain([former]).collect(),
+        events_only: true,
+        publishers: publishers.clone(),
+        descriptor: DescriptorFacts { path: "avs.toml".to_owned(), error: None, differences: Vec::new() },
+        settings: Some(ClusterSettings {
+            quorums: Quorums { numbers: vec![0], thresholds: vec![67] },
+            confirmations: Some(3),
+            deadline_ms: Some(DAY * 1000),
+        }),
+        cluster: Some(Cluster { publishers, members: (0..4).map(member).collect() }),
+        member_problems: Vec::new(),
+    }
+}
+
+fn table(facts: &mut Facts) -> &mut TableFacts {
+    facts.table.as_mut().unwrap()
+}
+
+fn settings(facts: &mut Facts) -> &mut ClusterSettings {
+    facts.settings.as_mut().unwrap()
+}
+
+fn running(facts: &mut Facts) -> &mut Cluster {
+    facts.cluster.as_mut().unwrap()
+}
+
+/// A change to [`ready`], and all items that are no longer ok.
+type Case = (fn(&mut Facts), &'static [(&'static str, Verdict)]);
+
+const CASES: &[Case] = &[
+    (|_| {}, &[]),
+    (|f| f.unfinished.push("allow an operator".to_owned()), &[("launch", Failure)]),
+    (|f| f.owner.chains[0].1 = OwnerKind::Key, &[("owner", Warning)]),
+    (|f| f.owner.chains[1].1 = OwnerKind::Safe { threshold: 1, signers: 3 }, &[("owner", Warning)]),
+    (|f| f.owner.chains[1].1 = OwnerKind::OtherContract, &[("owner", CheckYourself)]),
+    (|f| f.contract.checker = Some(account(9)), &[("checker", Failure)]),
+    (|f| f.contract.checker = None, &[("checker", CheckYourself)]),
+    (|f| f.contract.owner = "0x4e59b44847b379578588920ca78fbf26c0b4956c".parse().ok(), &[("contract-owner", Failure)]),
+    (|f| f.contract.owner = Some(account(9)), &[("contract-owner", Warning)]),
+    (|f| f.contract.owner = None, &[("contract-owner", CheckYourself)]),
+    (|f| f.contract.has_base = false, &[("answers", CheckYourself)]),
+    (|f| f.contract.has_fees = false, &[("fees", Warning)]),
+    (|f| f.operators[0].is_refunded = Some(false), &[("refunds", Failure)]),
+    (|f| f.operators[0].sender = None, &[("refunds", Warning)]),
+    (|f| f.operators[0].weights = vec![Stake::from(15_u128)], &[("operators", Warning)]),
+    (|f| f.operators.iter_mut().for_each(|operator| operator.weights.clear()), &[("operators", Failure)]),
+    (|f| f.table = None, &[("table", Failure)]),
+    (
+        |f| {
+            f.table = None;
+            f.registry_kind = RegistryKind::OperatorRegistry;
+        },
+        &[],
+    ),
+    (|f| table(f).is_disabled = true, &[("table", Failure)]),
+    (|f| table(f).staleness_seconds = 0, &[("table", Warning)]),
+    (|f| table(f).age_seconds = 8 * DAY, &[("table", Warning)]),
+    (|f| table(f).age_seconds = 9 * DAY, &[("table", Warning)]),
+    (|f| table(f).age_seconds = 9 * DAY + 1, &[("table", Failure)]),
+    (|f| f.operators[4].is_allowed = true, &[("ejected", Failure)]),
+    (|f| f.operators[0].is_ejected = true, &[("ejected", Failure)]),
+    (|f| f.operators[4].is_in_table = Some(true), &[("ejected", Warning)]),
+    (|f| f.operators[4].is_in_table = None, &[("ejected", CheckYourself)]),
+    (|f| table(f).is_noted = false, &[]),
+    (
+        |f| {
+            table(f).is_noted = false;
+            f.contract.has_base = false;
+        },
+        &[("answers", CheckYourself), ("ejected", Warning)],
+    ),
+    (|f| f.descriptor.error = Some("no such file".to_owned()), &[("descriptor", Failure)]),
+    (|f| f.descriptor.differences.push("verifier"), &[("descriptor", Failure)]),
+    (|f| f.descriptor.differences.push("publisher-threshold"), &[("descriptor", Failure), ("publishers", Failure)]),
+    (|f| f.descriptor.differences.push("events-only"), &[("descriptor", Failure), ("events-only", Failure)]),
+    (|f| running(f).publishers.threshold = 1, &[("publishers", Failure)]),
+    (|f| running(f).publishers.accounts.extend([account(9)]), &[("publishers", Failure)]),
+    (
+        |f| {
+            running(f).publishers.threshold = 1;
+            f.publishers.threshold = 1;
+        },
+        &[("publishers", Warning)],
+    ),
+    (|f| f.events_only = false, &[("events-only", Warning)]),
+    (|f| f.cluster = None, &[("members", Warning)]),
+    (|f| running(f).members[0].is_down = true, &[("members", Warning)]),
+    (|f| running(f).members.truncate(2), &[("members", Failure)]),
+    (|f| running(f).members.push(member(4)), &[("members", Warning)]),
+    (|f| f.member_problems.push("no reply".to_owned()), &[("members", Warning)]),
+    (
+        |f| {
+            f.cluster = None;
+            f.settings = None;
+            f.member_problems.push("no reply".to_owned());
+        },
+        &[
+            ("operators", CheckYourself),
+            ("members", Failure),
+            ("quorums", CheckYourself),
+            ("thresholds", CheckYourself),
+            ("deadline", CheckYourself),
+            ("confirmations", CheckYourself),
+        ],
+    ),
+    (|f| f.contract.quorums = Some(vec![0, 1]), &[("quorums", Failure)]),
+    (|f| f.contract.quorums = None, &[("quorums", CheckYourself)]),
+    (|f| f.contract.threshold_percent = Some(68), &[("thresholds", Failure)]),
+    (|f| f.contract.threshold_percent = None, &[("thresholds", CheckYourself)]),
+    (|f| settings(f).deadline_ms = None, &[("deadline", Warning)]),
+    (|f| f.contract.response_window_seconds = Some(u64::MAX), &[("deadline", Warning)]),
+    (|f| f.contract.response_window_seconds = None, &[("deadline", CheckYourself)]),
+    (|f| settings(f).confirmations = Some(0), &[("confirmations", Warning)]),
+    (|f| settings(f).confirmations = None, &[]),
+];
+
+#[test]
+fn each_defect_changes_only_its_own_items_and_has_a_fix() {
+    for (position, (change, expected)) in CASES.iter().enumerate() {
+        let mut facts = ready();
+        change(&mut facts);
+        let findings = judge(&facts);
+        assert!(findings.iter().all(|finding| finding.fix.is_none() == (finding.verdict == Verdict::Ok)));
+        let found: Vec<_> = findings.iter().map(|finding| (finding.name, finding.verdict)).collect();
+        let found: Vec<_> = found.into_iter().filter(|(_, verdict)| *verdict != Verdict::Ok).collect();
+        let mut expected = expected.to_vec();
+        expected.extend([("manifest", CheckYourself), ("nodes", CheckYourself)]);
+        assert_eq!(found, expected, "case {position}");
+    }
+}
+
+#[test]
+fn a_member_that_contradicts_the_majority_is_reported_and_not_believed() {
+    let facts = ready();
+    let honest = (facts.settings.unwrap(), facts.cluster.unwrap());
+    let mut forged = honest.clone();
+    forged.1.publishers.threshold = 3;
+    for position in 0..3 {
+        let mut views = vec![("a", honest.clone()), ("b", honest.clone())];
+        views.insert(position, ("c\u{1b}", forged.clone()));
+        let replies = majority(&views, Vec::new());
+        assert_eq!(replies.view.as_ref(), Some(&honest));
+        assert_eq!(replies.problems, ["c\\u{1b} reports other settings or members than the rest"]);
+    }
+}

@@ -1,0 +1,170 @@
+//! A launch file with connections to its chains.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use alloy_sol_types::SolCall;
+use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
+use eigenshift_env::Env;
+use eigenshift_env::proxy::{self, Proxies};
+use eigenshift_service::Progress;
+use eigenshift_types::{Address, B256, TableRegistry};
+use tokio::task::block_in_place;
+
+use crate::{Delivered, Delivery, LaunchFile, Lock, Step, TeamError, delivery, simulation};
+
+/// A command waits for each of its transactions, and runs only briefly.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Team {
+    pub env: Env,
+    /// The launch file's path.
+    pub path: PathBuf,
+    pub file: LaunchFile,
+    /// The AVS's chain.
+    pub chain: EthereumChain,
+    /// The chain where operators register. The same as `chain` for `operator-registry`.
+    pub source: EthereumChain,
+    /// Receives each step, and the instructions for a Safe or a wallet.
+    pub progress: Progress,
+}
+
+impl Team {
+    /// Reads a launch file, and checks that the endpoints serve its chains. `source_rpc` is needed if operators register on another chain.
+    pub async fn connect(
+        env: &Env,
+        path: &Path,
+        rpc: &RpcUrl,
+        source_rpc: Option<&RpcUrl>,
+        progress: Progress,
+    ) -> Result<Self, TeamError> {
+        let file = block_in_place(|| LaunchFile::read(path))?;
+        let source_id = file.source_chain_id();
+        let chain = connect(env, "--rpc", rpc, file.chain_id).await?;
+        let source = match source_rpc {
+            _ if source_id == file.chain_id => chain.clone(),
+            Some(url) => connect(env, "--source-rpc", url, source_id).await?,
+            None => return Err(TeamError::NoSourceRpc(source_id)),
+        };
+        Ok(Self { env: env.clone(), path: path.to_owned(), file, chain, source, progress })
+    }
+
+    /// Returns the operator set. `None` for `operator-registry`.
+    #[must_use]
+    pub fn operator_set(&self) -> Option<TableRegistry> {
+        let eigenlayer = self.file.eigenlayer.as_ref()?;
+        Some(TableRegistry {
+            registry: eigenlayer.registry?,
+            verifier: eigenlayer.verifier?,
+            avs: self.file.owner,
+            id: eigenlayer.operator_set,
+        })
+    }
+
+    /// Reads the lock. Fails if it belongs to another launch.
+    pub fn lock(&self) -> Result<Lock, TeamError> {
+        block_in_place(|| Lock::read_for(&self.path, &self.file))
+    }
+
+    /// Returns each of the chains once.
+    pub(crate) fn chains(&self) -> Vec<&EthereumChain> {
+        if self.source.chain_id() == self.chain.chain_id() {
+            vec![&self.chain]
+        } else {
+            vec![&self.source, &self.chain]
+        }
+    }
+
+    /// With a key, checks that it is the owner's, and waits for its pending transactions. Returns whether there were any.
+    pub async fn wait_for_pending(&self, delivery: &Delivery) -> Result<bool, TeamError> {
+        let Delivery::Key(signer) = delivery else { return Ok(false) };
+        let owner = self.file.owner;
+        if signer.address() != owner {
+            return Err(TeamError::NotOwner { account: signer.address(), owner });
+        }
+        let mut had_pending = false;
+        for chain in self.chains() {
+            had_pending |= delivery::wait_for_pending(&self.env, chain, owner, self.progress).await?;
+        }
+        Ok(had_pending)
+    }
+
+    /// Fails if one of the steps would revert.
+    async fn simulate(&self, steps: &[Step]) -> Result<(), TeamError> {
+        for chain in self.chains() {
+            match simulation::read_after(chain, self.file.owner, steps, Vec::new()).await {
+                Ok(_) => {}
+                // An endpoint without state overrides must not keep a team from ejecting an operator.
+                Err(TeamError::Chain(error @ (Error::Refused { .. } | Error::Malformed(_)))) => {
+                    (self.progress)(&format!("warning: the transactions are not simulated, because {error}"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Delivers steps in their order. With a key, it first waits for the account's pending transactions, and fails with a coded error if
+    /// there were any, so that the caller's steps are never derived from an outdated state.
+    pub async fn deliver(&self, name: &str, steps: &[Step], delivery: &Delivery) -> Result<Delivered, TeamError> {
+        if self.wait_for_pending(delivery).await? {
+            return Err(TeamError::Outdated);
+        }
+        if steps.is_empty() {
+            return Ok(Delivered::Mined);
+        }
+        self.simulate(steps).await?;
+        let say = self.progress;
+        let owner = self.file.owner;
+        match delivery {
+            Delivery::Key(signer) => {
+                for step in steps {
+                    let chain = if step.chain_id == self.file.chain_id { &self.chain } else { &self.source };
+                    delivery::send(&self.env, chain, signer.as_ref(), step, say).await?;
+                }
+                return Ok(Delivered::Mined);
+            }
+            Delivery::DryRun => say(&format!("{}\nThis was a dry run: nothing was sent.", delivery::list(steps))),
+            Delivery::Wallet => {
+                say(&delivery::cast_commands(steps, owner, self.file.chain_id));
+                say("# Nothing is sent yet. Set the URLs, and send these in order. With a Trezor, use --trezor.");
+            }
+            Delivery::Safe(path) => {
+                let unix_ms = self.env.clock.unix_ms();
+                let written = block_in_place(|| delivery::write_batches(name, steps, owner, path, unix_ms))?;
+                say(&format!("{}\nNothing is sent yet.", delivery::list(steps)));
+                for (chain_id, file) in written {
+                    say(&format!("Load {} into Safe's Transaction Builder on chain {chain_id}.", file.display()));
+                }
+            }
+        }
+        Ok(Delivered::HandedOver)
+    }
+}
+
+impl Step {
+    pub fn call(what: impl Into<String>, chain: &dyn Chain, to: Address, call: &impl SolCall) -> Self {
+        Self::on(what, chain.chain_id(), to, call)
+    }
+}
+
+async fn connect(env: &Env, flag: &'static str, url: &RpcUrl, chain_id: u64) -> Result<EthereumChain, TeamError> {
+    let proxies = Proxies::from_variables(proxy::variable).map_err(|why| Error::Unusable(why.to_string()))?;
+    let options = EthereumOptions {
+        chain_id: Some(chain_id),
+        poll_interval: POLL_INTERVAL,
+        proxies,
+        ..EthereumOptions::default()
+    };
+    EthereumChain::connect(url, options, env).await.map_err(|error| match error {
+        Error::WrongChain { expected, found } => TeamError::WrongChain { flag, expected, found },
+        other => other.into(),
+    })
+}
+
+/// Calls a function in the state after the block `at`.
+pub(crate) async fn read<C: SolCall>(chain: &dyn Chain, to: Address, call: &C, at: B256) -> Result<C::Return, Error> {
+    let reply = chain.call(to, call.abi_encode().into(), at).await?;
+    C::abi_decode_returns_validate(&reply)
+        .map_err(|_| Error::Malformed(format!("{to} does not implement {}", C::SIGNATURE)))
+}

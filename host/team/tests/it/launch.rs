@@ -1,0 +1,219 @@
+//! Launches on EigenLayer's own contracts.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_chain::{Chain, Wallet};
+use eigenshift_release::{Descriptor, Source};
+use eigenshift_team::file::Operator;
+use eigenshift_team::{Delivered, Delivery, Lock, Step, TeamError, launch};
+use eigenshift_types::{Address, B256, RegistryKind};
+use serde_json::json;
+
+use crate::world::World;
+
+const OPERATOR: Address = Address::repeat_byte(0x11);
+const SENDER: Address = Address::repeat_byte(0x22);
+const NOBODY: Address = Address::repeat_byte(0x33);
+
+fn key(world: &World) -> Delivery {
+    Delivery::Key(world.owner.clone())
+}
+
+/// Returns a launch file with one operator, which has a sender.
+fn with_sender(world: &World, kind: RegistryKind) -> String {
+    format!("{}sender = \"{SENDER}\"\n", world.launch_file(kind, &[OPERATOR]))
+}
+
+/// Replaces the line that sets `key`.
+fn replace(text: &str, key: &str, new: &str) -> String {
+    let old = text.lines().find(|line| line.starts_with(&format!("{key} = "))).unwrap();
+    text.replacen(old, new, 1)
+}
+
+fn names(steps: &[Step]) -> Vec<&str> {
+    steps.iter().map(|step| step.what.as_str()).collect()
+}
+
+fn files(world: &World) -> usize {
+    std::fs::read_dir(world.folder.path()).unwrap().count()
+}
+
+async fn a_launch_resumes_after_every_transaction(kind: RegistryKind, transactions: usize) {
+    let world = World::start().await;
+    let text = with_sender(&world, kind).replace("\"none\"", &format!("\"{NOBODY}\""));
+    let team = world.team(&text).await.unwrap();
+    let steps = launch::missing_steps(&team).await.unwrap();
+    assert_eq!(steps.len(), transactions);
+    for (done, step) in steps.iter().enumerate() {
+        // Runs every check, and writes the lock, as a run that is interrupted at once.
+        assert_eq!(launch::run(&team, &Delivery::Wallet).await.unwrap(), Delivered::HandedOver);
+        if done % 2 == 1 {
+            std::fs::write(Lock::path(&team.path), "").unwrap();
+        }
+        assert_eq!(names(&launch::missing_steps(&team).await.unwrap()), names(&steps[done..]));
+        team.deliver("launch", std::slice::from_ref(step), &key(&world)).await.unwrap();
+    }
+    assert_eq!(launch::run(&team, &key(&world)).await.unwrap(), Delivered::Mined);
+    assert_eq!(world.mined().await, transactions as u64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deploys EigenLayer on a chain of its own"]
+async fn long_a_bn254_set_resumes_after_every_transaction() {
+    a_launch_resumes_after_every_transaction(RegistryKind::OperatorSet, 11).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ecdsa_set_resumes_after_every_transaction() {
+    a_launch_resumes_after_every_transaction(RegistryKind::EcdsaOperatorSet, 11).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deploys EigenLayer on a chain of its own"]
+async fn long_an_own_registry_resumes_after_every_transaction() {
+    a_launch_resumes_after_every_transaction(RegistryKind::OperatorRegistry, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pending_transaction_is_not_sent_again() {
+    let world = World::start().await;
+    let mut team = world.team(&with_sender(&world, RegistryKind::OperatorRegistry)).await.unwrap();
+    let steps = launch::missing_steps(&team).await.unwrap();
+    world.chain.raw_request("evm_setAutomine", json!([false])).await.unwrap();
+    world.chain.raw_request("evm_setIntervalMining", json!([0])).await.unwrap();
+    let pending = world.chain.prepare(&*world.owner, &steps[0].request, 0, 0).await.unwrap();
+    world.chain.send(&pending).await.unwrap();
+
+    // The launch's first report says that it waits.
+    static REPORTED: tokio::sync::Notify = tokio::sync::Notify::const_new();
+    team.progress = |_| REPORTED.notify_one();
+    let mine = async {
+        REPORTED.notified().await;
+        world.chain.raw_request("evm_mine", json!([])).await.unwrap();
+        world.chain.raw_request("evm_setAutomine", json!([true])).await.unwrap();
+    };
+    let delivery = key(&world);
+    let (delivered, ()) = tokio::join!(launch::run(&team, &delivery), mine);
+    assert_eq!(delivered.unwrap(), Delivered::Mined);
+    assert_eq!(world.mined().await, steps.len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_changes_nothing() {
+    let world = World::start().await;
+    let team = world.team(&with_sender(&world, RegistryKind::OperatorSet)).await.unwrap();
+    let before = files(&world);
+    assert_eq!(launch::run(&team, &Delivery::DryRun).await.unwrap(), Delivered::HandedOver);
+    assert_eq!((world.mined().await, files(&world)), (0, before));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_launch_sends_nothing_whatever_has_changed_since() {
+    let world = World::start().await;
+    let text = with_sender(&world, RegistryKind::OperatorRegistry);
+    let team = world.team(&text).await.unwrap();
+    launch::run(&team, &key(&world)).await.unwrap();
+    let lock = team.lock().unwrap();
+    let raised = Operator { address: OPERATOR, sender: None, stake: Some(777) };
+    let steps = launch::admission_steps(&team, &lock, &[raised]).await.unwrap();
+    assert_eq!(steps.len(), 1);
+    team.deliver("allow", &steps, &key(&world)).await.unwrap();
+
+    let before = world.mined().await;
+    let other_arguments = format!("[contract]\narguments = [\"checker\", \"{NOBODY}\"]");
+    for changed in [text.replace("[contract]", &other_arguments), replace(&text, "artifact", "artifact = \"gone\"")] {
+        let team = world.team(&changed).await.unwrap();
+        assert_eq!(launch::run(&team, &key(&world)).await.unwrap(), Delivered::Mined);
+        assert_eq!(team.lock().unwrap(), lock);
+    }
+    assert_eq!(world.mined().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_descriptor_follows_the_contract_and_never_replaces_a_running_clusters() {
+    let world = World::start().await;
+    let team = world.team(&with_sender(&world, RegistryKind::OperatorRegistry)).await.unwrap();
+    assert_eq!(launch::launched(&team).await.unwrap_err().code(), "not-launched");
+    launch::run(&team, &key(&world)).await.unwrap();
+    let launched = launch::launched(&team).await.unwrap();
+    let plugin: Source = format!("oci://registry.example.org/squares@sha256:{}", "ab".repeat(32)).parse().unwrap();
+    let path = launched.write_descriptor(&team, &plugin).unwrap();
+
+    let text = std::fs::read_to_string(&path).unwrap();
+    let descriptor = Descriptor::parse(text.as_bytes()).unwrap();
+    assert_eq!(Some(descriptor.service_manager), team.lock().unwrap().service_manager);
+    let cluster: toml::Table = "quorums = [0]\nthresholds = [66]\ndeadline = \"86400s\"".parse().unwrap();
+    assert_eq!(descriptor.cluster, Some(cluster));
+
+    std::fs::write(&path, format!("cluster-id = \"{}\"\n{text}", B256::repeat_byte(1))).unwrap();
+    assert_eq!(launched.write_descriptor(&team, &plugin).unwrap_err().code(), "launch-cluster-runs");
+}
+
+async fn try_launch(world: &World, text: &str, delivery: &Delivery) -> Result<Delivered, TeamError> {
+    launch::run(&world.team(text).await?, delivery).await
+}
+
+/// Returns the code of a refusal, and asserts that it came before the first transaction.
+async fn refusal(world: &World, text: &str, delivery: &Delivery) -> &'static str {
+    let before = world.mined().await;
+    let error = try_launch(world, text, delivery).await.unwrap_err();
+    assert_eq!(world.mined().await, before, "{error}");
+    error.code()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_input_is_refused_before_the_first_transaction() {
+    let world = World::start().await;
+    let good = with_sender(&world, RegistryKind::OperatorSet);
+    let set = |key: &str, value: Address| replace(&good, key, &format!("{key} = \"{value}\""));
+    let add = |section: &str, line: &str| good.replace(section, &format!("{section}\n{line}"));
+    let owned = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../contracts/out/OperatorRegistry.json");
+    let standard = replace(&good, "calculator", "calculator = \"0x55F4b21681977F412B318eCB204cB933bD1dF57c\"");
+    let cases = [
+        (set("owner", Address::ZERO), "launch-file-invalid"),
+        (set("owner", NOBODY), "not-owner"),
+        (replace(&good, "chain-id", "chain-id = 1"), "launch-wrong-chain"),
+        (good.replace("31337\nmetadata", "1\nmetadata"), "launch-no-source-rpc"),
+        (set("registry", NOBODY), "launch-no-code"),
+        (replace(&good, "strategies", &format!("strategies = [\"{NOBODY}\"]")), "launch-strategy"),
+        (standard.replace("strategies = [", &format!("strategies = [\"{NOBODY}\", ")), "launch-unequal-shares"),
+        (set("calculator", NOBODY), "launch-calculator"),
+        (set("verifier", world.network.verifier.for_ecdsa().verifier), "launch-verifier"),
+        (add("[eigenlayer]", "staleness = \"0s\""), "launch-staleness"),
+        (add("[eigenlayer]", "staleness = \"14d\""), "launch-staleness"),
+        (replace(&good, "artifact", "artifact = \"gone\""), "launch-artifact"),
+        (add("[contract]", "arguments = [\"checker\"]"), "launch-artifact"),
+        (replace(&good, "artifact", &format!("address = \"{NOBODY}\"")), "launch-no-code"),
+        (replace(&good, "artifact", &format!("artifact = {}", json!(owned))), "launch-factory-owns"),
+        (add("[contract]", &format!("arguments = [\"{NOBODY}\", \"owner\"]")), "launch-other-checker"),
+        (add("[contract]", &format!("arguments = [\"checker\", \"{}\"]", Address::ZERO)), "team-would-revert"),
+        (format!("{good}[cluster]\nthresholds = [60]"), "launch-cluster-differs"),
+    ];
+    for (text, code) in cases {
+        assert_eq!(refusal(&world, &text, &key(&world)).await, code, "{text}");
+    }
+    let safe = Delivery::Safe(world.folder.path().join("batch.json"));
+    assert_eq!(refusal(&world, &good, &safe).await, "launch-no-safe");
+    let stranger = Delivery::Key(Arc::new(Wallet::from_bytes(&[7; 32]).unwrap()));
+    assert_eq!(refusal(&world, &good, &stranger).await, "not-owner");
+    world.chain.raw_request("anvil_setCode", json!([launch::FACTORY, "0x"])).await.unwrap();
+    assert_eq!(refusal(&world, &good, &key(&world)).await, "launch-no-factory");
+    assert!(!world.folder.path().join("launch.lock").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_launch_never_changes_an_existing_set() {
+    let world = World::start().await;
+    let text = with_sender(&world, RegistryKind::OperatorSet);
+    try_launch(&world, &text, &key(&world)).await.unwrap();
+    let shorter = text.replace("[eigenlayer]", "[eigenlayer]\nstaleness = \"8d\"");
+    let ecdsa = with_sender(&world, RegistryKind::EcdsaOperatorSet);
+    assert_eq!(refusal(&world, &shorter, &key(&world)).await, "launch-set-differs");
+    assert_eq!(refusal(&world, &ecdsa, &key(&world)).await, "launch-other-lock");
+
+    std::fs::remove_file(world.folder.path().join("launch.lock")).unwrap();
+    assert_eq!(refusal(&world, &ecdsa, &key(&world)).await, "launch-set-differs");
+    let renamed = replace(&text, "id", "id = \"cubes\"");
+    assert_eq!(refusal(&world, &renamed, &key(&world)).await, "launch-other-registrar");
+}

@@ -1,0 +1,15 @@
+//! The team's commands on EigenLayer's own contracts.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "tests fail by panicking"
+)]
+
+mod launch;
+mod operators;
+mod rewards;
+mod second_day;
+mod status;
+mod world;
