@@ -73,7 +73,7 @@ impl Slashing {
                 Slashers::Named { slasher, pending: (!pending.slasher.is_zero()).then_some(pending) }
             }
             // The contract lacks the function.
-            Err(Error::Reverted(_)) => {
+            Err(error) if is_revert(&error) => {
                 let permission = Permission { target: manager, selector: FixedBytes(abi::slashOperatorCall::SELECTOR) };
                 let controller = Controller::of_manager(chain, manager, block).await?;
                 Slashers::Permitted(controller.holders(set.avs, permission).await?)
@@ -95,6 +95,16 @@ impl Slashing {
             Slashers::Permitted(_) => None,
             Slashers::Named { pending, .. } => *pending,
         }
+    }
+}
+
+/// Some endpoints mark a revert without data only by its text. No other refusal may count: on a newer core, the operator
+/// would be shown the wrong slasher.
+fn is_revert(error: &Error) -> bool {
+    match error {
+        Error::Reverted(_) => true,
+        Error::Refused { message, .. } => message.to_ascii_lowercase().contains("revert"),
+        _ => false,
     }
 }
 
@@ -141,6 +151,15 @@ mod tests {
         assert_eq!(abi::slashOperatorCall::SELECTOR, [0x36, 0x35, 0x20, 0x57]);
         assert_eq!(abi::getPendingSlasherCall::SELECTOR, [0xd7, 0x79, 0x48, 0x57]);
         assert_eq!(abi::getSlasherCall::SIGNATURE, "getSlasher((address,uint32))");
+    }
+
+    #[test]
+    fn only_a_revert_in_either_form_means_an_older_core() {
+        let refused = |message: &str| Error::Refused { code: -32000, message: message.to_owned() };
+        assert!(is_revert(&Error::Reverted(alloy_primitives::Bytes::new())));
+        assert!(is_revert(&refused("execution reverted")));
+        assert!(!is_revert(&refused("invalid API key")));
+        assert!(!is_revert(&Error::Stopped));
     }
 
     #[test]
