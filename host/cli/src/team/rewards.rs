@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use eigenshift_chain::{EthereumChain, EthereumOptions, RpcUrl};
+use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_config::parse_address;
 use eigenshift_env::Env;
+use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_team::Delivered;
 use eigenshift_team::rewards::{self, Day, Participation, Plan, PlanFile, Request, Submitted, Weighting};
 use eigenshift_types::Address;
@@ -134,7 +135,9 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
 /// The URL is parsed here, because clap would repeat an invalid one, which may hold an access key.
 async fn connect(url: &str) -> Result<EthereumChain, CliError> {
     let url: RpcUrl = url.parse()?;
-    Ok(EthereumChain::connect(&url, EthereumOptions::default(), &Env::real()).await?)
+    let proxies = Proxies::from_variables(proxy::variable).map_err(|why| Error::Unusable(why.to_string()))?;
+    let options = EthereumOptions { proxies, ..EthereumOptions::default() };
+    Ok(EthereumChain::connect(&url, options, &Env::real()).await?)
 }
 
 async fn submit(args: &SubmitArgs) -> Result<(), CliError> {
