@@ -8,7 +8,7 @@ use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, file_error, file_io_error, read_bounded};
 use eigenshift_release::descriptor::{Descriptor, FORMAT, MAX_DESCRIPTOR_BYTES, MAX_MEMBER_URLS};
-use eigenshift_release::{Client, Source};
+use eigenshift_release::{Client, Publishers, Source};
 use eigenshift_service::join::{JoinError, first_status};
 use eigenshift_types::{AvsId, B256, Registry};
 use tokio::task::block_in_place;
@@ -77,6 +77,12 @@ pub async fn describe(args: DescribeArgs) -> Result<(), CliError> {
         eprintln!(
             "warning: the first bundle is unknown, so new operators would wait after a rollback to it: add --first-bundle"
         );
+    }
+    if let Some(previous) = &previous {
+        let described = Publishers::new(&previous.publishers, previous.publisher_threshold);
+        for change in weakenings(&described, &status.publishers()) {
+            eprintln!("warning: the member's reply {change}: publish this descriptor only if the team decided that");
+        }
     }
     // A member does not report it.
     let rewards_coordinator = section.as_ref().and_then(|section| section.rewards_coordinator);
@@ -147,9 +153,37 @@ fn replaced(path: &Path) -> Result<Option<Descriptor>, FileError> {
         .map_err(|_| file_error(path, "it exists, and is not a valid descriptor: choose another file with --out"))
 }
 
+/// Lists the changes that let other or fewer keys sign a release. New operators copy both from the descriptor.
+fn weakenings(described: &Publishers, reported: &Publishers) -> Vec<String> {
+    let added = reported.accounts.iter().filter(|account| !described.accounts.contains(account));
+    let mut changes: Vec<String> = added.map(|account| format!("adds the publisher {account}")).collect();
+    if reported.threshold < described.threshold {
+        changes.push(format!("lowers publisher-threshold from {} to {}", described.threshold, reported.threshold));
+    }
+    changes
+}
+
 /// Returns the cluster's first bundle, if the status still shows it. A rollback reorders the former bundles, and old ones are dropped.
 fn first_bundle(status: &AvsStatus) -> Option<B256> {
     let bundles = &status.bundles;
     let has_whole_history = u64::try_from(bundles.former.len()) == Ok(bundles.activations);
     has_whole_history.then(|| bundles.former.first().copied().unwrap_or(bundles.active))
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::Address;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_publisher_or_a_lower_threshold_weakens_a_descriptor() {
+        let [one, two, three, foreign] = [1, 2, 3, 4].map(Address::repeat_byte);
+        let described = Publishers::new(&[one, two, three], 2);
+        assert!(weakenings(&described, &Publishers::new(&[two, one], 2)).is_empty());
+        assert_eq!(
+            weakenings(&described, &Publishers::new(&[one, foreign], 1)),
+            [format!("adds the publisher {foreign}"), "lowers publisher-threshold from 2 to 1".to_owned()]
+        );
+    }
 }
