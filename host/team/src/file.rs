@@ -246,6 +246,18 @@ sender = "0x5555555555555555555555555555555555555555"
     }
 
     #[test]
+    fn a_file_that_a_windows_editor_saved_is_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("launch.toml");
+        let text = format!("\u{feff}{}", EXAMPLE.replace('\n', "\r\n"));
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into_bytes(), wide] {
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(LaunchFile::read(&path).unwrap().owner, Address::repeat_byte(0x11));
+        }
+    }
+
+    #[test]
     fn each_mistake_is_named() {
         let repeated = "[[operators]]\naddress = \"0x4444444444444444444444444444444444444444\"\n[[operators]]";
         for (old, new, expected) in [
