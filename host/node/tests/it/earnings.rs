@@ -12,7 +12,7 @@ use eigenshift_types::{Address, B256, RegistryKind, U256};
 use crate::costs::{admin_get, answer, overview, overview_when};
 use crate::eigenlayer::register;
 
-const PAID_SQUARES: &str = include_str!("../../../../testing/support/contracts/out/PaidSquares.json");
+pub const PAID_SQUARES: &str = include_str!("../../../../testing/support/contracts/out/PaidSquares.json");
 
 /// Emits its calldata: three topics, and then the data.
 const ECHO: &str = "365f5f376040516020515f51606036036060a3";

@@ -12,14 +12,14 @@ use serde_json::json;
 use crate::http::{Answer, ask, post, text};
 
 /// The ids and keys of one operator, with which a test makes that operator's responses.
-struct Sender {
+pub struct Sender {
     identity: Identity,
     node_key: NodeKey,
     bls: std::sync::Arc<eigenshift_bls::SecretKey>,
 }
 
 impl Sender {
-    fn of(cluster: &Cluster, number: usize) -> Self {
+    pub fn of(cluster: &Cluster, number: usize) -> Self {
         let operator = &cluster.operators[number];
         Self {
             identity: cluster.handle(number).identity(),
@@ -49,12 +49,12 @@ impl Sender {
         }
     }
 
-    fn valid(&self, task: TaskIndex, request: &[u8]) -> ResponseEnvelope {
+    pub fn valid(&self, task: TaskIndex, request: &[u8]) -> ResponseEnvelope {
         self.plain(task, logic::payload(task, 0, request)).signed(&self.node_key)
     }
 
     /// An honest response with one change. The sender signs the envelope after the change.
-    fn with(&self, task: TaskIndex, change: impl FnOnce(&mut ResponseEnvelope)) -> ResponseEnvelope {
+    pub fn with(&self, task: TaskIndex, change: impl FnOnce(&mut ResponseEnvelope)) -> ResponseEnvelope {
         let mut envelope = self.plain(task, logic::payload(task, 0, b"task"));
         change(&mut envelope);
         envelope.signed(&self.node_key)
