@@ -7,7 +7,7 @@ use eigenshift_types::{Address, BlockRef, NodeId, Registry, SignedJoin};
 
 use crate::table::must;
 
-const MIDDLEWARE: Registry = Registry::Middleware { address: Address::repeat_byte(9) };
+pub const MIDDLEWARE: Registry = Registry::Middleware { address: Address::repeat_byte(9) };
 
 fn on(version: u32, registry: Registry) -> Sim {
     Sim::with(|settings| {
@@ -17,12 +17,12 @@ fn on(version: u32, registry: Registry) -> Sim {
 }
 
 /// A join of operator 1, signed by the account of `signer`.
-fn signed_by(sim: &Sim, signer: usize, challenge: u8) -> SignedJoin {
+pub fn signed_by(sim: &Sim, signer: usize, challenge: u8) -> SignedJoin {
     let join = sim.join(1, B256::repeat_byte(challenge)).join;
     SignedJoin { signature: sign_hash(&sim.operators[signer].account, join.signing_hash()), join }
 }
 
-fn change_urls(sim: &mut Sim, signer: usize) -> String {
+pub fn change_urls(sim: &mut Sim, signer: usize) -> String {
     let command = Command::ChangeUrls { join: Box::new(signed_by(sim, signer, 0x98)) };
     outcome(&sim.log_as(1, &command)).to_owned()
 }

@@ -165,6 +165,7 @@ fn every_reply() {
         ("Accepted, member", Reply::Accepted(Accepted::Member(NodeId(3))), "3b234e39ae2f2cf1"),
         ("Accepted, task", Reply::Accepted(Accepted::Task { index: 1, aggregator: NodeId(3) }), "5d98d671b2e9b19e"),
         ("NoOp", Reply::NoOp, "e2930938f24f08e4"),
+        ("Group", Reply::Group(vec![Reply::NoOp.encode().into()]), "01f680558aa06550"),
         (
             "Refused",
             Reply::Refused { code: "not-leader".into(), message: "only the leader may".into() },

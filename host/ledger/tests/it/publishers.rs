@@ -27,7 +27,7 @@ fn threshold_command(sim: &Sim, signed: u32, publisher_threshold: u32) -> Comman
     Command::SettingsWithThreshold { settings, deadline_ms: None, publisher_threshold, revision, approvals }
 }
 
-fn set_threshold(sim: &mut Sim, threshold: u32) -> String {
+pub fn set_threshold(sim: &mut Sim, threshold: u32) -> String {
     let command = threshold_command(sim, threshold, threshold);
     outcome(&sim.log_as(0, &command)).to_owned()
 }
@@ -38,7 +38,7 @@ fn two_of_three() -> Sim {
     sim
 }
 
-fn signed_by(sim: &Sim, operators: &[usize]) -> Publication {
+pub fn signed_by(sim: &Sim, operators: &[usize]) -> Publication {
     let mut publication = Publication::unsigned(0, None);
     let hash = publication.typed_hash(&service(), NEW);
     for operator in operators {
@@ -47,7 +47,7 @@ fn signed_by(sim: &Sim, operators: &[usize]) -> Publication {
     publication
 }
 
-fn proposal(publication: Publication) -> Command {
+pub fn proposal(publication: Publication) -> Command {
     Command::ProposeBundle(Box::new(ProposeBundle { digest: NEW, component_bytes: 1, manifest_bytes: 1, publication }))
 }
 

@@ -14,7 +14,7 @@ use crate::golden::{plan, proposal};
 use crate::queue::{closings, create, expire, question, reject, retry, set_deadline};
 use crate::table::must;
 
-const PAST_BLOCK_10: QueueChange = QueueChange::Advance(Position::start_of(11));
+pub const PAST_BLOCK_10: QueueChange = QueueChange::Advance(Position::start_of(11));
 
 /// Operator 0 leads and aggregates. 8 tasks are retained, 256 events and 16 requests may wait, and 128 be declined.
 pub fn cluster(version: u32) -> Sim {
@@ -74,7 +74,7 @@ pub fn updating(sim: &Sim, changes: &[QueueChange]) -> Command {
     Command::UpdateQueue { approvals: sim.approvals(Claim::Queue(&update)), update }
 }
 
-fn update(sim: &mut Sim, changes: impl IntoIterator<Item = QueueChange>) {
+pub fn update(sim: &mut Sim, changes: impl IntoIterator<Item = QueueChange>) {
     for changes in Vec::from_iter(changes).chunks(MAX_CHANGES) {
         assert_eq!(log(sim, |sim| updating(sim, changes)), "accepted");
     }
@@ -88,12 +88,12 @@ pub fn decline(number: u32, activations: u64) -> QueueChange {
     QueueChange::Decline { activations, id: question(number), why: Closing::Rejected, time: 0, reason: String::new() }
 }
 
-fn claim_answered(number: u32) -> QueueChange {
+pub fn claim_answered(number: u32) -> QueueChange {
     let id = question(number);
     QueueChange::Decline { activations: 0, id, why: Closing::Answered, time: 0, reason: String::new() }
 }
 
-fn upgrade(sim: &mut Sim) {
+pub fn upgrade(sim: &mut Sim) {
     let settings = Box::new(Settings { ledger_version: 5, ..sim.state().settings.clone().unwrap() });
     let approvals = sim.approvals(Claim::settings(&settings, None, 2));
     must(sim, 0, &Command::ClusterSettings { settings, revision: 2, approvals });
@@ -115,7 +115,7 @@ fn intake<const N: usize>(sim: &Sim, numbers: [u32; N]) -> [Intake; N] {
 }
 
 /// Ends enough tasks to push all earlier ones beyond the retention.
-fn flood(sim: &mut Sim) {
+pub fn flood(sim: &mut Sim) {
     for _ in 0..9 {
         let index = sim.state().free_index(0);
         assert_eq!(open(sim, TriggerId::Request { key: index.to_string() }, index), "accepted");
