@@ -277,13 +277,11 @@ impl Program {
         let long = long.filter(|_| is_work);
         let budget = Budget { fuel: self.limits.fuel, deadline };
         let reuse = self.reuse.as_ref().map(|reuse| reuse.for_call(export));
-        let run = run(self.pre.clone(), self.setup(callback), budget, reuse, body);
-        let run = if self.wasi {
-            // WASI's timers and requests need the caller's runtime, but the guest runs on another thread.
-            Either::Left(InRuntime { runtime: Handle::try_current().ok(), future: Box::pin(run) })
-        } else {
-            Either::Right(run)
-        };
+        // Boxed, because each enclosing future would hold and move another copy of this large one.
+        let future = Box::pin(run(self.pre.clone(), self.setup(callback), budget, reuse, body));
+        // WASI's timers and requests need the caller's runtime, but the guest runs on another thread.
+        let runtime = if self.wasi { Handle::try_current().ok() } else { None };
+        let run = InRuntime { runtime, future };
         self.usage.totals.calls.fetch_add(1, Ordering::Relaxed);
         let work = async move {
             // Hold the slot until the instance is dropped. Otherwise the next call could find the engine's pool full.

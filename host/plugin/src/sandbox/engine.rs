@@ -35,7 +35,7 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     // saves page faults.
     pool.linear_memory_keep_resident(256 * 1024);
     pool.table_keep_resident(64 * 1024);
-    pool.async_stack_keep_resident(64 * 1024);
+    pool.async_stack_keep_resident(32 * 1024);
     // Free slots one by one. If they were freed in batches, a slot could still wait for its batch after the call has ended, and the next
     // call would find the pool full.
     pool.decommit_batch_size(1);
