@@ -120,6 +120,11 @@ impl AggregatorState {
 /// [`Options::batch_delay`] applies only while a task has fewer pending responses. More yield large batches anyway.
 const MAX_DEFERRED_PER_TASK: usize = 64;
 
+/// While this many tasks are deferred, a batch waits for [`GATHER_DELAY`]. An operator's responses arrive together, and
+/// the first of them would otherwise get a pairing check of its own.
+const MIN_GATHER_TASKS: usize = 2;
+const GATHER_DELAY: Duration = Duration::from_millis(4);
+
 /// Ends the driver when the last handle is dropped.
 struct CloseOnDrop(Arc<Aggregator>);
 
@@ -410,6 +415,9 @@ impl Driver {
         let mut schedule = Schedule::default();
         let clock = &self.aggregator.env.clock;
         loop {
+            if self.should_gather(&schedule) {
+                clock.sleep(GATHER_DELAY).await;
+            }
             let now = clock.monotonic();
             let Some((batches, deadline)) = self.step(now, &mut schedule) else { return };
             let verify = |batch: Batch| batch.verify(self.aggregator.pool.clone(), Arc::clone(&self.keys));
@@ -426,6 +434,14 @@ impl Driver {
                 () = timer => {}
             }
         }
+    }
+
+    /// Whether a batch is about to start, and other tasks are likely to reach their thresholds in a moment.
+    fn should_gather(&self, schedule: &Schedule) -> bool {
+        let queue = &mut self.aggregator.state.lock().queue;
+        schedule.running < self.options.concurrency.max(1)
+            && queue.has_ready(Lane::Trusted)
+            && queue.deferred_tasks() >= MIN_GATHER_TASKS
     }
 
     /// Ends elapsed windows. Returns the next batches to verify, and the next deadline. Returns
@@ -456,7 +472,9 @@ impl Driver {
             }
             return;
         };
+        let mut tasks = Vec::new();
         for responses in aggregates.valid {
+            tasks.extend(responses.first().map(|response| response.task));
             let (outcomes, events) = state.core.count_aggregate(&responses, now);
             state.emit(events);
             match outcomes {
@@ -469,7 +487,6 @@ impl Driver {
             }
         }
         schedule.queue_individual_checks(&aggregates.unverified);
-        let mut tasks = Vec::new();
         for (response, verdict) in individual {
             let (outcome, events) = state.core.count(&response, verdict, now);
             tasks.push(response.task);
@@ -480,7 +497,7 @@ impl Driver {
         for (waiters, digest) in queue.skip(|response| core.is_superfluous(response)) {
             reply(waiters, Ok(Accepted::AlreadyCertified { digest }));
         }
-        // Deferred responses may be needed in place of an invalid one, or may meet the thresholds with a valid one.
+        // Deferred responses may be needed in place of an invalid one, may meet the thresholds with a valid one, or may end a window.
         tasks.into_iter().for_each(|task| queue.release(task));
     }
 }

@@ -157,6 +157,10 @@ impl Queue {
         !self.lane(lane).turns.is_empty()
     }
 
+    pub(super) fn deferred_tasks(&self) -> usize {
+        self.trusted.deferred.len()
+    }
+
     fn lane(&mut self, lane: Lane) -> &mut FairQueue {
         match lane {
             Lane::Trusted => &mut self.trusted,

@@ -151,6 +151,41 @@ async fn a_response_beyond_the_threshold_is_verified_only_if_an_earlier_one_is_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_response_that_arrives_during_verification_ends_the_window_without_delay() {
+    let cluster = Cluster::equal(4);
+    let (pool, mut jobs) = held_pool();
+    let (handle, mut events, env) = start(Options { batch_delay: ms(250), ..Options::default() }, pool);
+    handle.open(cluster.task(1, &[67], ms(100))).unwrap();
+    let submit = |operator| assert!(handle.add(cluster.response(1, "k", operator, 1)).now_or_never().is_none());
+    let begin = env.clock.monotonic();
+    (0..3).for_each(submit);
+    let aggregate = jobs.recv().await.unwrap();
+    submit(3);
+    aggregate();
+    jobs.recv().await.unwrap()();
+    assert_eq!(cluster.signers(&quorums(&[67]), &certified(&mut events).await), [0, 1, 2, 3]);
+    assert_eq!(env.clock.monotonic(), begin);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_reach_their_thresholds_one_after_another_share_a_check() {
+    let cluster = Cluster::equal(2);
+    let (pool, mut jobs) = held_pool();
+    let (handle, mut events, env) = start(Options { batch_delay: ms(250), ..Options::default() }, pool);
+    (1..=3).for_each(|task| handle.open(cluster.task(task, &[100], ms(0))).unwrap());
+    for operator in 0..2 {
+        for task in 1..=3 {
+            assert!(handle.add(cluster.response(task, "k", operator, 1)).now_or_never().is_none());
+            env.clock.sleep(ms(1)).await;
+        }
+    }
+    jobs.recv().await.unwrap()();
+    for task in 1..=3 {
+        assert_eq!(certified(&mut events).await.task, task);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn suspects_are_still_verified_with_a_batch_delay() {
     let cluster = Cluster::equal(4);
     let (handle, _events, _) = start(Options { batch_delay: ms(5), ..Options::default() }, Pool::inline());
