@@ -27,6 +27,7 @@ use futures::future::OptionFuture;
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -58,6 +59,9 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest time that a task request waits for certificates.
 const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
+
+/// Waiting requests must leave some connections for refusals, and for the operator's other commands.
+const MAX_TASK_REQUESTS: usize = crate::serve::MAX_CONNECTIONS - 32;
 
 /// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
 const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];
@@ -92,6 +96,7 @@ pub(crate) struct Admin {
     pub(crate) hosting: Arc<dyn Hosting>,
     token: Token,
     checks: Checks,
+    task_requests: Arc<Semaphore>,
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
@@ -211,7 +216,8 @@ fn all_routes() -> OpenApiRouter<Admin> {
 
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
-    let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default() };
+    let task_requests = Arc::new(Semaphore::new(MAX_TASK_REQUESTS));
+    let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default(), task_requests };
     // A browser cannot send the token when it loads the page.
     let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
     Router::<Admin>::from(all_routes())
@@ -306,6 +312,8 @@ async fn create_task(
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
+    let _permit =
+        admin.task_requests.try_acquire().map_err(|_| ListenerError::Overloaded { max: MAX_TASK_REQUESTS })?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }

@@ -85,6 +85,9 @@ pub(crate) enum ListenerError {
          this node's operator sees the reason with `eigenshift avs list`"
     )]
     AvsNotRunning,
+    /// Task requests arrive faster than the clusters finish them. This request has created no task.
+    #[error("{max} task requests are already waiting on this node; retry later, or send fewer at once")]
+    Overloaded { max: usize },
 }
 
 impl ListenerError {
@@ -100,6 +103,7 @@ impl ListenerError {
             Self::TooSlow => "too-slow",
             Self::TooLarge { .. } => "too-large",
             Self::AvsNotRunning => "avs-not-running",
+            Self::Overloaded { .. } => "too-many-task-requests",
         }
     }
 
@@ -111,7 +115,7 @@ impl ListenerError {
             Self::WrongMethod => 405,
             Self::TooSlow => 408,
             Self::TooLarge { .. } => 413,
-            Self::AvsNotRunning => 503,
+            Self::AvsNotRunning | Self::Overloaded { .. } => 503,
         }
     }
 }

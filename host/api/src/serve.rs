@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// Many systems give a process 1,024 file descriptors, and peer connections and storage need some of them.
-const MAX_CONNECTIONS: usize = 256;
+pub(crate) const MAX_CONNECTIONS: usize = 256;
 
 /// Timeout for receiving a request's headers. It also closes idle connections.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
