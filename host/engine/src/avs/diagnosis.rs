@@ -33,14 +33,16 @@ const ACTIVATION_GRACE_MS: u64 = 30_000;
 const MAX_ROUND_REPORTS: usize = 8192;
 /// Minimum time between two rounds of requests.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// Older reports are ignored.
-const ROUND_LIFETIME: Duration = Duration::from_secs(20);
+/// A round asks all members, so a large cluster has fewer rounds: a node sends at most ten requests a second on average.
+const ROUND_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(100);
+/// Reports are ignored once the next round has been due for this long.
+const ROUND_LIFETIME: Duration = Duration::from_secs(18);
 
 /// The other members' replies to one round of requests.
 #[derive(Default)]
 pub(super) struct Round {
-    /// When it began (monotonic). None before the first round.
-    at: Option<Duration>,
+    /// When the next round may begin (monotonic). None before the first round.
+    next_at: Option<Duration>,
     /// The reports describe the bundles of this value of [`State::activations`].
     activations: u64,
     nodes: BTreeMap<NodeId, NodeReport>,
@@ -353,7 +355,7 @@ impl AvsHandle {
         let wait = self.bundles.waiting.lock().get(active).filter(|_| ctx.versions.get(active).is_none());
         let sender = self.funds.unpaid().map(|why| Fault::new(why.cause(), &why.to_string()));
         let is_current = |round: &Arc<Round>| {
-            round.activations == activations && round.at.is_some_and(|at| ctx.now() < at + ROUND_LIFETIME)
+            round.activations == activations && round.next_at.is_some_and(|at| ctx.now() < at + ROUND_LIFETIME)
         };
         let head = ctx.chain.heads().borrow().block.number;
         LocalState {
@@ -393,7 +395,9 @@ impl AvsHandle {
             let up = state.members.iter().filter(|(node, member)| **node != ctx.identity.node && !member.down);
             (up.map(|(node, _)| *node).collect(), state.activations)
         });
-        let mut round = Round { at: Some(ctx.now()), activations, ..Round::default() };
+        let interval = ROUND_INTERVAL_PER_MEMBER.saturating_mul(u32::try_from(members.len()).unwrap_or(u32::MAX));
+        let mut round =
+            Round { next_at: Some(ctx.now() + interval.max(ROUND_INTERVAL)), activations, ..Round::default() };
         let replies = join_all(members.iter().map(|node| peers::ask::<messages::Findings>(&ctx.group, *node, &asked)));
         for (node, reply) in members.iter().zip(replies.await) {
             let Ok(reply) = reply else { continue };
@@ -406,11 +410,11 @@ impl AvsHandle {
     }
 
     /// Asks the members about the oldest and the newest questions that are held up, for the diagnoses in
-    /// [`AvsHandle::status`]. Takes up to a second, and does nothing if it ran in the last two.
+    /// [`AvsHandle::status`]. Takes up to a second, and does nothing if it ran recently.
     #[eigenshift_env::boxed]
     pub async fn refresh_diagnosis(&self) {
         let _only_one = self.round_lock.lock().await;
-        if self.round.lock().at.is_some_and(|at| self.ctx.now() < at + ROUND_INTERVAL) {
+        if self.round.lock().next_at.is_some_and(|at| self.ctx.now() < at) {
             return;
         }
         let local = self.local_state(None);
