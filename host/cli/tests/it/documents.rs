@@ -121,12 +121,10 @@ fn commands() -> (Commands, Commands) {
 
 /// Checks the words of an `eigenshift` command: its help has each subcommand and flag, and each file exists.
 fn check_binary(words: &[String]) {
-    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster"];
-    let path: Vec<&str> = match words {
-        [group, command, ..] if groups.contains(&group.as_str()) && !command.starts_with('-') => vec![group, command],
-        [command, ..] if !command.starts_with('-') => vec![command],
-        _ => Vec::new(),
-    };
+    let groups = ["task", "plugin", "avs", "operator", "keys", "cluster", "team", "rewards"];
+    let depth = 1 + words.iter().take_while(|word| groups.contains(&word.as_str())).count();
+    let path: Vec<&str> =
+        words.iter().take(depth).map(String::as_str).take_while(|word| !word.starts_with('-')).collect();
     let help = finish(eigenshift(&root(), &path).arg("--help"), TIMEOUT).success();
     for used in words.iter().filter(|word| word.starts_with('-')) {
         let listed = help.split_whitespace().any(|word| word.trim_end_matches(',') == used);

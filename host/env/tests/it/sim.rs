@@ -87,7 +87,7 @@ async fn a_reader_notices_a_killed_process_but_not_a_power_failure() {
         let end: fn(&mut Machine) = if is_killed { Machine::kill_processes } else { Machine::crash };
         end(&mut second);
         drop(near);
-        assert_eq!(tokio::time::timeout(Duration::from_secs(60), far.read_u8()).await.is_ok(), is_killed);
+        assert_eq!(timeout(Duration::from_secs(60), far.read_u8()).await.is_ok(), is_killed);
     }
 }
 

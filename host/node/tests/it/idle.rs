@@ -33,7 +33,8 @@ async fn a_timer_creates_one_task_per_slot_under_any_leader() {
         // The first task starts before other operators have joined to respond to it. It expires soon.
         settings.expiry = Expiry::Ms(1_000);
     };
-    let mut cluster = Cluster::start(Plan { settings, timers, failover: true, ..Plan::of(3) }).await;
+    // The survivors need enough stake, or the next leader creates no task.
+    let mut cluster = Cluster::start(Plan { settings, timers, failover: true, ..Plan::of(4) }).await;
     let slots = |state: &State| -> Vec<u64> {
         let slot = |trigger: &TriggerId| match trigger {
             TriggerId::Timer { start, .. } => Some(*start),
