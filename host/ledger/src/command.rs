@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Settings;
 use crate::failure::FailureReport;
+use crate::group::CommandGroup;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::rules::Rules;
 use crate::settings::LEDGER_VERSION;
@@ -222,6 +223,8 @@ pub enum Command {
         /// Voters with their signatures over [`Claim::SettingsWithThreshold`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
+    /// Creates or certifies many tasks under one signature. Each command is accepted or refused on its own.
+    Group(CommandGroup),
 }
 
 /// A question's next attempt, under today's bundle, operator table and settings.
@@ -335,7 +338,8 @@ impl Command {
             Self::Attempt { .. }
             | Self::Verified { .. }
             | Self::BundleFailure(_)
-            | Self::SettingsWithThreshold { .. } => 5,
+            | Self::SettingsWithThreshold { .. }
+            | Self::Group(_) => 5,
         }
     }
 }

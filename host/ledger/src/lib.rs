@@ -40,7 +40,7 @@
 //! - Do not reword text that `apply` produces. Refusal messages are part of the replies, and failure reasons are part of the state.
 //!
 //! `testing/replay` compares this crate's replies and state digests with those of each release, and the test module `frozen` with
-//! those in the frozen logs of version 4.
+//! those in the frozen logs of versions 4 and 5.
 //!
 //! # Not here
 //! Calls to plugins, chains and other nodes: `eigenshift-engine`.
@@ -51,6 +51,7 @@ pub mod command;
 pub mod durable;
 mod entry;
 pub mod failure;
+pub mod group;
 pub mod machine;
 pub mod publishers;
 pub mod queue;
@@ -59,6 +60,7 @@ pub mod rotation;
 pub mod rules;
 pub mod settings;
 pub mod state;
+pub mod triggers;
 pub mod verified;
 pub mod window;
 

@@ -2,7 +2,7 @@
 //!
 //! Refusal messages are encoded in the reply, and `testing/replay` compares replies across releases. Do not reword them.
 
-use eigenshift_types::{CommandId, NodeId, TaskIndex, frame};
+use eigenshift_types::{Bytes, CommandId, NodeId, TaskIndex, frame};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +18,9 @@ pub enum Reply {
         /// Text of the [`Refusal`].
         message: String,
     },
+    /// The [encoded](Reply::encode) reply to each command of a [group](crate::group). A repeated group gets
+    /// [`Reply::NoOp`], even if some of its commands were refused.
+    Group(Vec<Bytes>),
 }
 
 /// What an accepted command created.

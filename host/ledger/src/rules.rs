@@ -95,6 +95,8 @@ rules! {
         allows_publisher_thresholds,
         /// A join may be authorized by an account that acts for the operator on chain.
         allows_delegated_joins,
+        /// One command may create or certify many tasks, and one request may deliver many responses.
+        allows_groups,
     }
 }
 

@@ -16,6 +16,7 @@ use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::rules::{Rules, majority};
 use crate::settings::{LEDGER_VERSION, Settings};
+use crate::triggers::TriggerHashes;
 use crate::window::Window;
 
 /// Identifies the cause of a task. Each trigger creates at most one task.
@@ -143,7 +144,7 @@ pub enum Phase {
 pub struct Task {
     pub spec: TaskSpec,
     pub trigger: TriggerId,
-    /// Log index of the entry that created the task, or began its latest attempt.
+    /// Log index of the entry that created the task, or began its latest attempt. The tasks of a [group](crate::group) share it.
     pub created_at: u64,
     /// Log index of the first creation. It is lower than `created_at` if a reorg moved the task's event to another block, or if this is a
     /// retry.
@@ -341,6 +342,9 @@ pub struct State {
     /// Consumed triggers, oldest first. At most `max(4 * retention, 1024)` are kept. From version 4 on, events are in
     /// `queue` instead.
     pub triggers: VecDeque<TriggerId>,
+    /// Not part of a snapshot: [`State::restore`] rebuilds it from `triggers`.
+    #[serde(skip)]
+    pub trigger_hashes: TriggerHashes,
     /// Block of the last event that created a task. The scan for new events starts there. Not updated from version 4.
     pub event_block: u64,
     pub plans: BTreeMap<TriggerId, PlannedTask>,
@@ -421,6 +425,7 @@ impl State {
         let mut state: Self = frame::decode(SNAPSHOT_VERSION, bytes, MAX_SNAPSHOT_BYTES)?;
         let unsettled = state.tasks.iter().filter(|(_, task)| task.is_unsettled());
         state.unsettled = unsettled.map(|(index, _)| *index).collect();
+        state.trigger_hashes = TriggerHashes::of(&state.triggers);
         Ok(state)
     }
 
@@ -579,7 +584,7 @@ impl State {
     #[must_use]
     pub fn is_used(&self, trigger: &TriggerId) -> bool {
         self.plans.contains_key(trigger)
-            || self.triggers.contains(trigger)
+            || self.has_trigger(trigger)
             || self.newest_slots.contains(trigger)
             || self.queue.durable.retries.contains_key(trigger)
     }

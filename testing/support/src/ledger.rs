@@ -342,6 +342,7 @@ pub fn outcome(reply: &Reply) -> &str {
     match reply {
         Reply::Accepted(_) => "accepted",
         Reply::NoOp => "no-op",
+        Reply::Group(_) => "group",
         Reply::Refused { code, .. } => code,
     }
 }

@@ -115,7 +115,7 @@ mod tests {
             let mut state = sim.state().clone();
             let key = request_key(&state, operator.address, operator.id, B256::ZERO);
             assert_eq!(key == ledger_key(operator.id, B256::ZERO), before == 4);
-            state.triggers.push_back(TriggerId::Request { key: key.clone() });
+            state.push_trigger(TriggerId::Request { key: key.clone() });
             state.settings.as_mut().unwrap().ledger_version = after;
             assert_eq!(request_key(&state, operator.address, OperatorId(B256::ZERO), B256::ZERO), key);
         }

@@ -3,21 +3,23 @@
 use std::sync::Arc;
 
 use eigenshift_consensus::{AskHandler, Refusal};
-use eigenshift_types::NodeId;
+use eigenshift_types::{NodeId, ResponseEnvelope};
 use futures::FutureExt;
+use futures::future::join_all;
 use tracing::Instrument;
 
 use super::AvsHandle;
 use super::join::JoinError;
 use crate::bundles::{activate, fetch};
 use crate::health::reaches;
-use crate::peers::bodies::TaskRequest;
+use crate::peers::bodies::{Ack, TaskRequest};
 use crate::peers::messages::{Incoming, RequestKind};
 use crate::rpc::requests::{RequestCode, RequestError, refusal};
 use crate::tasks::create::planned;
 use crate::tasks::create::standing;
 use crate::tasks::signer::batch_relay;
 use crate::telemetry::times::millis;
+use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 impl AvsHandle {
     /// Serves the other members' requests.
@@ -28,6 +30,10 @@ impl AvsHandle {
             let span = handle.span.clone();
             async move { handle.serve(from, &kind, &body).await }.instrument(span).boxed()
         })
+    }
+
+    async fn receive_from(&self, from: NodeId, envelope: ResponseEnvelope) -> Result<Ack, Refusal> {
+        self.collector.receive(envelope, Some(from)).await.map_err(|rejection| refusal(rejection.code(), &rejection))
     }
 
     async fn serve(&self, from: NodeId, kind: &str, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
@@ -64,9 +70,14 @@ impl AvsHandle {
             Incoming::Retry(id, reply) => reply(&self.retry_locally(id)?),
             Incoming::Opposes(leader, reply) => reply(&self.health.opposes(from, leader)),
             Incoming::Cause(id, reply) => reply(&self.creator.causes.trigger(&id)),
-            Incoming::Response(envelope, reply) => {
-                let ack = self.collector.receive(envelope, Some(from)).await;
-                reply(&ack.map_err(|rejection| refusal(rejection.code(), &rejection))?)
+            Incoming::Response(envelope, reply) => reply(&self.receive_from(from, envelope).await?),
+            Incoming::Responses(envelopes, reply) => {
+                if envelopes.len() > MAX_GROUP_ITEMS {
+                    return Err(
+                        RequestCode::TooLarge.refusal(format!("send at most {MAX_GROUP_ITEMS} responses at once"))
+                    );
+                }
+                reply(&join_all(envelopes.into_iter().map(|envelope| self.receive_from(from, envelope))).await)
             }
             Incoming::SignBatch(entries, reply) => reply(&self.batcher.signer.sign(from, &entries).await?),
             Incoming::RelayBatch(batch, reply) => {

@@ -70,11 +70,13 @@ use crate::telemetry::counters::Counters;
 use crate::telemetry::findings::Findings;
 use crate::telemetry::history::Recorder;
 use crate::util::cache::Cache;
+use crate::util::coalescer::Coalescer;
 use crate::util::json_file::JsonFile;
 
 /// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One aggregate signature
-/// check then covers all of them, which saves a small cluster a tenth of its CPU time. No certificate waits for this delay.
-const VERIFY_DELAY: Duration = Duration::from_millis(50);
+/// check then covers all of them, which saves a small cluster a tenth of its CPU time. No certificate waits for this delay. It
+/// exceeds the spread between the responses of loaded or distant operators.
+const VERIFY_DELAY: Duration = Duration::from_millis(250);
 
 /// The inputs of [`start`].
 pub struct AvsOptions {
@@ -290,6 +292,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         http: host.http.clone(),
         health: health.clone(),
         answers: answers.clone(),
+        groups: Coalescer::new(env.clone()),
     };
     let responder = Responder {
         ctx: ctx.clone(),

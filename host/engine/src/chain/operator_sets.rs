@@ -267,6 +267,10 @@ impl OperatorSets {
         Ok(set)
     }
 
+    pub fn already_decoded(&self, digest: B256) -> Option<Arc<Operators>> {
+        self.decoded.get(&digest)
+    }
+
     /// The set with its curve points decoded. None if the set is invalid. The first call for a set takes 0.3 ms per operator, so run it on
     /// the BLS pool.
     pub fn decoded(&self, set: &OperatorSet) -> Option<Arc<Operators>> {

@@ -90,7 +90,8 @@ impl AvsContext {
         }
         self.ledger.read(|state| {
             let began_in_trial = |task: &Task| {
-                was_running(state, state.tasks.values().filter(|other| other.created_at > task.created_at).count())
+                let order = |task: &Task| (task.created_at, task.spec.index);
+                was_running(state, state.tasks.values().filter(|other| order(other) > order(task)).count())
             };
             let belongs = state.bundle == bundle
                 && self.trial.is_open(state, self.now())

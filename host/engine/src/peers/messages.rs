@@ -140,6 +140,9 @@ requests! {
     /// Delivers a response to the task's aggregator.
     Response = "response": Canonical(ResponseEnvelope) -> Json(Ack),
         timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
+    /// Delivers several responses, each of which is counted or rejected on its own. Requires ledger version 5.
+    Responses = "responses": Canonical(Vec<ResponseEnvelope>) -> Canonical(Vec<Result<Ack, Refusal>>),
+        timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks whether and how a member's operator responded to a task.
     ResponseRecord = "answer": Json(TaskIndex) -> Json(Answer), timeout REPORT_TIMEOUT;
     /// Asks what holds a member up on some questions, each with the number of its event's block. Not supported up to

@@ -7,11 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use eigenshift_consensus::{Group, ProposeError};
 use eigenshift_env::Env;
+use eigenshift_ledger::group::CommandGroup;
+use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
-use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey};
+use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey, frame};
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use crate::replication::replica::Replica;
+use crate::util::coalescer::{Coalescer, linger};
 
 /// Identifies this node in one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,17 @@ pub enum CommandError {
     Stopped,
 }
 
+type Proposed = Result<Option<Accepted>, CommandError>;
+
+fn outcome(reply: &[u8]) -> Proposed {
+    match Reply::decode(reply) {
+        Ok(Reply::Accepted(accepted)) => Ok(Some(accepted)),
+        Ok(Reply::NoOp | Reply::Group(_)) => Ok(None),
+        Ok(Reply::Refused { code, message }) => Err(CommandError::Refused { code, message }),
+        Err(_) => Err(CommandError::Stopped),
+    }
+}
+
 /// Reads the ledger on this node, and proposes commands to the leader as one member. Cheap to clone.
 #[derive(Clone)]
 pub struct LedgerClient {
@@ -48,6 +63,7 @@ pub struct LedgerClient {
     ids: Arc<CommandIds>,
     /// Set when a proposal has taken longer than [`SLOW_PROPOSAL_THRESHOLD`].
     was_slow: Arc<AtomicBool>,
+    groups: Arc<Coalescer<(), eigenshift_types::Bytes, Proposed>>,
 }
 
 /// Generates command ids. Each id must be higher than every id that this node used before, even in an earlier process.
@@ -80,7 +96,8 @@ impl LedgerClient {
     #[must_use]
     pub fn new(replica: Replica, group: Group, env: Env, key: Arc<NodeKey>, identity: Identity) -> Self {
         let ids = Arc::new(CommandIds::new(env.clock.unix_ms()));
-        Self { replica, group, env, key, identity, ids, was_slow: Arc::default() }
+        let groups = Arc::new(Coalescer::new(env.clone()));
+        Self { replica, group, env, key, identity, ids, was_slow: Arc::default(), groups }
     }
 
     /// The key that signs for this node.
@@ -105,8 +122,8 @@ impl LedgerClient {
     }
 
     /// Marks a certificate's signature as already verified. See [`Replica::mark_verified`].
-    pub fn mark_verified(&self, certificate: &Certificate) {
-        self.replica.mark_verified(certificate);
+    pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
+        self.replica.mark_verified(task, certificate);
     }
 
     /// Proposes a command and waits until this node has applied it.
@@ -115,6 +132,37 @@ impl LedgerClient {
     /// was lost. Read the state to find out which.
     #[eigenshift_env::boxed]
     pub async fn propose(&self, command: &Command) -> Result<Option<Accepted>, CommandError> {
+        outcome(&self.commit(command).await?)
+    }
+
+    /// How long a command or response should wait to share a message with others. `None` unless the cluster is under load.
+    /// `pending_tasks` are about to be created.
+    pub(crate) fn linger(&self, pending_tasks: usize) -> Option<Duration> {
+        linger(self.replica.uncertified_tasks() + pending_tasks).filter(|_| self.read(State::rules).allows_groups())
+    }
+
+    /// Like [`Self::propose`], but the command may share a log entry with those that follow within `linger`. It may then
+    /// be overtaken by other commands, and `None` can also hide a refusal whose reply was lost.
+    pub(crate) async fn propose_grouped(&self, command: &Command, linger: Option<Duration>) -> Proposed {
+        let Some(linger) = linger.filter(|_| command.is_groupable()) else { return self.propose(command).await };
+        let body = frame::canonical(command);
+        let bytes = body.len();
+        let client = self.clone();
+        let send = |bodies| client.propose_group(CommandGroup(bodies)).boxed();
+        self.groups.add((), body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
+    }
+
+    async fn propose_group(self, group: CommandGroup) -> Vec<Proposed> {
+        let count = group.0.len();
+        let reply = self.commit(&Command::Group(group)).await;
+        match reply.as_deref().map(Reply::decode) {
+            Ok(Ok(Reply::Group(replies))) => replies.iter().take(count).map(|reply| outcome(reply)).collect(),
+            _ => vec![reply.and_then(|reply| outcome(&reply)); count],
+        }
+    }
+
+    /// Signs and commits a command, and returns the encoded reply.
+    async fn commit(&self, command: &Command) -> Result<Bytes, CommandError> {
         let Identity { node, cluster, epoch } = self.identity;
         let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
         let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);
@@ -133,7 +181,7 @@ impl LedgerClient {
     }
 
     /// Proposes the same bytes until they are committed.
-    async fn propose_with_retries(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
+    async fn propose_with_retries(&self, bytes: Bytes) -> Result<Bytes, CommandError> {
         let deadline = self.env.clock.monotonic() + PROPOSE_TIMEOUT;
         loop {
             let hears_no_leader = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
@@ -148,12 +196,7 @@ impl LedgerClient {
                 Ok(applied) => {
                     let remaining = deadline.saturating_sub(self.env.clock.monotonic());
                     drop(self.env.timeout(remaining, self.changes().wait_for(|index| *index >= applied.index)).await);
-                    return match Reply::decode(&applied.reply) {
-                        Ok(Reply::Accepted(accepted)) => Ok(Some(accepted)),
-                        Ok(Reply::NoOp) => Ok(None),
-                        Ok(Reply::Refused { code, message }) => Err(CommandError::Refused { code, message }),
-                        Err(_) => Err(CommandError::Stopped),
-                    };
+                    return Ok(applied.reply);
                 }
                 Err(ProposeError::TooLarge { .. }) => return Err(CommandError::TooLarge),
                 Err(ProposeError::Stopped) => return Err(CommandError::Stopped),

@@ -1,12 +1,15 @@
 //! This node's copy of the ledger, the Raft state machine.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use eigenshift_consensus::{MachineError, Peer, StateMachine};
+use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Halt, LedgerEntry, Machine, Member, Payload, SignedCommand, State};
-use eigenshift_types::{B256, Certificate, NodeId};
-use parking_lot::RwLock;
+use eigenshift_types::{B256, Certificate, NodeId, ResponseKey};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 /// The replicated state machine. The Raft group writes to it; all parts of the AVS read it. Cheap to clone.
@@ -15,9 +18,12 @@ pub struct Replica {
     machine: Arc<RwLock<Machine>>,
     applied: Arc<watch::Sender<u64>>,
     halted: Arc<watch::Sender<Option<Halt>>>,
+    uncertified_tasks: Arc<AtomicUsize>,
+    /// Emptied before each batch of entries.
+    own_certificates: Arc<Mutex<BTreeMap<(TaskId, ResponseKey), Certificate>>>,
 }
 
-eigenshift_env::thread_safe!(Replica: machine, applied, halted);
+eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates);
 
 impl Replica {
     /// Reads the state. Keep `read` short: it blocks the node from applying entries.
@@ -37,10 +43,26 @@ impl Replica {
         self.halted.subscribe()
     }
 
+    /// The open tasks without a certificate, after the last batch of entries. Tasks that wait for the chain are no load.
+    pub(crate) fn uncertified_tasks(&self) -> usize {
+        self.uncertified_tasks.load(Ordering::Relaxed)
+    }
+
     /// Marks the signature of a certificate that this node created as already verified, so that `apply` does not verify it again.
-    pub fn mark_verified(&self, certificate: &Certificate) {
-        let results = self.machine.read().check_own_certificate(certificate);
-        self.machine.write().learn(results);
+    pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
+        self.own_certificates.lock().insert((task, certificate.key.clone()), certificate);
+    }
+
+    /// Runs on the state machine's thread. Another thread that waited for the write lock during a pairing check would
+    /// block all readers.
+    fn learn_own_certificates(&self) {
+        let own = std::mem::take(&mut *self.own_certificates.lock());
+        for ((task, _), certificate) in own {
+            if self.read(|state| state.unsettled_task(task).is_some()) {
+                let results = self.machine.read().check_own_certificate(&certificate);
+                self.machine.write().learn(results);
+            }
+        }
     }
 
     /// Wakes all subscribers of [`Replica::changes`] although the ledger has not changed. Call this when other state has changed, such as
@@ -66,6 +88,7 @@ impl StateMachine for Replica {
 
     fn apply(&mut self, entries: Vec<eigenshift_consensus::CommittedEntry>) -> Vec<Bytes> {
         let entries: Vec<LedgerEntry> = entries.into_iter().map(ledger_entry).collect();
+        self.learn_own_certificates();
         // Verify signatures without the write lock, so that readers are not blocked. Only this thread changes the state.
         let prepared = self.machine.read().prepare(&entries);
         let (replies, halted, applied) = {
@@ -73,6 +96,8 @@ impl StateMachine for Replica {
             let replies = machine.apply_prepared(prepared, &entries);
             (replies, machine.halted().cloned(), machine.state().applied)
         };
+        let uncertified = self.read(|state| state.live_tasks().filter(|task| task.certificates.is_empty()).count());
+        self.uncertified_tasks.store(uncertified, Ordering::Relaxed);
         if let Some(halt) = halted {
             self.halted.send_replace(Some(halt));
         }

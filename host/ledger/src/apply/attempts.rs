@@ -40,8 +40,9 @@ fn check(state: &State, attempt: &Attempt) -> Result<FormerAttempt, Refusal> {
     }
     let may_displace = tasks::replaceable_task(state, spec.index, trigger).is_some()
         && state.contested_task(spec.index, trigger).is_none();
-    let is_in_the_way =
-        |other: &Task| other.created_at != former.created_at && !may_displace && !tasks::is_given_up(state, other);
+    let is_in_the_way = |other: &Task| {
+        other.id() != (former.index, former.created_at) && !may_displace && !tasks::is_given_up(state, other)
+    };
     if state.tasks.get(&spec.index).is_some_and(is_in_the_way) {
         return Err(Refusal::IndexUsed { index: spec.index });
     }

@@ -18,12 +18,15 @@ mod retries;
 mod sweep;
 pub(crate) mod tasks;
 
+use std::collections::BTreeSet;
+
 use alloy_primitives::B256;
 use eigenshift_types::{NodeId, OperatorId};
 
 use crate::cache::Cache;
 use crate::command::{Command, SignedCommand};
 use crate::entry::{Halt, LedgerEntry, Payload};
+use crate::group::{CommandGroup, MAX_GROUP_COMMANDS};
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation;
 use crate::settings::{Mode, Order, Settings};
@@ -41,6 +44,9 @@ const MAX_TEXT_BYTES: usize = 1024;
 /// snapshot limit is 64 MiB.
 const FULL_STATE_BYTES: u64 = 56 << 20;
 const SMALL_COMMAND_BYTES: usize = 4096;
+
+/// A task takes more space in the state than its command's body. For a single command, the envelope accounts for that.
+const GROUPED_OVERHEAD_BYTES: usize = 256;
 
 /// Whether a command adds long-lived data to the state.
 const fn starts_new_work(command: &Command) -> bool {
@@ -129,15 +135,8 @@ fn signed_command(
     let command = signed.command().ok().filter(|command| rules.includes(command.since()));
     let Some(command) = command else { return Ok(Refusal::UnknownCommand.into()) };
     match author.commands.take(signed.id) {
-        Seen::New
-            if state.size > FULL_STATE_BYTES
-                && (signed.body.len() > SMALL_COMMAND_BYTES || starts_new_work(&command)) =>
-        {
-            author.commands.refuse(signed.id);
-            Ok(Refusal::TooLarge { what: "the ledger's state with this command" }.into())
-        }
         Seen::New => {
-            let result = apply(state, cache, context, command)?;
+            let result = apply(state, cache, context, command, signed.body.len())?;
             if let Some(author) = state.members.get_mut(&signed.author).filter(|_| result.is_err()) {
                 author.commands.refuse(signed.id);
             }
@@ -149,14 +148,48 @@ fn signed_command(
     }
 }
 
+/// Applies the commands of a group in order.
+fn apply_group(
+    state: &mut State,
+    cache: &mut Cache,
+    context: Context,
+    group: &CommandGroup,
+) -> Result<Result<Reply, Refusal>, Halt> {
+    if group.0.len() > MAX_GROUP_COMMANDS {
+        return Ok(Err(Refusal::TooLarge { what: "the group of commands" }));
+    }
+    let mut created = BTreeSet::new();
+    let mut replies = Vec::new();
+    for (command, body) in group.commands().zip(&group.0) {
+        let index = command.as_ref().and_then(Command::created_task).map(|create| create.spec.index);
+        let result = match (command, index) {
+            (None, _) => Err(Refusal::UnknownCommand),
+            // Both tasks would have the same `TaskId`.
+            (_, Some(index)) if created.contains(&index) => Err(Refusal::IndexUsed { index }),
+            (Some(command), _) => apply(state, cache, context, command, body.len())?,
+        };
+        if let Ok(Reply::Accepted(_)) = result {
+            created.extend(index);
+            state.size = state.size.saturating_add((body.len() + GROUPED_OVERHEAD_BYTES) as u64);
+        }
+        replies.push(to_reply(result).encode().into());
+    }
+    Ok(Ok(Reply::Group(replies)))
+}
+
 /// Applies a command. The inner error refuses the command. The outer error halts this node.
 fn apply(
     state: &mut State,
     cache: &mut Cache,
     context: Context,
     command: Command,
+    body_bytes: usize,
 ) -> Result<Result<Reply, Refusal>, Halt> {
     Ok(match command {
+        Command::Group(group) => return apply_group(state, cache, context, &group),
+        _ if state.size > FULL_STATE_BYTES && (body_bytes > SMALL_COMMAND_BYTES || starts_new_work(&command)) => {
+            Err(Refusal::TooLarge { what: "the ledger's state with this command" })
+        }
         Command::Bootstrap(_) => Err(Refusal::Bootstrapped),
         Command::StateDigest { index, digest } => return state_digest(state, context, index, digest).map(Ok),
         Command::ClusterSettings { settings, revision, approvals } => {

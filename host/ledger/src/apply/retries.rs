@@ -22,18 +22,19 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex, failure: Option
     if !is_waiting && (failure.is_none() || !gets_retry) {
         return;
     }
+    let time = task.spec.reference_time;
+    let stored_bytes = task.stored_bytes();
     // A leader may have freed the slot during its attempt. Its signers would refuse a new task.
     if is_slot && !state.is_used(&trigger) {
-        let max = state.max_triggers();
-        push_bounded(&mut state.triggers, trigger.clone(), max);
+        state.push_trigger(trigger.clone());
     }
     let retries = &mut state.queue.durable.retries;
     let Some(reason) = failure else { return drop(retries.remove(&trigger)) };
-    let new = Waiting { time: task.spec.reference_time, task: Some(index), ..Waiting::default() };
+    let new = Waiting { time, task: Some(index), ..Waiting::default() };
     let waiting = retries.entry(trigger).or_insert(new);
     waiting.attempts = waiting.attempts.saturating_add(1);
     waiting.reason = short_reason(reason);
-    waiting.bytes = task.stored_bytes();
+    waiting.bytes = stored_bytes;
     // Refusing new requests does not bound what waiting tasks gain in certificates, and slots are never refused.
     let (count, bytes) = state.queue.durable.retry_usage(!is_slot);
     if bytes > 2 * MAX_REQUEST_BYTES || (is_slot && count > MAX_TIMERS) {
@@ -98,7 +99,7 @@ pub(super) fn displace(state: &mut State, index: TaskIndex) {
     if let Some(trigger) = give_up(state, index, Closing::Rejected)
         && state.tasks.get(&index).is_some_and(|task| task.certificates.is_empty())
     {
-        state.triggers.retain(|known| *known != trigger);
+        state.release_trigger(&trigger);
         state.newest_slots.retain(|known| *known != trigger);
     }
 }

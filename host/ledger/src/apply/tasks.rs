@@ -19,6 +19,7 @@ use crate::state::{
     Fault, MAX_BATCH_SIZE, MAX_INDEX_STEP, MAX_INTENTS, MAX_TIMERS, MIN_SLOT_TIME_MS, Phase, PlannedTask, State, Task,
     TaskId, TriggerId, push_bounded,
 };
+use crate::triggers::TriggerHashes;
 
 const MAX_PLANS: usize = 64;
 const MAX_FAULTS: usize = 256;
@@ -85,10 +86,9 @@ fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<T
         state.newest_slots.retain(|known| known.slot_of(name).is_none_or(|known| known > *start));
         push_bounded(&mut state.newest_slots, trigger.clone(), MAX_TIMERS);
     }
-    let max = state.max_triggers();
     match question(state, &trigger, block) {
         Some(id) => questions::take(state, &id, task),
-        None => push_bounded(&mut state.triggers, trigger, max),
+        None => state.push_trigger(trigger),
     }
 }
 
@@ -166,6 +166,7 @@ pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Re
             || (keeps_times && slot.begins_after(MIN_SLOT_TIME_MS - 1))
     };
     state.triggers.retain(stays);
+    state.trigger_hashes = TriggerHashes::of(&state.triggers);
     state.newest_slots.retain(stays);
     state.plans.retain(|trigger, _| stays(trigger));
     Ok(ACCEPTED)
@@ -427,7 +428,7 @@ fn forget_task(state: &mut State, index: TaskIndex) {
     retries::displace(state, index);
     let Some(forgotten) = remove(state, index) else { return };
     // Another reorg may restore the original block.
-    state.triggers.retain(|known| *known != forgotten.trigger);
+    state.release_trigger(&forgotten.trigger);
     let is_unfinished = forgotten.is_unsettled() || state.queue.waiting_for(&forgotten).is_some();
     let is_answered = matches!(forgotten.phase, Phase::Closed(Outcome::Done | Outcome::Finalized { .. }));
     if let Some(id) = question(state, &forgotten.trigger, forgotten.spec.reference_block.number)
@@ -693,7 +694,7 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
         Phase::Closed(_) => return,
         Phase::Open | Phase::Submitting => record_end(state, index, outcome),
     }
-    state.triggers.retain(|known| *known != trigger);
+    state.release_trigger(&trigger);
     state.newest_slots.retain(|known| *known != trigger);
     retries::rejected(state, trigger, index, is_waiting && !was_live);
     questions::rejected(state, index, reason);

@@ -9,6 +9,7 @@ use eigenshift_ledger::command::{
     ProposeBundle, Publication,
 };
 use eigenshift_ledger::failure::{FailedCall, FailureReport};
+use eigenshift_ledger::group::CommandGroup;
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
@@ -49,6 +50,8 @@ macro_rules! generators {
                 $(Command::$variant { .. } => stringify!($variant),)*
                 // The generator of `ClusterSettings` returns it. A generator of its own would change the draws of all seeds.
                 Command::SettingsWithThreshold { .. } => "SettingsWithThreshold",
+                // `grouped` builds it from the other generators' commands.
+                Command::Group(_) => "Group",
             }
         }
     };
@@ -164,6 +167,14 @@ generators! {
         let revision = view.state.settings_revision + 1;
         Some(Command::SettingsWithDeadline { settings, deadline_ms: 1000, revision, approvals: Vec::new() })
     },
+}
+
+/// Hides a command in a group, with a duplicate and with items that no group may hold.
+pub fn grouped(command: &Command) -> Command {
+    let nested = Command::Group(CommandGroup::of([command]));
+    let mut group = CommandGroup::of([&nested, command, &Command::Rotate, command]);
+    group.0.insert(0, INVENTED.as_bytes().to_vec().into());
+    Command::Group(group)
 }
 
 impl View<'_> {

@@ -91,6 +91,7 @@ impl Adversary {
             | RequestKind::Disk
             | RequestKind::ReadsSource
             | RequestKind::Remove
+            | RequestKind::Responses
             | RequestKind::ResponseRecord
             | RequestKind::BundlePart
             | RequestKind::Stance

@@ -347,6 +347,10 @@ impl Adversary {
             return;
         }
         self.endorse(avs, &mut command).await;
+        if command.is_groupable() && avs.read(|state| state.rules().allows_groups() && state.applied.is_multiple_of(3))
+        {
+            command = commands::grouped(&command);
+        }
         let reply = avs.propose(&command).await;
         tracing::debug!("malicious: {command:?}: {reply:?}");
         if reply.is_ok() {

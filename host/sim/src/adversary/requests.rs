@@ -7,7 +7,7 @@ use eigenshift_engine::{AvsHandle, RequestKind};
 use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::queue::{Closing, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::{Settings, Task};
-use eigenshift_types::{NodeId, NodeSignature, frame, keccak256};
+use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, frame, keccak256};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -106,6 +106,11 @@ impl Adversary {
             RequestKind::Response => {
                 let response = Response { question: index, task: index, value: hash };
                 binary(frame::canonical(&self.envelope(avs, operator, task, &response)?))
+            }
+            RequestKind::Responses => {
+                let own =
+                    self.envelope(avs, operator, task, &Response { question: index, task: index, value: hash })?;
+                binary(frame::canonical(&[ResponseEnvelope { node: victim, ..own.clone() }, own]))
             }
             RequestKind::ResponseRecord => tolerated(json!(index)),
             RequestKind::Findings => refused(json!(vec![(&task.trigger, u64::MAX); 129])),

@@ -189,6 +189,8 @@ fn responses(lines: &mut Lines) {
         envelope_signature: SIGNATURE,
     };
     let acks = [true, false].map(|counted| Ack { boot_id: DIGEST, counted });
+    let rejected = eigenshift_consensus::Refusal { code: "task-ended".to_owned(), message: reason() };
+    lines.exchange::<messages::Responses>(&[vec![envelope.clone(); 2]], &[vec![Ok(acks[0]), Err(rejected)]]);
     lines.exchange::<messages::Response>(&[envelope], &acks);
 
     let signed = SignedAnswer { key, digest: DIGEST, payload: data("1.08"), size: 4 };

@@ -1,5 +1,7 @@
 //! Group commit: the responses to concurrent tasks share one fsync.
 
+use std::future::ready;
+
 use eigenshift_env::Pool;
 use eigenshift_types::BlockRef;
 use parking_lot::Mutex;
@@ -23,8 +25,14 @@ pub(super) struct Write {
 type Reply = oneshot::Sender<Result<(), GuardError>>;
 
 #[derive(Default)]
+struct NextCommit {
+    number: u64,
+    writes: Vec<(Write, Reply)>,
+}
+
+#[derive(Default)]
 pub(super) struct Group {
-    waiting: Mutex<Vec<(Write, Reply)>>,
+    next: Mutex<NextCommit>,
     /// Held during a commit. The writes that arrive meanwhile form the next group.
     committing: Mutex<()>,
 }
@@ -38,10 +46,11 @@ impl Guard {
         responses: Vec<SignedResponse>,
         dropped: Vec<BlockRef>,
     ) -> Result<(), GuardError> {
-        self.record_answer(pool, task, responses, dropped, None).await
+        self.record_answer(pool, task, responses, dropped, None, ready(())).await
     }
 
-    /// Like [`Guard::record_grouped`], and locks `answer` in the same write.
+    /// Like [`Guard::record_grouped`], and locks `answer` in the same write. The write waits for another caller's
+    /// commit until `linger` resolves.
     pub(crate) async fn record_answer(
         &self,
         pool: &Pool,
@@ -49,17 +58,41 @@ impl Guard {
         responses: Vec<SignedResponse>,
         dropped: Vec<BlockRef>,
         answer: Option<Answer>,
+        linger: impl Future<Output = ()>,
     ) -> Result<(), GuardError> {
-        let (reply, result) = oneshot::channel();
-        self.group.waiting.lock().push((Write { task, responses, dropped, answer, span: Span::current() }, reply));
+        let (reply, mut result) = oneshot::channel();
+        let number = {
+            let mut next = self.group.next.lock();
+            next.writes.push((Write { task, responses, dropped, answer, span: Span::current() }, reply));
+            next.number
+        };
         let guard = self.clone();
-        pool.run(move || guard.commit_group()).await.map_err(|_| GuardError::Closed)?;
+        let commit = async {
+            linger.await;
+            pool.run(move || guard.commit_group(number)).await
+        };
+        tokio::select! {
+            biased;
+            stored = &mut result => return stored.unwrap_or(Err(GuardError::Closed)),
+            committed = commit => committed.map_err(|_| GuardError::Closed)?,
+        }
         result.await.unwrap_or(Err(GuardError::Closed))
     }
 
-    fn commit_group(&self) {
+    /// Does nothing if another caller has taken the group with this number.
+    fn commit_group(&self, number: u64) {
+        if self.group.next.lock().number != number {
+            return;
+        }
         let _committing = self.group.committing.lock();
-        let waiting = std::mem::take(&mut *self.group.waiting.lock());
+        let waiting = {
+            let mut next = self.group.next.lock();
+            if next.number != number {
+                return;
+            }
+            next.number += 1;
+            std::mem::take(&mut next.writes)
+        };
         let (writes, replies): (Vec<Write>, Vec<Reply>) =
             waiting.into_iter().filter(|(_, reply)| !reply.is_closed()).unzip();
         // One refusal aborts the whole transaction. Each write is then repeated alone.

@@ -8,7 +8,6 @@ use eigenshift_aggregation::{Event, Events, Evidence, Policy, TaskAggregation};
 use eigenshift_ledger::{Command, Settings};
 use eigenshift_types::{Certificate, TaskIndex};
 use futures::FutureExt;
-use futures::future::join;
 use tokio::sync::{Mutex, watch};
 use tracing::Instrument;
 
@@ -17,6 +16,7 @@ use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::telemetry::counters::Counter;
+use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,
@@ -96,16 +96,20 @@ fn policy_of(settings: &Settings) -> Policy {
 }
 
 async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskAggregation> {
-    let (task, set, cluster_max_response_keys, policy) = ctx.ledger.read(|state| {
+    let (task, cluster_max_response_keys, policy) = ctx.ledger.read(|state| {
         let task = state.live_task(index)?.clone();
-        let set = state.sets.get(&task.spec.set_digest)?.clone();
         let settings = state.settings.as_ref()?;
-        Some((task, set, settings.keys_per_task as usize, policy_of(settings)))
+        Some((task, settings.keys_per_task as usize, policy_of(settings)))
     })?;
     let logic_max_response_keys = ctx.logic_of(&task.spec)?.max_keys();
-    // Decoding a new set's points takes milliseconds per operator.
-    let pool_ctx = Arc::clone(ctx);
-    let operators = ctx.bls_pool.run(move || pool_ctx.operator_sets.decoded(&set)).await.ok()??;
+    let operators = match ctx.operator_sets.already_decoded(task.spec.set_digest) {
+        Some(operators) => operators,
+        None => {
+            let set = ctx.ledger.read(|state| state.sets.get(&task.spec.set_digest).cloned())?;
+            let pool_ctx = Arc::clone(ctx);
+            ctx.bls_pool.run(move || pool_ctx.operator_sets.decoded(&set)).await.ok()??
+        }
+    };
     Some(TaskAggregation {
         task: index,
         operators,
@@ -124,26 +128,36 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
 async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
     let Certifier { ctx, collector, new_certificates, .. } = certifier;
     let mut backoff = ctx.timeouts.backoff();
+    let mut is_first_round = true;
     loop {
         let assignment = ctx.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
             let is_needed = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
-            is_needed.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
+            is_needed.then_some((
+                task.id(),
+                task.assignment_epoch,
+                task.submits,
+                task.created_at != task.first_created_at,
+            ))
         });
-        let Some((assignment_epoch, needs_submission, has_restarted)) = assignment else { return };
+        let Some((id, assignment_epoch, needs_submission, has_restarted)) = assignment else { return };
         // The certificate may predate a restart of the task with a different request. The ledger would not detect that.
         if has_restarted && !collector.has_certified(certificate, assignment_epoch) {
             return;
         }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
         // This node built the certificate. Cache that its signature is valid, so that the ledger does not verify it again on apply.
-        let pool_ctx = Arc::clone(ctx);
-        let own_certificate = certificate.clone();
-        let cache_validity = ctx.bls_pool.run(move || pool_ctx.ledger.mark_verified(&own_certificate));
+        // In a later round, the index may belong to a task with other operators.
+        if std::mem::take(&mut is_first_round) {
+            ctx.ledger.mark_verified(id, certificate.clone());
+        }
+        // With a short retention, a group would evict its first results before any client has seen them.
+        let may_group = !needs_submission && ctx.setting(|settings| settings.retention as usize) >= 2 * MAX_GROUP_ITEMS;
+        let linger = ctx.ledger.linger(0).filter(|_| may_group);
         // The submitter's next step is to propose a transaction intent (the record of a signed transaction that is not sent yet). If the
         // intent reaches the ledger before the certificate, the ledger refuses it and the submitter must retry. So poll the certificate's
         // proposal once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
-        let mut proposal = pin!(ctx.ledger.propose(&command));
+        let mut proposal = pin!(ctx.ledger.propose_grouped(&command, linger));
         let early_result = proposal.as_mut().now_or_never();
         if needs_submission {
             new_certificates.add(assignment_epoch, certificate);
@@ -151,10 +165,12 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
         }
         let result = match early_result {
             Some(result) => result,
-            None => join(proposal, cache_validity).await.0,
+            None => proposal.await,
         };
         match result {
-            Ok(_) => return,
+            Ok(Some(_)) => return,
+            // The next round reads from the state whether the certificate is still needed.
+            Ok(None) => {}
             Err(error) => {
                 ctx.counters.add(Counter::CertificateNotLogged, "will-retry");
                 tracing::warn!(task = certificate.task, "certificate not committed yet: {error}");

@@ -21,6 +21,7 @@ use crate::logic::catch_panic;
 pub use crate::peers::bodies::Ack;
 use crate::rpc::requests::RequestCode;
 use crate::telemetry::counters::Counter;
+use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -110,9 +111,10 @@ impl Rejection {
     }
 }
 
-/// Responses that arrive before their task are parked (buffered). These constants limit the number of parked responses per operator, and
-/// their lifetime.
-const MAX_PARKED_PER_OPERATOR: usize = 16;
+/// Responses that arrive before their task are parked (buffered). These constants limit the number and size of parked responses per
+/// operator, and their lifetime.
+const MAX_PARKED_PER_OPERATOR: usize = MAX_GROUP_ITEMS;
+const MAX_PARKED_BYTES_PER_OPERATOR: usize = 1 << 20;
 const PARKED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of invalid responses per operator and task. Each may cost a plugin call and a signature check.
@@ -364,7 +366,9 @@ impl Collector {
         if parked.iter().any(|parked| parked.envelope == envelope) {
             return Ok(());
         }
-        if parked.len() >= MAX_PARKED_PER_OPERATOR {
+        let size = |it: &ResponseEnvelope| it.payload.len() + it.extension.len() + it.signature.len();
+        let bytes: usize = parked.iter().map(|parked| size(&parked.envelope)).sum();
+        if parked.len() >= MAX_PARKED_PER_OPERATOR || bytes >= MAX_PARKED_BYTES_PER_OPERATOR {
             return Err(Rejection::TooMany(envelope.node));
         }
         parked.push_back(ParkedResponse { since: now, envelope });

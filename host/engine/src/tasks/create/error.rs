@@ -113,7 +113,7 @@ impl TriggerError {
 /// The ledger's reason for refusing a new task or its operator set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LedgerRefusal {
-    /// Too many tasks are open, a leadership transfer is due, or another bundle was just activated.
+    /// Too many tasks are open, a leadership transfer is due, or another bundle or operator set has just taken over.
     Contention,
     NotLeader,
     IndexUsed,
@@ -128,7 +128,7 @@ impl LedgerRefusal {
     /// Parses an [`eigenshift_ledger::Refusal::code`]. The ledger's reply has only the code and a message.
     pub fn of(code: &str) -> Self {
         match code {
-            "too-many-open-tasks" | "hand-over-due" | "wrong-bundle" => Self::Contention,
+            "too-many-open-tasks" | "hand-over-due" | "wrong-bundle" | "unknown-operator-set" => Self::Contention,
             "not-leader" => Self::NotLeader,
             "index-used" => Self::IndexUsed,
             "invalid-task" | "too-large" => Self::InvalidTask,

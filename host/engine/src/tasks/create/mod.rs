@@ -112,6 +112,8 @@ pub(crate) struct TaskCreator {
     observing: Arc<ObservationService>,
     pub gathers: Arc<Gathers>,
     request_permits: Arc<Semaphore>,
+    /// Each request that is becoming a task holds a receiver.
+    requests: watch::Sender<()>,
     /// One more than the highest task index that this process has proposed, so that concurrent requests get different indexes.
     next_index: Arc<Mutex<TaskIndex>>,
     /// Held while proposing an operator set.
@@ -145,6 +147,7 @@ impl TaskCreator {
             health,
             observing,
             request_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            requests: watch::Sender::default(),
             next_index: Arc::default(),
             set_proposal_lock: Arc::default(),
             fresh_head: Arc::default(),
@@ -232,6 +235,7 @@ impl TaskCreator {
         let block = firing.block;
         // Only an event stays open if it gets no task.
         let event = matches!(firing.id, TriggerId::Event { .. }).then(|| firing.id.clone());
+        let _request = matches!(firing.id, TriggerId::Request { .. }).then(|| self.requests.subscribe());
         let created = self.try_create(firing, timeout).await;
         if let Some(id) = event {
             TriggerError::record(
@@ -347,6 +351,13 @@ impl TaskCreator {
             return Err(TriggerError::Invalid(INDEX_TAKEN));
         }
         Ok(())
+    }
+
+    /// How long a new task waits to share its log entry. Only concurrent requests wait: the next event, or a single
+    /// client's next request, does not come until this task exists.
+    fn linger(&self, id: &TriggerId) -> Option<Duration> {
+        let requests = self.requests.receiver_count();
+        self.ctx.ledger.linger(requests).filter(|_| requests > 1 && matches!(id, TriggerId::Request { .. }))
     }
 
     async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
@@ -476,6 +487,8 @@ impl TaskCreator {
         }
         self.propose_set(&set, block).await?;
         let former = ctx.ledger.read(|state| {
+            // Only an event can have had a task before a reorg.
+            let TriggerId::Event { .. } = id else { return None };
             let former = state
                 .tasks
                 .values()
@@ -521,7 +534,7 @@ impl TaskCreator {
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
         let command =
             replacement::creating(ctx, &self.origins, create, batch_size).await.map_err(TriggerError::not_now)?;
-        let proposed = ctx.ledger.propose(&command).await;
+        let proposed = ctx.ledger.propose_grouped(&command, self.linger(id)).await;
         if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.update_demand(|demand| demand.last_was_request = matches!(trigger, Trigger::Request(_)));
             return Ok(Triggered::Task { index });

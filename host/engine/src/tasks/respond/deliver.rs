@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use eigenshift_consensus::AskError;
-use eigenshift_types::{NodeSignature, ResponseEnvelope, TaskIndex};
+use eigenshift_consensus::{AskError, Group, Refusal};
+use eigenshift_types::{NodeId, NodeSignature, ResponseEnvelope, TaskIndex, frame};
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use crate::context::AvsContext;
@@ -16,6 +17,10 @@ use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
+use crate::util::coalescer::Coalescer;
+
+/// Responses leave the signing guard together, so they need only a fraction of the usual linger.
+const LINGER_DIVISOR: u32 = 8;
 
 /// Why a response was not delivered.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +47,7 @@ pub(crate) struct ResponseSender {
     pub http: HttpClient,
     pub health: Arc<Health>,
     pub answers: Arc<Answers>,
+    pub groups: Coalescer<NodeId, ResponseEnvelope, Result<Ack, AskError>>,
 }
 
 impl ResponseSender {
@@ -87,6 +93,19 @@ impl ResponseSender {
         }
     }
 
+    /// Sends a response over the peer connection. Under load, it shares a request with others for the same aggregator.
+    async fn ask(&self, aggregator: NodeId, envelope: &ResponseEnvelope) -> Result<Ack, PeerError> {
+        if let Some(linger) = self.ctx.ledger.linger(0) {
+            let group = self.ctx.group.clone();
+            let send = move |envelopes| send_group(group, aggregator, envelopes).boxed();
+            let bytes = frame::canonical(envelope).len();
+            if let Ok(ack) = self.groups.add(aggregator, envelope.clone(), bytes, linger / LINGER_DIVISOR, send).await {
+                return Ok(ack?);
+            }
+        }
+        peers::ask::<messages::Response>(&self.ctx.group, aggregator, envelope).await
+    }
+
     async fn send(&self, task: TaskIndex, signed: &SignedResponse, target: &Destination) -> Result<Ack, DeliveryError> {
         let ctx = &self.ctx;
         let envelope = ResponseEnvelope {
@@ -107,7 +126,7 @@ impl ResponseSender {
             return self.collector.receive(envelope, own).await.map_err(DeliveryError::Rejected);
         }
         let url = target.url.as_ref().ok_or(DeliveryError::Gone)?;
-        let direct = match peers::ask::<messages::Response>(&ctx.group, target.aggregator, &envelope).await {
+        let direct = match self.ask(target.aggregator, &envelope).await {
             Ok(ack) => return Ok(ack),
             Err(PeerError::InvalidReply(error)) => return Err(DeliveryError::InvalidAck(error)),
             Err(PeerError::Ask(AskError::Refused { code, message, .. })) => {
@@ -126,5 +145,15 @@ impl ResponseSender {
             Err(error @ PostError::Refused { .. }) => Err(DeliveryError::RefusedByListener(error)),
             Err(public) => Err(DeliveryError::Unreachable { direct, public }),
         }
+    }
+}
+
+/// Returns the reply to each response, or none if the aggregator has not understood the group.
+async fn send_group(group: Group, node: NodeId, envelopes: Vec<ResponseEnvelope>) -> Vec<Result<Ack, AskError>> {
+    let refused = |Refusal { code, message }| AskError::Refused { node, code, message };
+    match peers::ask::<messages::Responses>(&group, node, &envelopes).await {
+        Ok(acks) => acks.into_iter().map(|ack| ack.map_err(refused)).collect(),
+        Err(PeerError::InvalidReply(_) | PeerError::Ask(AskError::Refused { .. })) => Vec::new(),
+        Err(PeerError::Ask(error)) => vec![Err(error); envelopes.len()],
     }
 }

@@ -106,7 +106,12 @@ impl TaskSigner {
         let task = self.question.task;
         let dropped = self.dropped.clone();
         let record = signed.clone();
-        guard.record_answer(&ctx.io_pool, task, record, dropped, answer).await?;
+        let linger = async {
+            if let Some(linger) = ctx.ledger.linger(0) {
+                ctx.env.clock.sleep(linger).await;
+            }
+        };
+        guard.record_answer(&ctx.io_pool, task, record, dropped, answer, linger).await?;
         self.keys.complete(ctx, &self.spec, signed).await.map_err(SignError::Call)
     }
 

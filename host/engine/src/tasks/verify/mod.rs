@@ -211,7 +211,11 @@ impl<'a> Verifier<'a> {
         for subject in subjects {
             match subject {
                 Subject::Certificate { key, .. } => {
-                    self.progress.spawn(self.audit, task, check_certificate(Arc::clone(self.audit), task.clone(), key));
+                    let certificate = task.certificates.get(&key);
+                    if !certificate.is_some_and(|it| self.audit.own_responses.contains(task.id(), it)) {
+                        let check = check_certificate(Arc::clone(self.audit), task.clone(), key);
+                        self.progress.spawn(self.audit, task, check);
+                    }
                     if !self.genuine_sets.lock().contains(&task.spec.set_digest) {
                         self.progress.spawn(
                             self.audit,
@@ -318,9 +322,6 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) -> b
     let ctx = &audit.ctx;
     let spec = &task.spec;
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return false };
-    if audit.own_responses.contains(task.id(), certificate) {
-        return false;
-    }
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
         // Check this only for the first aggregator. Another aggregator would certify the same result again, so one complaint is enough.

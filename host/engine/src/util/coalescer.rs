@@ -1,0 +1,142 @@
+//! Combines the items that concurrent callers send to one destination, so that they share a message.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use eigenshift_env::Env;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+pub(crate) const MAX_GROUP_ITEMS: usize = eigenshift_ledger::group::MAX_GROUP_COMMANDS;
+/// Only a group of one item can be larger.
+const MAX_GROUP_BYTES: usize = 64 * 1024;
+
+/// With fewer uncertified tasks, nothing waits.
+const MIN_LOAD_TASKS: usize = 8;
+/// About a third of the CPU time that a node spends on a task, so the node has other work during the wait.
+const LINGER_PER_TASK: Duration = Duration::from_micros(300);
+const MAX_LINGER: Duration = Duration::from_millis(60);
+
+/// How long a group waits for further items. `None` if each item should be sent at once.
+pub(crate) fn linger(tasks: usize) -> Option<Duration> {
+    let linger = LINGER_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+    (tasks >= MIN_LOAD_TASKS).then_some(linger.min(MAX_LINGER))
+}
+
+struct OpenGroup<T, R> {
+    items: mpsc::UnboundedSender<(T, oneshot::Sender<R>)>,
+    count: usize,
+    bytes: usize,
+    /// Dropping this sends the group at once.
+    _lingering: oneshot::Sender<()>,
+}
+
+/// Collects items of type `T` for each destination `K`. Each item gets its own reply `R`.
+pub(crate) struct Coalescer<K, T, R> {
+    env: Env,
+    open: Mutex<BTreeMap<K, OpenGroup<T, R>>>,
+}
+
+impl<K: Ord, T: Send + 'static, R: Send + 'static> Coalescer<K, T, R> {
+    pub const fn new(env: Env) -> Self {
+        Self { env, open: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Adds an item to the destination's group. The `linger` and `send` of a group's first item apply to all.
+    ///
+    /// `send` returns the replies in the order of the items, and the receiver fails if there are too few. Dropping the
+    /// receiver withdraws an item that has not been sent. Dropping all of a group's receivers cancels `send`.
+    pub fn add(
+        &self,
+        destination: K,
+        item: T,
+        bytes: usize,
+        linger: Duration,
+        send: impl FnOnce(Vec<T>) -> BoxFuture<'static, Vec<R>> + Send + 'static,
+    ) -> oneshot::Receiver<R> {
+        let (reply, receiver) = oneshot::channel();
+        let mut open = self.open.lock();
+        let mut entry = (item, reply);
+        if let Some(mut group) = open.remove(&destination).filter(|group| group.bytes + bytes <= MAX_GROUP_BYTES) {
+            match group.items.send(entry) {
+                Ok(()) => {
+                    group.count += 1;
+                    group.bytes += bytes;
+                    open.extend((group.count < MAX_GROUP_ITEMS).then_some((destination, group)));
+                    return receiver;
+                }
+                Err(has_left) => entry = has_left.0,
+            }
+        }
+        let (items, mut queued) = mpsc::unbounded_channel();
+        let (_lingering, full) = oneshot::channel();
+        open.retain(|_, group| !group.items.is_closed());
+        open.insert(destination, OpenGroup { items, count: 1, bytes, _lingering });
+        let env = self.env.clone();
+        self.env.spawn(async move {
+            env.timeout(linger, full).await;
+            queued.close();
+            let mut entries = vec![entry];
+            while queued.recv_many(&mut entries, MAX_GROUP_ITEMS).await > 0 {}
+            let (items, mut callers): (Vec<T>, Vec<_>) = entries.into_iter().filter(|(_, to)| !to.is_closed()).unzip();
+            let all_cancelled = async {
+                for caller in &mut callers {
+                    caller.closed().await;
+                }
+            };
+            let replies = tokio::select! {
+                biased;
+                () = all_cancelled => return,
+                replies = send(items) => replies,
+            };
+            for (caller, reply) in callers.into_iter().zip(replies) {
+                // The caller may have been cancelled.
+                drop(caller.send(reply));
+            }
+        });
+        receiver
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_env::sim::World;
+    use futures::FutureExt;
+    use futures::future::{ready, try_join_all};
+
+    use super::*;
+
+    /// Each reply is the item, and the size of its group.
+    type Echo = Coalescer<char, usize, (usize, usize)>;
+
+    fn echo() -> Echo {
+        Coalescer::new(Env::simulated(&World::default(), 1))
+    }
+
+    fn add(echo: &Echo, to: char, item: usize, bytes: usize) -> oneshot::Receiver<(usize, usize)> {
+        echo.add(to, item, bytes, MAX_LINGER, |all| ready(all.iter().map(|item| (*item, all.len())).collect()).boxed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_are_bounded_and_each_item_gets_its_own_reply() {
+        let echo = echo();
+        let replies = try_join_all((0..70).map(|item| add(&echo, 'a', item, 1))).await.unwrap();
+        assert_eq!(replies, (0..70).map(|item| (item, if item < 64 { 64 } else { 6 })).collect::<Vec<_>>());
+        let sized = [('a', 40_000), ('b', 1), ('a', 20_000), ('a', 100_000), ('a', 1)];
+        let replies = try_join_all(sized.map(|(to, bytes)| add(&echo, to, 0, bytes))).await.unwrap();
+        assert_eq!(replies, [2, 1, 2, 1, 1].map(|size| (0, size)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancelled_first_caller_withdraws_only_its_own_item() {
+        let echo = echo();
+        drop(add(&echo, 'a', 1, 1));
+        assert_eq!(add(&echo, 'a', 2, 1).await, Ok((2, 1)));
+    }
+
+    #[test]
+    fn only_a_loaded_cluster_lingers() {
+        assert_eq!([1, 7, 10, usize::MAX].map(linger), [None, None, Some(Duration::from_millis(3)), Some(MAX_LINGER)]);
+    }
+}
