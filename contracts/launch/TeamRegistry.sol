@@ -55,6 +55,8 @@ contract TeamRegistry is OperatorRegistry {
         bytes32 id = operatorId[operator];
         uint256 quorums = _quorumsOf[id];
         for (uint256 q = 0; quorums >> q != 0; q++) {
+            // `quorums` has 256 bits, so `q` is below 256.
+            // forge-lint: disable-next-line(unsafe-typecast)
             if ((quorums >> q) & 1 == 1) _setStake(id, uint8(q), 0);
         }
 

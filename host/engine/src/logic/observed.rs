@@ -219,8 +219,6 @@ impl Rules<'_> {
 pub enum ObservationError {
     #[error("it is not a member")]
     NotMember,
-    #[error("the signer of its join does not act for its operator")]
-    UnauthorizedSigner,
     #[error("it has the position of another operator")]
     Position,
     #[error("its value is longer than max-bytes")]
@@ -229,6 +227,8 @@ pub enum ObservationError {
     Stale,
     #[error("its signature does not match the task")]
     Signature,
+    #[error("the signer of its join does not act for its operator")]
+    UnauthorizedSigner,
 }
 
 /// Why the observations of a task are invalid as a whole.
