@@ -21,8 +21,8 @@ const RULE: &str = "a quiet cluster answers";
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const TASKS: u32 = 8;
 const IDLE_TIME: Duration = Duration::from_secs(10);
-/// Covers the voters' check of a task, which waits for finality.
-const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// Covers the voters' check of a task, which waits for finality, and the closing of unused connections.
+const SETTLE_TIME: Duration = Duration::from_secs(35);
 
 /// The traffic of all machines during some time.
 struct Window {
