@@ -14,7 +14,7 @@ import (
 )
 
 // httpClient keeps a connection for each concurrent client, and ignores proxy variables.
-var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}
+var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxOpenRequests}}
 
 type statusError struct {
 	status int

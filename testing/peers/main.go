@@ -148,7 +148,7 @@ func parseFlags() (*options, []*system, error) {
 	flag.IntVar(&o.idleTasks, "idle-tasks", 150, "tasks in the idle phase of each turn")
 	flag.DurationVar(&o.loadTime, "load-time", 10*time.Second, "duration of the phases load and overload, and of the idle measurement of -hosting")
 	flag.DurationVar(&o.timeout, "timeout", 10*time.Second, "time after which a task without a result is lost")
-	// EigenShift and etcd batch, so more clients raise their throughput. EigenShift allows 256 open tasks, and 256 connections per listener.
+	// EigenShift and etcd batch, so more clients raise their throughput. EigenShift allows 256 open tasks, and 256 concurrent requests.
 	flag.IntVar(&eigenshift.clients, "eigenshift-clients", 200, "concurrent clients of EigenShift under load")
 	flag.IntVar(&central.clients, "central-clients", 200, "concurrent clients of the central aggregator under load")
 	flag.IntVar(&etcd.clients, "etcd-clients", 800, "concurrent clients of etcd under load")

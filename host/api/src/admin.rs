@@ -60,8 +60,8 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time that a task request waits for certificates.
 const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
 
-/// Waiting requests must leave some connections for refusals, and for the operator's other commands.
-const MAX_TASK_REQUESTS: usize = crate::serve::MAX_CONNECTIONS - 32;
+/// Concurrent task requests. Equals the default limit of open tasks, so more would only queue.
+const MAX_TASK_REQUESTS: usize = 256;
 
 /// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
 const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];

@@ -21,6 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Many systems give a process 1,024 file descriptors, and peer connections and storage need some of them.
 pub(crate) const MAX_CONNECTIONS: usize = 256;
+/// The admin listener is on loopback. An overloading client must be able to keep its connections and read refusals,
+/// because reconnecting for each request would cost more than the tasks do.
+const MAX_ADMIN_CONNECTIONS: usize = 4096;
 
 /// Timeout for receiving a request's headers. It also closes idle connections.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -42,7 +45,12 @@ impl Connection {
 
 /// Serves `router` until `stop` is cancelled. Open connections are closed then.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
-    serve_with(env, listener, None, router, stop).await;
+    serve_with(env, listener, None, MAX_CONNECTIONS, router, stop).await;
+}
+
+/// Like [`serve`], with the admin listener's limit on connections.
+pub async fn serve_admin(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
+    serve_with(env, listener, None, MAX_ADMIN_CONNECTIONS, router, stop).await;
 }
 
 /// Like [`serve`], but over TLS if there is an acceptor.
@@ -51,10 +59,11 @@ pub(crate) async fn serve_with(
     env: Env,
     listener: Box<dyn Listener>,
     tls: Option<TlsAcceptor>,
+    max_connections: usize,
     router: Router,
     stop: CancellationToken,
 ) {
-    connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, permit| {
+    connections::accept(&env, listener, max_connections, stop.cancelled(), |stream, _, permit| {
         let env = env.clone();
         let tls = tls.clone();
         let router = router.clone();

@@ -335,7 +335,7 @@ impl Node {
             let control = Arc::new(Control::of(&inner));
             let router =
                 admin::router(inner.env.clone(), inner.avss.clone(), inner.options.logs.clone(), control, token);
-            let serving = inner.env.spawn(serve::serve(inner.env.clone(), listener, router, inner.stop.clone()));
+            let serving = inner.env.spawn(serve::serve_admin(inner.env.clone(), listener, router, inner.stop.clone()));
             let saving = inner.env.spawn(Arc::clone(&inner.totals).save_periodically(inner.stop.clone()));
             inner.listener_tasks.lock().extend([serving, saving]);
         }

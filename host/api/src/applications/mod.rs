@@ -78,7 +78,8 @@ pub fn router(env: Env, avss: Avss, hosting: Arc<dyn Hosting>, clients: Clients)
 
 /// Serves `router` until `stop` is cancelled, over TLS if `tls` is set.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, tls: Option<Tls>, router: Router, stop: CancellationToken) {
-    crate::serve::serve_with(env, listener, tls.map(Tls::into_acceptor), router, stop).await;
+    crate::serve::serve_with(env, listener, tls.map(Tls::into_acceptor), crate::serve::MAX_CONNECTIONS, router, stop)
+        .await;
 }
 
 #[cfg(test)]

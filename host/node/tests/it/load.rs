@@ -24,7 +24,7 @@ use crate::responses::Sender;
 const VALID_REQUESTS: usize = 40;
 const MAX_REQUEST_BYTES: u32 = 64;
 const MAX_GROUP_RESPONSES: usize = 64;
-const MAX_TASK_REQUESTS: usize = 224;
+const MAX_TASK_REQUESTS: usize = 256;
 
 /// No other timer of a node has this length.
 const TASK_WAIT: Duration = Duration::from_secs(19);
