@@ -13,7 +13,8 @@ use eigenshift_engine::logic::signer::Signer;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
-use eigenshift_node::{Curve, Logic, NodeOptions, OperatorKeys};
+use eigenshift_node::{Curve, Logic, NodeOptions, OperatorKeys, PluginHost};
+use eigenshift_plugin::{Host, HostOptions};
 use eigenshift_types::logic::{AggregateKey, CallError, PeerResponse, ProcessError, Signable, Task};
 use eigenshift_types::{Address, B256, Bytes, ResponseKey, TaskIndex, U256, keccak256};
 
@@ -99,7 +100,13 @@ impl Cluster {
         settings.confirmations = Some(0);
         change(&mut settings);
         let logic = Box::new(|| Logic::Native(Arc::new(Native)));
-        let spec = ClusterSpec { avs: "bench", service_manager: registry, settings, logic, node: Box::new(options_of) };
+        // Each plugin host reserves so much address space that 200 of them do not fit into one process.
+        let host = Host::new(HostOptions::default(), env)?;
+        let node = Box::new(move |options: &mut NodeOptions| {
+            options.plugins = PluginHost::Shared(host.clone());
+            options_of(options);
+        });
+        let spec = ClusterSpec { avs: "bench", service_manager: registry, settings, logic, node };
         let local = LocalCluster::new(env.clone(), Arc::clone(&chain))?;
         Ok(Self { local, env: env.clone(), chain, owner, registry, spec, unregistered: unregistered.into_iter() })
     }
