@@ -97,11 +97,12 @@ fn signatures(prefix: &str, curve: Curve) -> BTreeMap<&'static str, f64> {
     let sign = |secret: &SecretKey, digest: B256| (secret.public_key(), digest, secret.sign(digest));
     let same: Vec<(PublicKey, B256, Signature)> = secrets.iter().map(|secret| sign(secret, digest(1))).collect();
     let distinct: Vec<(PublicKey, B256, Signature)> = (0..64).map(|n| sign(&secrets[n], digest(n as u64))).collect();
-    let (key, _, signature) = same[0];
+    // Each run has another key, because recent keys stay prepared.
+    let mut singles = same.iter().map(|(key, digest, signature)| verify(key, *digest, signature));
     let all_valid = |verdicts: Vec<bool>| assert!(verdicts.into_iter().all(|valid| valid));
     let figures = BTreeMap::from([
         ("sign", median(50, || secrets[0].sign(digest(1)))),
-        ("verify_single", median(50, || assert!(verify(&key, digest(1), &signature)))),
+        ("verify_single", median(50, || assert!(singles.next().unwrap()))),
         ("batch64_same", median(30, || all_valid(verify_each(&same[..64])))),
         ("batch1000_same", median(20, || all_valid(verify_each(&same)))),
         ("batch64_distinct", median(20, || all_valid(verify_each(&distinct)))),

@@ -6,13 +6,15 @@
 //! `a + b * w = 0` modulo the order `r`, then `r` divides the norm `a^2 - a*b + b^2`. For `|a|, |b| < 2^64` the norm is
 //! below `3 * 2^128 < r`, and it is zero only for `a = b = 0`.
 //!
-//! The sum uses the bucket method (Pippenger) with signed windows. The points of all buckets are summed in affine coordinates, in rounds.
+//! A large sum uses the bucket method (Pippenger) with signed windows. The points of all buckets are summed in affine coordinates, in rounds.
 //! The additions of one round share one inversion, so an addition takes about six multiplications instead of ten.
 
 use ark_bn254::{g1, g2};
 use ark_ec::short_weierstrass::{Affine, Projective, SWCurveConfig};
 use ark_ec::{AffineRepr, VariableBaseMSM, scalar_mul::glv::GLVConfig};
 use ark_ff::{AdditiveGroup, Field};
+
+use super::multiply::multiply;
 
 /// A random coefficient: `low + high * w`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +47,17 @@ const CHUNK_TERMS: usize = 1 << 12;
 /// Below this number of point pairs, sharing an inversion saves nothing.
 const MIN_PAIRS: usize = 24;
 
+/// Below this number of points, [`multiply`] is faster than the bucket method.
+const MIN_BUCKET_POINTS: usize = 12;
+
 /// Multiplies each point by its coefficient and returns the sum. Ignores the excess of the longer slice.
 pub(super) fn combine<P: Endomorphism>(points: &[Affine<P>], coefficients: &[Coefficient]) -> Projective<P> {
-    let beta = P::beta();
     let pairs = points.iter().zip(coefficients).filter(|(point, _)| !point.is_zero());
+    if points.len() < MIN_BUCKET_POINTS {
+        let terms = pairs.map(|(point, &Coefficient { low, high })| (*point, [low.into(), high.into()]));
+        return multiply(&terms.collect::<Vec<_>>());
+    }
+    let beta = P::beta();
     let terms: Vec<(Affine<P>, u64)> = pairs
         .flat_map(|(point, coefficient)| {
             let times_w = Affine::<P>::new_unchecked(point.x * beta, point.y);
@@ -228,7 +237,7 @@ mod tests {
     #[test]
     fn combining_equals_multiplying_one_by_one_at_every_width() {
         let mut widths = Vec::new();
-        for count in [1, 2, 5, 7, 20, 60, 300, 700] {
+        for count in [1, 2, 5, 11, 12, 20, 60, 300, 700] {
             let coefficients = coefficients(count);
             // The points include equal and opposite ones and the identity, so that a bucket also adds a point to
             // itself.

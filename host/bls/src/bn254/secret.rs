@@ -9,6 +9,7 @@ use eigenshift_types::{B256, OperatorId};
 use zeroize::{Zeroize, Zeroizing};
 
 use super::encoding::integer;
+use super::multiply::{multiply, split};
 use super::{G1, G2, hash_to_g1, operator_id};
 use crate::DecodeError;
 
@@ -93,6 +94,6 @@ impl SecretKey {
 
     #[must_use]
     pub fn sign(&self, digest: B256) -> G1 {
-        G1((hash_to_g1(digest).0 * self.0).into_affine())
+        G1(multiply(&[(hash_to_g1(digest).0, split(&self.0))]).into_affine())
     }
 }

@@ -9,7 +9,8 @@
 //! with an invalid signature passes with probability at most 2^-128 over the choice of coefficients. An attacker learns the coefficients
 //! only after fixing every byte of the batch. Each attempt costs a hash of the batch, and 2^k attempts succeed with probability 2^(k-128).
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
@@ -25,10 +26,18 @@ use crate::transcript::Transcript;
 
 static NEGATED_GENERATOR: LazyLock<Prepared> = LazyLock::new(|| Prepared::new(-G2Affine::generator()));
 
+/// Four operators with equal stakes have five aggregate keys that reach the default threshold.
+const MAX_RECENT_KEYS: usize = 6;
+
+thread_local! {
+    /// The keys that this thread has prepared last, newest first.
+    static RECENT_KEYS: RefCell<VecDeque<PreparedKey>> = RefCell::default();
+}
+
 /// Returns whether `e(point, -g2)` times the product of `e(p, q)` over all pairs `(p, q)` is one.
-fn cancels(point: G1Affine, pairs: &[(G1Affine, Prepared)]) -> bool {
+fn cancels(point: G1Affine, pairs: &[(G1Affine, Arc<Prepared>)]) -> bool {
     let mut all = vec![(point, &*NEGATED_GENERATOR)];
-    all.extend(pairs.iter().map(|(point, prepared)| (*point, prepared)));
+    all.extend(pairs.iter().map(|(point, prepared)| (*point, &**prepared)));
     product_is_one(&all)
 }
 
@@ -43,6 +52,18 @@ impl PreparedKey {
     #[must_use]
     pub fn new(key: G2) -> Self {
         Self { key, prepared: Arc::new(Prepared::new(key.0)) }
+    }
+
+    /// Like [`Self::new`], but reuses recent work: the same operators tend to sign one task after another.
+    fn cached(key: G2) -> Self {
+        RECENT_KEYS.with_borrow_mut(|recent| {
+            recent.iter().find(|known| known.key == key).cloned().unwrap_or_else(|| {
+                let new = Self::new(key);
+                recent.truncate(MAX_RECENT_KEYS - 1);
+                recent.push_front(new.clone());
+                new
+            })
+        })
     }
 
     /// Returns whether the key signed the digest. Always false if the key or the signature is the identity.
@@ -64,7 +85,7 @@ impl fmt::Debug for PreparedKey {
 /// Returns whether the key signed the digest. Always false if the key or the signature is the identity.
 #[must_use]
 pub fn verify(key: &G2, digest: B256, signature: &G1) -> bool {
-    PreparedKey::new(*key).verify(digest, signature)
+    PreparedKey::cached(*key).verify(digest, signature)
 }
 
 /// Returns whether both keys derive from the same secret key. Always false for the identity.
@@ -89,7 +110,7 @@ pub fn all_match(keys: &[(G1, G2)]) -> bool {
     let (g1_keys, g2_keys): (Vec<G1Affine>, Vec<G2Affine>) = keys.iter().map(|(g1, g2)| (g1.0, g2.0)).unzip();
     let g1_sum = combine(&g1_keys, &coefficients).into_affine();
     let g2_sum = combine(&g2_keys, &coefficients).into_affine();
-    cancels(g1_sum, &[(G1Affine::generator(), Prepared::new(g2_sum))])
+    cancels(g1_sum, &[(G1Affine::generator(), Prepared::new(g2_sum).into())])
 }
 
 /// Returns for each signature whether it is valid. The digests may differ.
@@ -129,7 +150,7 @@ fn coefficients(transcript: Transcript, count: usize) -> Vec<Coefficient> {
 
 /// Returns the pairs `(H(digest), key)` of the batch. Pairs with the same digest are combined into one, or pairs with
 /// the same key if that leaves fewer pairs.
-fn pairs(items: &[Item], coefficients: &[Coefficient]) -> Vec<(G1Affine, Prepared)> {
+fn pairs(items: &[Item], coefficients: &[Coefficient]) -> Vec<(G1Affine, Arc<Prepared>)> {
     let mut by_digest: BTreeMap<B256, Vec<(&Item, Coefficient)>> = BTreeMap::new();
     let mut by_key: BTreeMap<[u8; G2::LEN], Vec<(&Item, Coefficient)>> = BTreeMap::new();
     for (item, coefficient) in items.iter().zip(coefficients) {
@@ -140,7 +161,7 @@ fn pairs(items: &[Item], coefficients: &[Coefficient]) -> Vec<(G1Affine, Prepare
         let pair = |(digest, group): (B256, Vec<(&Item, Coefficient)>)| {
             let (keys, coefficients): (Vec<_>, Vec<_>) =
                 group.iter().map(|(item, coefficient)| (item.key.0, *coefficient)).unzip();
-            (hash_to_g1(digest).0, Prepared::new(combine(&keys, &coefficients).into_affine()))
+            (hash_to_g1(digest).0, Prepared::new(combine(&keys, &coefficients).into_affine()).into())
         };
         return by_digest.into_iter().map(pair).collect();
     }
@@ -148,7 +169,7 @@ fn pairs(items: &[Item], coefficients: &[Coefficient]) -> Vec<(G1Affine, Prepare
         let key = group.first().map_or_else(G2Affine::identity, |(item, _)| item.key.0);
         let (hashes, coefficients): (Vec<_>, Vec<_>) =
             group.iter().map(|(item, coefficient)| (hash_to_g1(item.digest).0, *coefficient)).unzip();
-        (combine(&hashes, &coefficients).into_affine(), Prepared::new(key))
+        (combine(&hashes, &coefficients).into_affine(), PreparedKey::cached(G2(key)).prepared)
     };
     by_key.into_values().map(pair).collect()
 }
