@@ -8,7 +8,7 @@
 //! shared address needs no special treatment.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -56,9 +56,14 @@ pub struct ConnectionLimiter<O> {
     table: Mutex<Table<O>>,
 }
 
+/// Invariant: `idle` and `reply_bytes` summarize `taken`. An overloaded listener has thousands of connections, and would
+/// fall further behind if it scanned them for each request.
 struct Table<O> {
     next: u64,
     taken: BTreeMap<u64, Entry<O>>,
+    /// Each owner's idle connections, by `idle_since` and number. No set is empty.
+    idle: BTreeMap<O, BTreeSet<(Duration, u64)>>,
+    reply_bytes: usize,
 }
 
 struct Entry<O> {
@@ -81,7 +86,7 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
     /// Allows at most `max` concurrent connections.
     #[must_use]
     pub fn new(env: &Env, max: usize) -> Arc<Self> {
-        let table = Mutex::new(Table { next: 0, taken: BTreeMap::new() });
+        let table = Mutex::new(Table { next: 0, taken: BTreeMap::new(), idle: BTreeMap::new(), reply_bytes: 0 });
         Arc::new(Self { clock: Arc::clone(&env.clock), max, table })
     }
 
@@ -89,35 +94,66 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
     /// is waiting for a reply, so that none can be evicted.
     #[must_use]
     pub fn take(self: &Arc<Self>, owner: O) -> Option<ConnectionPermit<O>> {
+        self.take_within(self.max, owner)
+    }
+
+    fn take_within(self: &Arc<Self>, max: usize, owner: O) -> Option<ConnectionPermit<O>> {
         let mut table = self.table.lock();
-        if table.taken.len() >= self.max && !table.evict_one(|_, _| 1) {
+        if table.taken.len() >= max && !table.evict_idlest() {
             return None;
         }
         let number = table.next;
         let close = Arc::<Notify>::default();
         table.next += 1;
         let idle_since = Some(self.clock.monotonic());
-        table.taken.insert(number, Entry { owner, idle_since, reply_bytes: 0, close: Arc::clone(&close) });
+        table.insert(number, Entry { owner, idle_since, reply_bytes: 0, close: Arc::clone(&close) });
         Some(ConnectionPermit { permits: Arc::clone(self), number, close })
     }
 }
 
 impl<O: Copy + Ord> Table<O> {
-    /// Evicts the longest-idle connection of the owner whose idle connections have the highest total `cost`. Connections with a
-    /// cost of zero are never evicted. Busy ones do not count, or an owner with many open streams would lose each new connection first.
-    fn evict_one(&mut self, cost: impl Fn(u64, &Entry<O>) -> usize) -> bool {
-        let mut costs: BTreeMap<O, usize> = BTreeMap::new();
-        let mut waiting = Vec::new();
-        for (number, taken) in &self.taken {
-            let cost = cost(*number, taken);
-            if let Some(since) = taken.idle_since.filter(|_| cost > 0) {
-                *costs.entry(taken.owner).or_default() += cost;
-                waiting.push((taken.owner, (since, *number)));
+    fn insert(&mut self, number: u64, entry: Entry<O>) {
+        if let Some(since) = entry.idle_since {
+            self.idle.entry(entry.owner).or_default().insert((since, number));
+        }
+        self.reply_bytes += entry.reply_bytes;
+        self.taken.insert(number, entry);
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Entry<O>> {
+        let entry = self.taken.remove(&number)?;
+        if let Some((since, idle)) = entry.idle_since.zip(self.idle.get_mut(&entry.owner)) {
+            idle.remove(&(since, number));
+            if idle.is_empty() {
+                self.idle.remove(&entry.owner);
             }
         }
-        let costliest = waiting.into_iter().max_by_key(|(owner, since)| (costs.get(owner), Reverse(*since)));
-        let closed = costliest.and_then(|(_, (_, number))| self.taken.remove(&number));
-        closed.inspect(|closed| closed.close.notify_one()).is_some()
+        self.reply_bytes -= entry.reply_bytes;
+        Some(entry)
+    }
+
+    fn evict(&mut self, number: u64) -> bool {
+        self.remove(number).inspect(|evicted| evicted.close.notify_one()).is_some()
+    }
+
+    /// Evicts the longest-idle connection of the owner with the most idle connections. Busy ones do not count, or an owner
+    /// with many open streams would lose each new connection first.
+    fn evict_idlest(&mut self) -> bool {
+        let largest = self.idle.values().filter_map(|idle| Some((idle.len(), Reverse(*idle.first()?)))).max();
+        largest.is_some_and(|(_, Reverse((_, number)))| self.evict(number))
+    }
+
+    /// Like [`Self::evict_idlest`], but weighs connections by their last replies. Spares those without one, and `except`.
+    fn evict_unread(&mut self, except: u64) -> bool {
+        let bytes = |(_, number): &(Duration, u64)| {
+            self.taken.get(number).filter(|_| *number != except).map_or(0, |entry| entry.reply_bytes)
+        };
+        let weigh = |idle: &BTreeSet<(Duration, u64)>| {
+            let oldest = idle.iter().find(|connection| bytes(connection) > 0)?;
+            Some((idle.iter().map(bytes).sum::<usize>(), Reverse(*oldest)))
+        };
+        let largest = self.idle.values().filter_map(weigh).max();
+        largest.is_some_and(|(_, Reverse((_, number)))| self.evict(number))
     }
 }
 
@@ -130,29 +166,27 @@ impl<O: Copy + Ord> ConnectionPermit<O> {
 
     /// Records that a complete request has arrived. The connection cannot be evicted until [`ConnectionPermit::answered`].
     pub fn requested(&self) {
-        if let Some(taken) = self.permits.table.lock().taken.get_mut(&self.number) {
-            taken.idle_since = None;
+        let mut table = self.permits.table.lock();
+        if let Some(entry) = table.remove(self.number) {
+            table.insert(self.number, Entry { idle_since: None, ..entry });
         }
     }
 
     /// Records that a reply of this size is being sent. Evicts other connections if too many bytes may be unread.
     pub fn answered(&self, bytes: usize) {
         let mut table = self.permits.table.lock();
-        if let Some(taken) = table.taken.get_mut(&self.number) {
-            taken.idle_since = Some(self.permits.clock.monotonic());
-            taken.reply_bytes = bytes;
+        if let Some(entry) = table.remove(self.number) {
+            let idle_since = Some(self.permits.clock.monotonic());
+            // The cap keeps the total from overflowing.
+            table.insert(self.number, Entry { idle_since, reply_bytes: bytes.min(MAX_UNREAD_BYTES), ..entry });
         }
-        while table.taken.values().map(|taken| taken.reply_bytes).sum::<usize>() > MAX_UNREAD_BYTES {
-            if !table.evict_one(|number, taken| if number == self.number { 0 } else { taken.reply_bytes }) {
-                return;
-            }
-        }
+        while table.reply_bytes > MAX_UNREAD_BYTES && table.evict_unread(self.number) {}
     }
 }
 
 impl<O: Copy + Ord> Drop for ConnectionPermit<O> {
     fn drop(&mut self) {
-        self.permits.table.lock().taken.remove(&self.number);
+        self.permits.table.lock().remove(self.number);
     }
 }
 
@@ -165,7 +199,18 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     stop: impl Future<Output = ()>,
     serve: impl Fn(Box<dyn Stream>, SocketAddr, ConnectionPermit<Origin>) -> F,
 ) {
-    let permits = ConnectionLimiter::new(env, max);
+    accept_within(env, listener, || max, stop, serve).await;
+}
+
+/// Like [`accept`], with a limit that is evaluated for each new connection.
+pub async fn accept_within<F: Future<Output = ()> + Send + 'static>(
+    env: &Env,
+    listener: Box<dyn Listener>,
+    max: impl Fn() -> usize,
+    stop: impl Future<Output = ()>,
+    serve: impl Fn(Box<dyn Stream>, SocketAddr, ConnectionPermit<Origin>) -> F,
+) {
+    let permits = ConnectionLimiter::new(env, max());
     let mut connections = JoinSet::new();
     let mut stop = pin!(stop);
     loop {
@@ -183,7 +228,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                 continue;
             }
         };
-        let Some(permit) = permits.take(peer.into()) else { continue };
+        let Some(permit) = permits.take_within(max(), peer.into()) else { continue };
         let closed = permit.closed();
         let stream = TimedWrites { stream, clock: Arc::clone(&env.clock), stalled: None };
         let served = serve(Box::new(stream), peer, permit);
@@ -311,6 +356,21 @@ mod tests {
         }
         let closed: Vec<bool> = held.iter().map(is_closed).collect();
         assert_eq!(closed, [false, true, false, false]);
+    }
+
+    #[test]
+    fn closed_connections_leave_nothing_behind() {
+        let permits = ConnectionLimiter::new(&Env::real(), 4);
+        let held = take(&permits, "aabbcc");
+        for (permit, bytes) in held.iter().zip([1, 2, 3, usize::MAX, 0, 5]) {
+            permit.answered(bytes);
+            permit.requested();
+            permit.answered(bytes);
+        }
+        held[5].requested();
+        drop(held);
+        let table = permits.table.lock();
+        assert_eq!((table.taken.len(), table.idle.len(), table.reply_bytes), (0, 0, 0));
     }
 
     #[test]

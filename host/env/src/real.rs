@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::TryRngCore;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -393,8 +393,14 @@ impl Net for Tcp {
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        // Beyond the backlog, the kernel drops connection attempts, and clients repeat them only after a second. The
+        // usual 128 is less than the operators that call an aggregator at once. `net.core.somaxconn` caps this.
+        const BACKLOG: u32 = 4096;
         async move {
-            let listener = TcpListener::bind(address).await?;
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            let listener = socket.listen(BACKLOG)?;
             let address = listener.local_addr()?;
             Ok(Box::new(BoundListener { listener, address }) as Box<dyn Listener>)
         }
@@ -404,7 +410,6 @@ impl Net for Tcp {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpSocket;
     use tokio::time::timeout;
 
     use super::*;
@@ -435,6 +440,15 @@ mod tests {
         };
         // The kernel alone gives up on an address after two minutes.
         timeout(Duration::from_secs(30), connecting).await.unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_in_the_accept_queue() {
+        let limit = fs::read_to_string("/proc/sys/net/core/somaxconn").map_or(128, |text| text.trim().parse().unwrap());
+        let listener = Tcp.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+        let burst = (0..limit.min(300_u32)).map(|_| TcpStream::connect(listener.local_addr()));
+        timeout(Duration::from_secs(30), futures::future::try_join_all(burst)).await.unwrap().unwrap();
     }
 
     #[tokio::test]
