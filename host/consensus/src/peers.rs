@@ -103,6 +103,15 @@ impl PeerBook {
         self.view().1
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.read().peers.len()
+    }
+
+    /// Filters and maps the members without copying them. `select` must not use this book.
+    pub fn select<T>(&self, select: impl FnMut(&Peer) -> Option<T>) -> Vec<T> {
+        self.0.read().peers.values().filter_map(select).collect()
+    }
+
     /// The log index of the membership in this book, or `None` while the book is empty.
     #[must_use]
     pub fn as_of(&self) -> Option<u64> {

@@ -112,11 +112,15 @@ impl Routes {
         is_known
     }
 
+    fn largest_group_size(&self) -> usize {
+        self.groups.read().values().map(|endpoint| endpoint.book().len()).max().unwrap_or_default()
+    }
+
     /// Whether the groups have more than [`MAX_MESH_HOSTS`] distinct members.
     fn has_many_hosts(&self) -> bool {
         let mut hosts = BTreeSet::new();
         self.groups.read().values().any(|endpoint| {
-            hosts.extend(endpoint.book().members().into_iter().map(|peer| peer.key));
+            hosts.extend(endpoint.book().select(|peer| Some(peer.key)));
             hosts.len() > MAX_MESH_HOSTS
         })
     }

@@ -28,8 +28,9 @@ use super::{Routes, client, tls};
 
 /// Maximum number of authenticated connections. Unauthenticated clients do not count against it. A member usually opens up to three.
 const MAX_CONNECTIONS: usize = 1024;
-/// Maximum number of connections that have not finished the TLS handshake.
-const MAX_HANDSHAKES: usize = 128;
+/// Maximum number of connections that have not finished the TLS handshake, beyond one for each member of the largest group.
+/// All members may connect to a task's aggregator at once.
+const SPARE_HANDSHAKES: usize = 128;
 const MAX_HEADERS_BYTES: u32 = 16 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,7 +110,8 @@ impl Server {
     pub(super) async fn run(self: Arc<Self>, listener: Box<dyn Listener>) {
         let mut stop = self.stop.clone();
         let stopped = stop.wait_for(|stop| *stop).map(drop);
-        connections::accept(&self.env, listener, MAX_HANDSHAKES, stopped, |stream, peer, handshake_permit| {
+        let max_handshakes = || SPARE_HANDSHAKES + self.routes.largest_group_size();
+        connections::accept_within(&self.env, listener, max_handshakes, stopped, |stream, peer, handshake_permit| {
             let server = Arc::clone(&self);
             async move {
                 if let Err(why) = server.serve_connection(stream, handshake_permit).await {

@@ -49,8 +49,10 @@ impl Credentials {
             deprecated,
             reason = "ring has no post-quantum key exchange, but it is the only provider in this build"
         )]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        Ok(Self { provider, certificate, key: PrivateKeyDer::Pkcs8(pkcs8) })
+        let mut provider = rustls::crypto::ring::default_provider();
+        // rustls prefers P-384, which costs several times the rest of a handshake. X25519 is as strong as the node keys.
+        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        Ok(Self { provider: Arc::new(provider), certificate, key: PrivateKeyDer::Pkcs8(pkcs8) })
     }
 
     /// Returns the configuration of a listener. A peer may connect if `is_trusted` returns true for its key.
@@ -175,4 +177,25 @@ impl ClientCertVerifier for KeyVerifier {
     }
 
     check_signatures!();
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn members_agree_on_x25519_without_an_extra_round_trip() {
+        let key = NodeKey::from_seed(&[1; 32]);
+        let credentials = Credentials::new(&key).unwrap();
+        let acceptor = TlsAcceptor::from(credentials.server(Arc::new(|_| true)).unwrap());
+        let connector = TlsConnector::from(credentials.client(key.public(), DIRECT).unwrap());
+        let (near, far) = tokio::io::duplex(16 << 10);
+        let (client, _server) =
+            tokio::try_join!(connector.connect(server_name().unwrap(), near), acceptor.accept(far)).unwrap();
+        let (_, session) = client.get_ref();
+        assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519);
+        assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    }
 }

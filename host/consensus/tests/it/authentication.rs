@@ -170,3 +170,22 @@ async fn strangers_that_connect_and_say_nothing_keep_no_member_out() {
     count_requests(&first);
     assert_eq!(member.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await.unwrap(), "");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_members_of_a_large_group_may_be_in_their_handshakes_at_once() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let cluster = Cluster::new(ClusterOptions::default());
+    let first = cluster.first().await;
+    let others = (2..=200).map(|id| Peer { node: NodeId(id), key: key_of(2).public(), ..first.peer() });
+    first.group.peers().set(1_000, others.chain([first.peer()]).collect());
+    let address = first.url().strip_prefix("https://").unwrap().to_owned();
+    let connecting = (2..=200).map(|_| tokio::net::TcpStream::connect(&address));
+    let mut streams = futures::future::try_join_all(connecting).await.unwrap();
+    // The newest comes first: its reply shows that the listener has accepted all, and the oldest would be evicted.
+    for mut stream in [streams.pop().unwrap(), streams.swap_remove(0)] {
+        const TLS_ALERT: u8 = 21;
+        stream.write_all(b"hello").await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), TLS_ALERT);
+    }
+}

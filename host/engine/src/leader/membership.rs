@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_consensus::{MembershipError, Peer, PeerHealth};
+use eigenshift_consensus::{MembershipError, Peer, PeerBook, PeerHealth};
 use eigenshift_ledger::{State, majority};
 use eigenshift_types::NodeId;
 
@@ -60,9 +60,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let now = ctx.now();
         ctx.ledger.read(|state| absences.update(state, now));
         let address_book = ctx.group.peers();
-        address_book.anticipate(
-            &ctx.ledger.read(|state| members_with_new_urls(state, address_book.as_of(), &address_book.members())),
-        );
+        address_book.anticipate(&ctx.ledger.read(|state| members_with_new_urls(state, &address_book)));
         if !ctx.leads() {
             // Throttle to one check per tick: the ledger changes often, but the set of down members rarely does.
             let change = async {
@@ -111,17 +109,16 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before ledger version 4, the URL in
+/// Members that have a newer URL in the ledger than in the Raft membership. Before ledger version 4, the URL in
 /// the ledger may be an old one that the leader has replayed.
-fn members_with_new_urls(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
-    if !state.rules().membership_follows_urls() || as_of.is_some_and(|index| index > state.applied) {
+fn members_with_new_urls(state: &State, peers: &PeerBook) -> Vec<Peer> {
+    if !state.rules().membership_follows_urls() || peers.as_of().is_some_and(|index| index > state.applied) {
         return Vec::new();
     }
-    let newer = |known: &Peer| {
-        let now = peer(known.node, state.members.get(&known.node)?);
-        (now.raft_url != known.raft_url).then_some(now)
-    };
-    peers.iter().filter_map(newer).collect()
+    peers.select(|known| {
+        let member = state.members.get(&known.node)?;
+        (member.join.join.raft_url != known.raft_url).then(|| peer(known.node, member))
+    })
 }
 
 /// The Raft group, as the leader sees it.

@@ -14,13 +14,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// Trickling connections of one kind to each HTTP listener, which keeps 512.
+/// Trickling connections of one kind to each HTTP listener, which keeps 256.
 const TRICKLING: usize = 550;
 
 /// The part of an attack that costs a node CPU time for as long as it lasts.
 #[derive(Clone, Copy)]
 struct Load {
-    /// Silent connections to each Raft listener. It keeps 128, so the others reconnect every second.
+    /// Silent connections to each Raft listener. It keeps about 130, so the others reconnect every second.
     silent: usize,
     /// Unregistered clients that ask each node to join.
     joining: usize,
