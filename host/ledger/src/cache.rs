@@ -42,6 +42,11 @@ pub struct Cache {
 const MAX_VERIFIED: usize = 8192;
 
 impl Cache {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.operators.is_empty() && self.verified.is_empty()
+    }
+
     /// Returns the decoded form of an operator set in the state.
     pub(crate) fn operators(&mut self, state: &State, digest: B256) -> Option<Arc<Operators>> {
         if let Some(known) = self.operators.get(&digest) {

@@ -14,6 +14,7 @@
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - `entry`: log entries and the reasons to halt; `cache`: verified operator sets and certificates. [`machine`] exports both.
+//! - `prepare`: fills the cache for a batch of entries.
 //! - [`reply`]: the reply to a command, and all reasons for refusing one.
 //!
 //! # Guarantees
@@ -53,6 +54,7 @@ mod entry;
 pub mod failure;
 pub mod group;
 pub mod machine;
+mod prepare;
 pub mod publishers;
 pub mod queue;
 pub mod reply;

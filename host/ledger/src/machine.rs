@@ -1,19 +1,14 @@
 //! The state machine: applies batches of log entries, takes and restores snapshots, and halts when it cannot continue safely.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use alloy_primitives::keccak256;
-use eigenshift_aggregation::{Operators, check_certificate};
-use eigenshift_bls::any;
-use eigenshift_types::{Certificate, TaskIndex, TaskSpec, frame};
+use eigenshift_aggregation::check_certificate;
+use eigenshift_types::{Certificate, frame};
 
 use crate::apply;
 pub use crate::cache::Cache;
 use crate::cache::certificate_id;
-use crate::command::{Command, SignedCommand};
 pub use crate::entry::{Halt, LedgerEntry, Payload};
-use crate::group::MAX_GROUP_COMMANDS;
+use crate::prepare;
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::state::{CHECKPOINT_INTERVAL, State};
@@ -37,15 +32,6 @@ fn shrink_state(state: &mut State) {
         if state.size <= LOW_WATERMARK_BYTES || !apply::retention::forget_quarter(state) {
             return;
         }
-    }
-}
-
-/// The command of an entry, or those of its group. Their author is not verified.
-fn commands_in(entry: &LedgerEntry) -> Vec<Command> {
-    let Payload::Command(bytes) = &entry.payload else { return Vec::new() };
-    match SignedCommand::decode(bytes).and_then(|signed| signed.command()) {
-        Ok(Command::Group(group)) => group.commands().take(MAX_GROUP_COMMANDS).flatten().collect(),
-        command => command.into_iter().collect(),
     }
 }
 
@@ -143,47 +129,7 @@ impl Machine {
     /// All BLS certificates are verified with one product of pairings. An invalid one is checked again when its entry is applied.
     #[must_use]
     pub fn prepare(&self, entries: &[LedgerEntry]) -> Cache {
-        let mut prepared = Cache::default();
-        let mut ids = Vec::new();
-        let mut checks = Vec::new();
-        let commands: Vec<Command> = entries.iter().flat_map(commands_in).collect();
-        // A wrong guess about a task is harmless: the cached id covers everything that the verdict depends on.
-        let mut new_tasks: BTreeMap<TaskIndex, &TaskSpec> = BTreeMap::new();
-        for command in &commands {
-            match command {
-                Command::OperatorSet(set)
-                    if !self.cache.operators.contains_key(&set.digest)
-                        && !prepared.operators.contains_key(&set.digest) =>
-                {
-                    if let Ok(operators) = Operators::from_set(set) {
-                        prepared.operators.insert(set.digest, Arc::new(operators));
-                    }
-                }
-                Command::Certificate { certificate, .. } => {
-                    let live = self.state.live_task(certificate.task).map(|task| &task.spec);
-                    let Some(spec) = live.or_else(|| new_tasks.get(&certificate.task).copied()) else { continue };
-                    let id = certificate_id(spec, certificate);
-                    if self.cache.verified.contains(&id) {
-                        continue;
-                    }
-                    let known = self.cache.operators.get(&spec.set_digest).cloned();
-                    let operators = known.or_else(|| prepared.operators(&self.state, spec.set_digest));
-                    let Some(operators) = operators else { continue };
-                    if let Ok(check) = check_certificate(&operators, &spec.quorums, certificate) {
-                        ids.push((id, check.signatures.len()));
-                        checks.extend(check.items());
-                    }
-                }
-                _ => new_tasks.extend(command.created_task().map(|create| (create.spec.index, &create.spec))),
-            }
-        }
-        let mut verdicts = any::verify_each(&checks).into_iter();
-        for (id, signatures) in ids {
-            if verdicts.by_ref().take(signatures).filter(|valid| *valid).count() == signatures {
-                prepared.verified.insert(id);
-            }
-        }
-        prepared
+        prepare::batch(&self.state, &self.cache, entries)
     }
 
     #[must_use]

@@ -3,8 +3,8 @@
 use alloy_primitives::Bytes;
 use eigenshift_ledger::group::{CommandGroup, MAX_GROUP_COMMANDS};
 use eigenshift_ledger::settings::Mode;
-use eigenshift_ledger::{Command, Machine, Payload, Reply, Task, TriggerId};
-use eigenshift_testing::ledger::{Sim, outcome};
+use eigenshift_ledger::{Command, LedgerEntry, Machine, Payload, Reply, SignedCommand, Task, TriggerId};
+use eigenshift_testing::ledger::{Sim, block, outcome};
 use eigenshift_types::{TaskIndex, frame};
 
 use crate::table::must;
@@ -226,4 +226,44 @@ fn an_attempt_cannot_take_the_index_of_another_task_of_its_group() {
     let in_place = attempt(&sim, event(0), 0, |_| {});
     must(&mut sim, 0, &in_place);
     assert_eq!(sim.state().tasks[&1], other);
+}
+
+#[test]
+fn no_curve_arithmetic_is_spent_on_a_member_without_the_role() {
+    let mut sim = rotating();
+    let create = sim.create(0, false);
+    sim.log_as(0, &create);
+    let commands = [
+        valid_certificate(&sim, 0),
+        group(&[valid_certificate(&sim, 0)]),
+        group(&[sim.create(1, false), valid_certificate(&sim, 1)]),
+        Command::OperatorSet(Box::new(sim.ecdsa_set(block(7)))),
+    ];
+    for command in commands {
+        let authorized = sim.signed(0, &command);
+        let unauthorized = sim.signed(1, &command);
+        let impersonating = SignedCommand { author: authorized.author, ..unauthorized.clone() };
+        let prepared = [authorized, unauthorized, impersonating].map(|signed| is_prepared(&sim, &[signed]));
+        assert_eq!(prepared, [true, false, false], "{command:?}");
+    }
+}
+
+#[test]
+fn the_certificate_of_an_aggregator_that_the_leader_assigns_in_the_same_batch_is_prepared() {
+    let mut sim = rotating();
+    sim.log_as(0, &sim.create(0, false));
+    let certificate = sim.signed(1, &valid_certificate(&sim, 0));
+    let assign = Command::Assign { task: 0, aggregator: certificate.author, assignment_epoch: 1, idle: false };
+    for (operator, expected) in [(0, true), (1, false)] {
+        let batch = [sim.signed(operator, &assign), certificate.clone()];
+        assert_eq!(is_prepared(&sim, &batch), expected);
+    }
+}
+
+fn is_prepared(sim: &Sim, batch: &[SignedCommand]) -> bool {
+    let entry = |(signed, index): (&SignedCommand, u64)| {
+        let payload = Payload::Command(signed.encode().into());
+        LedgerEntry { index, term: sim.term, leader: sim.leader, payload }
+    };
+    !sim.machine.prepare(&batch.iter().zip(sim.index + 1..).map(entry).collect::<Vec<_>>()).is_empty()
 }
