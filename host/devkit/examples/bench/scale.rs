@@ -56,14 +56,24 @@ async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
     };
     // The first task also commits the operator set.
     finish(from).await?;
+    // Operators that have just joined are still replaying the log, which is not the cost of a task.
+    let catch_up = async |number: u32| -> Outcome<()> {
+        for (_, operator) in cluster.local.running() {
+            wait(operator, has_ended(number)).await?;
+        }
+        Ok(())
+    };
+    catch_up(from).await?;
     let start = Instant::now();
     let before = operators_cpu()?;
     for number in from + 1..=from + TASKS {
         finish(number).await?;
     }
+    let elapsed = start.elapsed();
+    catch_up(from + TASKS).await?;
     let operators = cluster.local.size() as f64;
     let cpu = operators_cpu()?.saturating_sub(before);
-    print(&format!("task_ms_{size}"), millis(start.elapsed() / TASKS), "ms");
+    print(&format!("task_ms_{size}"), millis(elapsed / TASKS), "ms");
     print(&format!("cpu_ms_per_operator_{size}"), millis(cpu / TASKS) / operators, "ms");
     print(&format!("ref_cpu_ms_per_operator_{size}"), millis(min_cpu_time(leader, from + TASKS)?), "ms");
     Ok(from + TASKS + 1)
