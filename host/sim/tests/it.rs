@@ -748,8 +748,15 @@ fn long_a_new_subscription_gets_its_earlier_questions_answered() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_half_signed_answer_completes_under_its_former_bundle_without_an_unlock() {
+    let (passed, last) = run(&["--scenario", "guard-other-answer"]);
+    assert!(passed && last[0].contains(" 0 needed an unlock"), "{last:?}");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
-    for scenario in ["unlock-digest", "unlock-after-upgrade", "unlock-response", "guard-other-answer", "guard-lost"] {
+    for scenario in ["unlock-digest", "unlock-after-upgrade", "unlock-response", "guard-lost"] {
         let (passed, last) = run(&["--scenario", scenario]);
         assert!(passed && !last[0].contains(" 0 needed an unlock"), "{scenario}: {last:?}");
     }

@@ -762,12 +762,13 @@ async fn gas(world: &World, enrolled: &Enrolled, question: &Question) -> u64 {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_checking_signatures_costs_no_more_gas_than_before() {
     // Each row has the number of quorums, the number of operators, and two cases. Each case has the number of
-    // non-signers, the most gas over BN254, and the most gas over BLS12-381.
+    // non-signers, the most gas over BN254, and the most gas over BLS12-381, under Osaka.
     let table = [
-        (1, 4, [(0, 184_000, 225_000), (1, 199_500, 240_500)]),
-        (1, 50, [(0, 184_000, 225_000), (15, 386_000, 451_000)]),
-        (3, 50, [(0, 227_500, 278_500), (15, 775_000, 786_000)]),
+        (1, 4, [(0, 187_000, 226_000), (1, 205_000, 241_500)]),
+        (1, 50, [(0, 187_000, 226_000), (15, 391_500, 451_000)]),
+        (3, 50, [(0, 229_500, 278_500), (15, 778_000, 786_000)]),
     ];
+    let mut excessive = Vec::new();
     for curve in [Curve::Bn254, Curve::Bls12381] {
         for (quorums, operators, cases) in table {
             let mut layout = Layout::draw(curve, operators, quorums, 7);
@@ -784,10 +785,11 @@ async fn long_checking_signatures_costs_no_more_gas_than_before() {
                 let used = gas(&world, &scene.enrolled, &case.question).await;
                 let what = format!("{curve}, {quorums} quorums, {absent} of {operators} absent: {used} gas");
                 println!("{what}");
-                assert!(used <= by_curve(&case, most_bn254, most_bls12381), "{what}");
+                excessive.extend((used > by_curve(&case, most_bn254, most_bls12381)).then_some(what));
             }
         }
     }
+    assert!(excessive.is_empty(), "{excessive:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
