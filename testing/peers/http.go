@@ -13,8 +13,12 @@ import (
 	"syscall"
 )
 
+// maxConnections bounds the pool for each node. A client that dials for every late reply spends the shared CPUs on
+// connections. The wait for a free connection counts as latency.
+const maxConnections = 1024
+
 // httpClient keeps a connection for each concurrent client, and ignores proxy variables.
-var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: maxOpenRequests}}
+var httpClient = &http.Client{Transport: &http.Transport{MaxConnsPerHost: maxConnections, MaxIdleConnsPerHost: maxConnections}}
 
 type statusError struct {
 	status int

@@ -12,7 +12,7 @@ import (
 
 const (
 	overloadFactor = 10
-	// maxOpenRequests keeps the client within its ports and file descriptors. Requests beyond it count as unsent.
+	// maxOpenRequests bounds the client's memory. Requests beyond it count as unsent.
 	maxOpenRequests = 8192
 	memoryInterval  = 50 * time.Millisecond
 )
