@@ -50,8 +50,8 @@ impl Credentials {
             reason = "ring has no post-quantum key exchange, but it is the only provider in this build"
         )]
         let mut provider = rustls::crypto::ring::default_provider();
-        // rustls prefers P-384, which costs several times the rest of a handshake. X25519 is as strong as the node keys.
-        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+        // rustls picks the far slower P-384 whenever both sides have it. X25519 is as strong as the node keys.
+        provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::X25519);
         Ok(Self { provider: Arc::new(provider), certificate, key: PrivateKeyDer::Pkcs8(pkcs8) })
     }
 
