@@ -111,11 +111,18 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
             queue.schedule.lock().claims_capacity(max_open, ctx.now())
         };
         retries.creator.update_demand(|demand| demand.has_retry = wants_capacity);
+        let leads = ctx.leads();
         let has_work =
-            !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
+            !queue.schedule.lock().is_empty() || (leads && (has_attempts || !queue.failed.lock().is_empty()));
         // The ledger changes often, and one pass per tick is enough.
         let change = async {
-            let changed = if has_work { Ok(()) } else { changes.changed().await };
+            let changed = tokio::select! {
+                biased;
+                () = async {}, if has_work => Ok(()),
+                changed = changes.changed() => changed,
+                // After a restart, a node may begin to lead without applying another entry.
+                Some(_) = ctx.wait_to_lead(), if !leads => Ok(()),
+            };
             ctx.env.clock.sleep(ctx.timeouts.tick).await;
             changed
         };
