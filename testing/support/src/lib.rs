@@ -6,6 +6,7 @@
 //! | [`docs`] | | Markdown parsing, and the reference page of the command line |
 //! | [`registry`] | | an in-memory OCI registry and web server |
 //! | [`releases`] | | the releases, and their frozen files |
+//! | [`targets`] | | prints a benchmark's figure beside its target |
 //! | [`usage`] | | memory and CPU time of this process |
 //! | `setup` | `setup` | builds or finds plugins, anvil and EigenLayer's contracts |
 //! | `process` | `setup` | child processes, free ports, and a limit on concurrent clusters |
@@ -48,6 +49,7 @@ pub mod releases;
 pub mod sandbox;
 #[cfg(feature = "setup")]
 pub mod setup;
+pub mod targets;
 pub mod usage;
 #[cfg(feature = "setup")]
 pub mod wait;

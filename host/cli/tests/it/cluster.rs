@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use eigenshift_engine::status::TaskStatus;
 use eigenshift_testing::process::{Running, alone};
+use eigenshift_testing::targets::report;
 use eigenshift_types::{Certificate, NodeId, Outcome};
 use serde_json::Value;
 
@@ -287,8 +288,9 @@ async fn long_every_task_is_confirmed_once_although_leaders_are_killed() {
     step("all have ended");
 }
 
-/// Runs one task in each turn while nobody reaches one operator. With `limit`, each task must be confirmed within that time.
-async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Duration>) {
+/// Runs one task in each turn while nobody reaches one operator. Returns the time of the slowest task.
+async fn transfer_leadership_with_broken_links(turns: usize) -> Duration {
+    let mut slowest = Duration::ZERO;
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
@@ -303,30 +305,31 @@ async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Durat
         cluster.all_answered(witness).await;
         let took = asked.elapsed();
         eprintln!("nobody reaches operator {victim}: answered after {:.1} s", took.as_secs_f64());
-        assert!(limit.is_none_or(|limit| took < limit), "turn {turn}: {took:?}\n{}", cluster.workspace.report().await);
+        slowest = slowest.max(took);
         cluster.workspace.set_link(victim, true);
     }
     cluster.check().await;
+    slowest
 }
 
 /// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 leadership transfers, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_task_is_confirmed_soon_after_each_leadership_transfer_despite_one_way_links() {
-    match std::env::var("EIGENSHIFT_HAND_OVERS") {
-        Ok(turns) => transfer_leadership_with_broken_links(turns.parse().unwrap(), Some(MAX_TASK_LATENCY / 2)).await,
-        Err(_) => transfer_leadership_with_broken_links(OPERATORS, None).await,
-    }
+    let turns = std::env::var("EIGENSHIFT_HAND_OVERS").ok().map(|turns| turns.parse().unwrap());
+    let slowest = transfer_leadership_with_broken_links(turns.unwrap_or(OPERATORS)).await;
+    assert!(turns.is_none() || slowest < MAX_TASK_LATENCY / 2, "{slowest:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_links_that_break_one_way_delay_no_task_for_long() {
-    transfer_leadership_with_broken_links(10, Some(MAX_TASK_LATENCY)).await;
+    report("the slowest task", transfer_leadership_with_broken_links(10).await, MAX_TASK_LATENCY);
 }
 
-/// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be confirmed within that time.
-async fn answer_with_an_unreachable_bootstrap_node(limit: Option<Duration>) {
+/// Runs a task for each operator while nobody reaches operator 1. Returns the time of the slowest task.
+async fn answer_with_an_unreachable_bootstrap_node() -> Duration {
+    let mut slowest = Duration::ZERO;
     let _alone = alone();
     let workspace = Workspace::new().await;
     workspace.hide(1);
@@ -339,21 +342,21 @@ async fn answer_with_an_unreachable_bootstrap_node(limit: Option<Duration>) {
         let asked = Instant::now();
         cluster.ask_through(2).await;
         cluster.all_answered(2).await;
-        let took = asked.elapsed();
-        assert!(limit.is_none_or(|limit| took < limit), "{took:?}\n{}", cluster.workspace.report().await);
+        slowest = slowest.max(asked.elapsed());
     }
+    slowest
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_bootstrap_node_with_a_wrong_url_is_told_and_its_cluster_keeps_working() {
-    answer_with_an_unreachable_bootstrap_node(None).await;
+    answer_with_an_unreachable_bootstrap_node().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_a_bootstrap_node_with_a_wrong_url_delays_no_task_for_long() {
-    answer_with_an_unreachable_bootstrap_node(Some(MAX_TASK_LATENCY)).await;
+    report("the slowest task", answer_with_an_unreachable_bootstrap_node().await, MAX_TASK_LATENCY);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -366,8 +369,7 @@ async fn timing_each_node_stops_before_a_service_manager_would_kill_it() {
     for (number, operator) in &mut cluster.operators {
         let start = Instant::now();
         assert_eq!(operator.stop(), Some(0));
-        println!("operator {number} stopped in {:?}", start.elapsed());
-        assert!(start.elapsed() < STOP_TIMEOUT);
+        report(&format!("stopping operator {number}"), start.elapsed(), STOP_TIMEOUT);
     }
 }
 

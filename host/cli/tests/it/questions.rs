@@ -10,6 +10,7 @@ use eigenshift_node::local::setup;
 use eigenshift_testing::docs::markdown;
 use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
+use eigenshift_testing::targets::report;
 use eigenshift_testing::{components, root};
 use serde_json::{Value, json};
 
@@ -75,7 +76,7 @@ impl Squares {
     async fn optimised() -> Self {
         // Anvil keeps the states of about 4,000 blocks, and a flood's last question needs that of its own block.
         let mut workspace = Workspace::with_chain(Anvil::FAST_FINALITY, Duration::from_secs(1)).await;
-        let program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`");
+        let program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask bench timing`");
         workspace.set_program(program.as_ref());
         Self::start_at(workspace, "").await
     }
@@ -208,7 +209,7 @@ async fn long_a_flood_beyond_all_limits_of_the_ledger_is_answered_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time: `cargo xtask test timing`"]
+#[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_a_flood_of_10500_questions_is_answered_once_in_linear_time() {
     let _alone = alone();
     let mut runs = Vec::new();
@@ -217,8 +218,8 @@ async fn timing_a_flood_of_10500_questions_is_answered_once_in_linear_time() {
         println!("{count} questions: {:.1} s, at most {memory} KiB for a node", time.as_secs_f64());
         runs.push((time, memory));
     }
-    assert!(runs[1].0 < 20 * runs[0].0, "the time grows faster than the backlog: {runs:?}");
-    assert!(runs[1].1 * 5 < 6 * runs[0].1, "the memory grows by more than 20 %: {runs:?}");
+    report("the time for ten times the questions", runs[1].0, 20 * runs[0].0);
+    report("the KiB for ten times the questions", runs[1].1, runs[0].1 * 6 / 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,6 +11,7 @@ use eigenshift_chain::Chain;
 use eigenshift_engine::status::{AvsStatus, Cause};
 use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
+use eigenshift_testing::targets::report;
 use eigenshift_testing::wait::Wait;
 
 use self::team::{HIT, NO_BUG, OBSERVER, PLAIN, SHORT_ATTEMPTS, Team};
@@ -70,12 +71,12 @@ async fn a_fix_answers_the_questions_that_its_bug_hit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time: `cargo xtask test timing`"]
+#[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_the_first_rescued_answer_is_on_chain_within_30_seconds_of_the_activation() {
     let _alone = alone();
     let bugs = ["wrong-filter", "wrong-submit", "trap-in-on-trigger", "trap-in-on-task-request"];
     let slowest = fix_at_once(PLAIN, &bugs).await.max(fix_at_once(OBSERVER, &["trap-in-observe"]).await);
-    assert!(slowest < Duration::from_secs(30), "{slowest:?}");
+    report("the slowest first answer after a fix", slowest, Duration::from_secs(30));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

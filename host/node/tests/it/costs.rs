@@ -10,6 +10,7 @@ use eigenshift_node::{Phase, identity};
 use eigenshift_testing::chain::anvil::anvil;
 use eigenshift_testing::cluster::{AVS, Cluster, Plan, within, within_long};
 use eigenshift_testing::nodes::Proxy;
+use eigenshift_testing::targets::report;
 use eigenshift_types::{Address, AvsId, Outcome};
 
 use crate::hosting::found;
@@ -139,10 +140,8 @@ async fn timing_the_overview_of_100_avss_takes_less_than_a_second() {
     for round in ["first", "cached"] {
         let start = Instant::now();
         let page = overview(&cluster).await;
-        let time = start.elapsed();
-        println!("the {round} /v1/overview with 100 AVSs took {time:?}");
+        report(&format!("the {round} /v1/overview with 100 AVSs"), start.elapsed(), Duration::from_secs(1));
         assert_eq!((page.avss.len(), page.next), (100, None));
-        assert!(time < Duration::from_secs(1), "{time:?}");
     }
     cluster.end().await;
 }

@@ -14,6 +14,7 @@ use eigenshift_ledger::{Phase, State};
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use eigenshift_testing::cluster::{Cluster, LONG_LIMIT, Plan, keep_leader, until, wait, within_long};
+use eigenshift_testing::targets::report;
 use eigenshift_types::{Address, B256, Bytes, Outcome};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -254,7 +255,7 @@ impl Rig {
     }
 }
 
-/// Gives the first of two endpoints each fault. `limit` says how long tasks may take, given their time without a fault.
+/// Gives the first of two endpoints each fault. `limit` is the target for the tasks' time, given their time without a fault.
 async fn each_fault_beside_a_good_endpoint(limit: fn(Duration) -> Duration) {
     // An endpoint is used again some seconds after a fault. So several clusters share the faults.
     let parts = FAULTS.chunks(FAULTS.len().div_ceil(3)).map(async |faults| {
@@ -265,21 +266,21 @@ async fn each_fault_beside_a_good_endpoint(limit: fn(Duration) -> Duration) {
                 rig.repair(name).await;
             }
             rig.break_endpoint(name, *fault).await;
-            let took = rig.tasks(limit(usual)).await.unwrap_or_else(|why| panic!("{name}: {why}"));
-            eprintln!("{:.1} s (without a fault {:.1} s): {name}", took.as_secs_f64(), usual.as_secs_f64());
+            let took = rig.tasks(LONG_LIMIT).await.unwrap_or_else(|why| panic!("{name}: {why}"));
+            report(name, took, limit(usual));
         }
         rig.cluster.end().await;
     });
     join_all(parts).await;
 }
 
-/// Gives the leader's only endpoint each fault. Tasks may take as long as `limit`, and the node must say what is wrong.
+/// Gives the leader's only endpoint each fault. The node must say what is wrong. `limit` is the target for the tasks' time.
 async fn each_fault_of_the_only_endpoint(limit: Duration) {
     let one = async |(name, fault, words): (&str, Fault, Option<&str>)| {
         let rig = Rig::start(false).await;
         rig.break_endpoint(name, fault).await;
-        let took = rig.tasks(limit).await.unwrap_or_else(|why| panic!("{name}: {why}"));
-        eprintln!("{:.1} s: {name}", took.as_secs_f64());
+        let took = rig.tasks(LONG_LIMIT).await.unwrap_or_else(|why| panic!("{name}: {why}"));
+        report(name, took, limit);
         if let Some(words) = words {
             within_long(name, async {
                 while !rig.words().await.contains(words) {

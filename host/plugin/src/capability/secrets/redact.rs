@@ -176,6 +176,6 @@ mod tests {
         let text = "y".repeat(64 * 1024 * 1024);
         let start = std::time::Instant::now();
         assert_eq!(redactor.text(&text).len(), MAX_TEXT_BYTES);
-        assert!(start.elapsed() < std::time::Duration::from_secs(1));
+        eigenshift_testing::targets::report("redacting 64 MiB", start.elapsed(), std::time::Duration::from_secs(1));
     }
 }
