@@ -17,9 +17,11 @@ pub const V0_2: Release =
     Release { version: "0.2", commit: "8e179ea41745e0c2d21351cff9f49e18815c2b6d", ledger_version: 3 };
 pub const V0_3: Release =
     Release { version: "0.3", commit: "b2b2625a683886a12230e2a7b652cf4905cc9042", ledger_version: 4 };
+pub const V0_4: Release =
+    Release { version: "0.4", commit: "ac98ccc442f9a9881c01b895db96d93c09892d24", ledger_version: 5 };
 
 /// Oldest first.
-pub const RELEASES: [Release; 3] = [V0_1, V0_2, V0_3];
+pub const RELEASES: [Release; 4] = [V0_1, V0_2, V0_3, V0_4];
 
 /// The release before this checkout.
 pub const PREVIOUS: Release = RELEASES[RELEASES.len() - 1];

@@ -29,3 +29,8 @@ fn a_program_that_was_written_for_release_0_2_succeeds() {
 fn a_program_that_was_written_for_release_0_3_succeeds() {
     succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-3"));
 }
+
+#[test]
+fn a_program_that_was_written_for_release_0_4_succeeds() {
+    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-3"));
+}

@@ -39,15 +39,15 @@ struct Readers {
 }
 
 impl Readers {
-    async fn with_selected_release() -> Self {
+    /// Releases before 0.3 bootstrap on ledger version 2, whatever `ledger_version` is: they do not know the key.
+    async fn with_selected_release(ledger_version: u32) -> Self {
         let mut workspace = Workspace::new().await;
         workspace.set_program(&releases::program("eigenshift"));
         workspace.edit(1, |config| {
             let settings = config["avs"][0]["cluster"].as_table_mut().unwrap();
             settings.insert("publishers".to_owned(), vec![account(OLD)].into());
-            // Leaves one upgrade to do. Earlier releases bootstrap on version 2, and do not know the key.
             if Release::selected().ledger_version >= 4 {
-                settings.insert("ledger-version".to_owned(), toml::Value::Integer(3));
+                settings.insert("ledger-version".to_owned(), ledger_version.into());
             }
         });
         for number in ALL {
@@ -237,7 +237,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     let release = Release::selected();
     let old_version = format!("{}.0", release.version);
     let _alone = alone();
-    let mut readers = Readers::with_selected_release().await;
+    let mut readers = Readers::with_selected_release(3).await;
     for number in [1, 2, 3] {
         readers.upgrade_node(number).await;
     }
@@ -294,14 +294,20 @@ async fn members_on_0_2_accept_a_release_that_a_newer_member_proposes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn members_on_0_3_accept_a_release_that_a_newer_member_proposes() {
+    old_members_accept_a_release().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
+async fn members_on_0_4_accept_a_release_that_a_newer_member_proposes() {
     old_members_accept_a_release().await;
 }
 
 async fn old_members_accept_a_release() {
     let _alone = alone();
-    let mut readers = Readers::with_selected_release().await;
+    let mut readers = Readers::with_selected_release(Release::selected().ledger_version - 1).await;
     readers.upgrade_node(1).await;
     readers.run(1, "eigenshift cluster upgrade");
     readers.until_ledger_version(Release::selected().ledger_version).await;
@@ -329,7 +335,7 @@ async fn old_members_accept_a_release() {
 #[ignore = "needs the program of release 0.1: `cargo xtask test all-releases`"]
 async fn members_on_0_1_are_flagged_for_newer_features_and_apply_an_authorized_join() {
     let _alone = alone();
-    let mut readers = Readers::with_selected_release().await;
+    let mut readers = Readers::with_selected_release(3).await;
     readers.upgrade_node(1).await;
     let workspace = &readers.cluster.workspace;
     let node = |number| readers.cluster.numbers.iter().find(|(_, known)| **known == number).unwrap().0.to_string();

@@ -3,6 +3,7 @@
 mod contracts;
 mod operator;
 mod rehearsal;
+mod releases;
 
 use std::time::Duration;
 
@@ -42,8 +43,7 @@ sol! {
 }
 
 /// Launches the AVS, publishes its first version, and has four operators join. The second one is a Safe.
-async fn launch_and_join(kind: RegistryKind) -> (Rehearsal, Vec<Operator>) {
-    let mut rehearsal = Rehearsal::start(kind).await;
+async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>) {
     let mut operators = Operator::prepare_four(&rehearsal).await;
     rehearsal.write_launch_file(&operators[..3]);
 
@@ -187,7 +187,7 @@ fn the_page_lists_the_items_that_team_status_checks() {
 #[ignore = "runs in the stage `shipping`"]
 async fn a_safe_launches_an_avs_whose_operators_are_paid_and_one_is_ejected() {
     let _alone = alone();
-    let (mut rehearsal, operators) = launch_and_join(RegistryKind::OperatorSet).await;
+    let (mut rehearsal, operators) = launch_and_join(Rehearsal::start(RegistryKind::OperatorSet).await).await;
     let first_day = rehearsal.chain.head().await.unwrap().timestamp / DAY_SECONDS;
     let first = ask_and_wait(&rehearsal, 12).await;
     check_refund(&rehearsal, &operators, first.index).await;
@@ -216,7 +216,7 @@ async fn a_safe_launches_an_avs_whose_operators_are_paid_and_one_is_ejected() {
 #[ignore = "runs in the stage `shipping`"]
 async fn an_avs_with_ecdsa_keys_launches_and_answers() {
     let _alone = alone();
-    let (rehearsal, operators) = launch_and_join(RegistryKind::EcdsaOperatorSet).await;
+    let (rehearsal, operators) = launch_and_join(Rehearsal::start(RegistryKind::EcdsaOperatorSet).await).await;
     let first = ask_and_wait(&rehearsal, 12).await;
     check_refund(&rehearsal, &operators, first.index).await;
 }

@@ -41,6 +41,18 @@ const REQUESTS: [(bool, &str, &str, &str); 29] = [
     (true, "POST", "/v1/avs/price-oracle/bundles/approve", r#"{"digest": "0x"}"#),
 ];
 
+/// The same for the routes that release 0.4 has added.
+const REQUESTS_OF_0_4: [(bool, &str, &str, &str); 8] = [
+    (false, "GET", "/v1/avs/price-oracle/filters/0x", ""),
+    (false, "GET", "/v1/avs/price-oracle/history", ""),
+    (false, "GET", "/v1/avs/price-oracle/questions/explain?question=0", ""),
+    (false, "GET", "/v1/avs/price-oracle/questions/search", ""),
+    (true, "GET", "/metrics", ""),
+    (true, "GET", "/v1/overview", ""),
+    (true, "POST", "/v1/avs/price-oracle/questions/abandon-before", "{}"),
+    (true, "POST", "/v1/avs/price-oracle/questions/unlock", "{}"),
+];
+
 /// Requests to the application listener, with their bodies.
 const APPLICATION_REQUESTS: [(&str, &str); 2] =
     [("GET /v1/avs/price-oracle/results/0", ""), ("POST /v1/avs/price-oracle/tasks", r#"{"payload": "0x"}"#)];
@@ -109,7 +121,7 @@ pub fn lines(oracle: &Oracle) -> Vec<String> {
             describe(&format!("applications {request}"), &reply, &mut lines);
         }
     }
-    for (is_admin, method, path, body) in REQUESTS {
+    for (is_admin, method, path, body) in REQUESTS.into_iter().chain(REQUESTS_OF_0_4) {
         record(node, is_admin, method, path, body, &mut lines);
     }
     let status = oracle.member.status();
@@ -119,7 +131,9 @@ pub fn lines(oracle: &Oracle) -> Vec<String> {
     let digest = record(node, true, "POST", "/v1/avs/price-oracle/settings", &proposal.to_string(), &mut lines);
     record(node, true, "POST", "/v1/avs/price-oracle/settings/approve", &digest, &mut lines);
     record(node, true, "POST", "/v1/avs/price-oracle/settings/withdraw", "", &mut lines);
-    metrics(&node.request(node.ports.http, "GET /metrics", "").unwrap().body, &mut lines);
+    for port in [node.ports.http, node.ports.admin] {
+        metrics(&node.request(port, "GET /metrics", "").unwrap().body, &mut lines);
+    }
     lines.sort();
     lines.dedup();
     lines

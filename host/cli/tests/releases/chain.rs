@@ -95,7 +95,7 @@ impl Chain {
         self.rpc("anvil_loadState", json!([std::fs::read_to_string(file).unwrap()]));
     }
 
-    /// Deploys an artifact of this repository, whose constructor takes only addresses.
+    /// Deploys an artifact of this repository, whose constructor takes only addresses and zeros.
     pub fn deploy(&self, artifact: &str, arguments: &[Address]) -> Address {
         let mut code = init_code(&std::fs::read_to_string(root().join(artifact)).unwrap()).unwrap().to_vec();
         code.extend(arguments.iter().flat_map(|address| address.into_word().0));

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use alloy_primitives::{Address, Bytes, U256, address};
 use alloy_sol_types::{SolCall, SolEvent, sol};
+use eigenshift_chain::Wallet;
 use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
+use eigenshift_chain::registry::permissions::Permission;
 use eigenshift_testing::nodes::example;
 use eigenshift_testing::releases::Release;
 use serde_json::{Value, json};
@@ -16,9 +18,13 @@ const ID: &str = "frozen";
 const CHAIN_ID: u64 = 31337;
 const SOURCE_CHAIN_ID: u64 = 31338;
 
-/// The files for the keys of the development accounts 1, 2 and 3.
-const KEY_FILES: [&str; 3] = ["operator.key", "signing.key", "publisher.key"];
-pub const PUBLISHER: Address = DEVELOPMENT_ACCOUNTS[3];
+/// The files for the keys of the development accounts 1 to 4.
+const KEY_FILES: [&str; 4] = ["operator.key", "signing.key", "publisher.key", "second.key"];
+const OPERATOR: Address = DEVELOPMENT_ACCOUNTS[1];
+/// The second publisher of [`Plugin::SlowSquares`], and its node's sender.
+const SECOND: Address = DEVELOPMENT_ACCOUNTS[4];
+/// The secret key of the account that signs the join for the operator.
+const JOIN_SIGNER: [u8; 32] = [7; 32];
 
 // These follow from the order of the deployments on each chain.
 const REGISTRY: Address = address!("0x5FbDB2315678afecb367f032d93F642f64180aa3");
@@ -45,6 +51,10 @@ sol! {
     function ask(uint256 number);
     function send(bytes message);
     function updateStakeThreshold(uint256 weight);
+
+    function setOperator(address operator, address key, uint64 weight);
+    function publish(uint32 time, uint32 staleness);
+    function setAppointee(address account, address appointee, address target, bytes4 id);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,6 +65,15 @@ pub enum Plugin {
     BatchedSquares,
     /// `message-attestor`, whose questions come from a source chain.
     Attestor,
+    /// `onchain-squares` as a slow bundle that two publishers sign. The registry is an operator set, and an appointee signs the join.
+    SlowSquares,
+}
+
+impl Plugin {
+    /// All of them must sign a release.
+    pub fn publishers(self) -> &'static [Address] {
+        if self == Self::SlowSquares { &DEVELOPMENT_ACCOUNTS[3..5] } else { &DEVELOPMENT_ACCOUNTS[3..4] }
+    }
 }
 
 pub struct Avs {
@@ -73,6 +92,19 @@ impl Avs {
             std::fs::copy(example::keys().join(format!("operator-{number}.key")), folder.join(file)).unwrap();
         }
         let section = |source: &Chain| format!("[[avs.chain]]\nid = {SOURCE_CHAIN_ID}\nrpc = {:?}", source.url());
+        let (accounts, threshold) = if plugin == Plugin::SlowSquares {
+            let accounts = format!(
+                r#"registry-kind = "ecdsa-operator-set"
+                verifier = "{REGISTRY}"
+                eigenlayer-avs = "{REGISTRY}"
+                operator = "{OPERATOR}"
+                operator-join = "join.json"
+                sender-key = "second.key""#
+            );
+            (accounts, "publisher-threshold = 2")
+        } else {
+            ("registry-kind = 'ecdsa-stake-registry'\nregistry-block = 1\noperator-key = 'operator.key'".to_owned(), "")
+        };
         let member = Member::new(program, folder, ID);
         member.node.configure(&format!(
             r#"
@@ -86,27 +118,27 @@ impl Avs {
             poll = "100ms"
             service-manager = "{SERVICE_MANAGER}"
             registry = "{REGISTRY}"
-            registry-kind = "ecdsa-stake-registry"
-            registry-block = 1
+            {accounts}
             component = "release.wasm"
             grants = ["chain", "chains", "log"]
             events-only = true
-            operator-key = "operator.key"
             signing-key = "signing.key"
 
             [avs.cluster]
-            publishers = ["{PUBLISHER}"]
+            publishers = {publishers}
+            {threshold}
 
             {source_section}
             "#,
             rpc = chain.url(),
+            publishers = json!(plugin.publishers()),
             source_section = source.as_ref().map(section).unwrap_or_default(),
         ));
         Self { member, chain, source, plugin }
     }
 
-    /// Signs a version of the selected release's plugin with `eigenshift plugin release`.
-    pub fn release(&self, version: &str, flags: &[&str]) {
+    /// Signs a version of the selected release's plugin with `eigenshift plugin release`, and writes it to `file`.
+    pub fn release(&self, version: &str, file: &str, flags: &[&str]) {
         let name = if self.plugin == Plugin::Attestor { "message-attestor" } else { "onchain-squares" };
         let frozen = Release::selected().frozen().join("plugins").join(name);
         let mut manifest: toml::Table = std::fs::read_to_string(frozen.join("avs.toml")).unwrap().parse().unwrap();
@@ -116,23 +148,37 @@ impl Avs {
         } else {
             manifest.remove("trigger");
         }
+        if self.plugin == Plugin::SlowSquares {
+            manifest["limits"].as_table_mut().unwrap().insert("time".to_owned(), "20s".into());
+        }
         let batch = if self.plugin == Plugin::BatchedSquares { "\n[batch]\nsize = 2\n" } else { "" };
         let folder = &self.member.node.folder;
         std::fs::write(folder.join("avs.toml"), format!("{manifest}{batch}")).unwrap();
         std::fs::copy(frozen.join("plugin.wasm"), folder.join("plugin.wasm")).unwrap();
+        let signer = if self.plugin == Plugin::SlowSquares { "--unsigned" } else { "--publisher-key publisher.key" };
         let line = format!(
             "plugin release plugin.wasm --id {ID} --chain-id {CHAIN_ID} --service-manager {SERVICE_MANAGER} \
-             --sequence 0 --publisher-key publisher.key"
+             --sequence 0 --out {file} {signer}"
         );
         let words: Vec<&str> = line.split(' ').chain(flags.iter().copied()).collect();
         self.member.command(&words).success();
+        if self.plugin == Plugin::SlowSquares {
+            for key in &KEY_FILES[2..] {
+                self.member.command(&["plugin", "sign", file, "--publisher-key", key]).success();
+            }
+        }
     }
 
     /// Deploys the contracts, and starts a new cluster.
     pub fn bootstrap(&mut self) {
-        let mock = "testing/support/contracts/out/MockStakeRegistry.json";
-        assert_eq!(self.chain.deploy(mock, &DEVELOPMENT_ACCOUNTS[1..3]), REGISTRY);
-        let checker = self.chain.deploy("contracts/out/EcdsaStakeChecker.json", &[REGISTRY]);
+        let checker = if self.plugin == Plugin::SlowSquares {
+            assert_eq!(self.chain.deploy("host/sim/contracts/out/OperatorTables.json", &[]), REGISTRY);
+            self.chain.deploy("contracts/out/EcdsaTableChecker.json", &[REGISTRY, REGISTRY, Address::ZERO])
+        } else {
+            let mock = "testing/support/contracts/out/MockStakeRegistry.json";
+            assert_eq!(self.chain.deploy(mock, &DEVELOPMENT_ACCOUNTS[1..3]), REGISTRY);
+            self.chain.deploy("contracts/out/EcdsaStakeChecker.json", &[REGISTRY])
+        };
         let contract = if let Some(source) = &self.source {
             assert_eq!(source.deploy("plugins/message-attestor/contracts/out/Outbox.json", &[]), OUTBOX);
             "plugins/message-attestor/contracts/out/Inbox.json"
@@ -140,7 +186,23 @@ impl Avs {
             "plugins/onchain-squares/contracts/out/Squares.json"
         };
         assert_eq!(self.chain.deploy(contract, &[checker]), SERVICE_MANAGER);
+        if self.plugin == Plugin::SlowSquares {
+            self.register_with_a_join_signer();
+        }
         self.start(&["--bootstrap", ID]);
+    }
+
+    fn register_with_a_join_signer(&self) {
+        let signer = Wallet::from_bytes(&JOIN_SIGNER).unwrap();
+        let Permission { target, selector: id } = Permission::join(SERVICE_MANAGER);
+        for call in [
+            setOperatorCall { operator: OPERATOR, key: DEVELOPMENT_ACCOUNTS[2], weight: 1 }.abi_encode(),
+            publishCall { time: self.chain.time().try_into().unwrap(), staleness: 0 }.abi_encode(),
+            setAppointeeCall { account: OPERATOR, appointee: signer.address(), target, id }.abi_encode(),
+        ] {
+            self.chain.send(REGISTRY, &call);
+        }
+        self.member.authorize_join(&signer);
     }
 
     /// Starts the node, and waits until it leads. Mines no block.
@@ -164,9 +226,17 @@ impl Avs {
         }
     }
 
-    /// Sets the weight that the contract demands. The operator has the weight 1.
-    pub fn set_threshold(&self, weight: u8) {
-        self.chain.send(REGISTRY, &updateStakeThresholdCall { weight: U256::from(weight) }.abi_encode());
+    /// Keeps answers off the chain, or lets them through. Either the contract demands more than the operator's weight of 1, or the
+    /// sender has no ether: an operator set has no threshold of its own.
+    pub fn block_answers(&self, is_blocked: bool) {
+        if self.plugin == Plugin::SlowSquares {
+            let balance = if is_blocked { 0 } else { 10_u128.pow(20) };
+            self.chain.rpc("anvil_setBalance", json!([SECOND, U256::from(balance)]));
+            self.chain.mine();
+        } else {
+            let weight = U256::from(1 + u8::from(is_blocked));
+            self.chain.send(REGISTRY, &updateStakeThresholdCall { weight }.abi_encode());
+        }
     }
 
     /// The transaction hash of each answer that the contract has accepted.

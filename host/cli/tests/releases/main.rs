@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::{Finished, alone, finish, of_release};
-use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3};
+use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3, V0_4};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -194,6 +194,16 @@ fn a_node_of_0_3_that_was_killed_goes_on() {
     goes_on(V0_3, "killed.tar.gz");
 }
 
+#[test]
+fn a_node_of_0_4_that_was_stopped_goes_on() {
+    goes_on(V0_4, "stopped.tar.gz");
+}
+
+#[test]
+fn a_node_of_0_4_that_was_killed_goes_on() {
+    goes_on(V0_4, "killed.tar.gz");
+}
+
 /// The shape of the HTTP replies of a node that uses the features of `release`.
 fn http_answers(program: &Path, release: Release) -> Vec<String> {
     let _alone = alone();
@@ -230,6 +240,11 @@ fn http_answers_have_all_fields_and_metrics_of_0_2() {
 #[test]
 fn http_answers_have_all_fields_and_metrics_of_0_3() {
     compare_http_answers(V0_3);
+}
+
+#[test]
+fn http_answers_have_all_fields_and_metrics_of_0_4() {
+    compare_http_answers(V0_4);
 }
 
 /// Copies a release's configuration into a folder, beside a link to its plugins. Returns the path of the file with every key.
@@ -274,6 +289,13 @@ fn a_configuration_with_every_key_of_0_2_is_valid() {
 fn a_configuration_with_every_key_of_0_3_is_valid() {
     let folder = tempfile::tempdir().unwrap();
     let path = copy_configuration(V0_3, folder.path());
+    assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
+}
+
+#[test]
+fn a_configuration_with_every_key_of_0_4_is_valid() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = copy_configuration(V0_4, folder.path());
     assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
 }
 
@@ -323,6 +345,11 @@ fn a_plugin_of_0_3_gives_the_same_answers_for_the_same_fuel() {
     compare_plugins(V0_3);
 }
 
+#[test]
+fn a_plugin_of_0_4_gives_the_same_answers_for_the_same_fuel() {
+    compare_plugins(V0_4);
+}
+
 /// Folder, language and template of each new project.
 const PROJECTS: [(&str, &str, &str); 10] = [
     ("go", "go", "plain"),
@@ -337,7 +364,7 @@ const PROJECTS: [(&str, &str, &str); 10] = [
     ("rust-onchain-observe", "rust", "onchain,observe"),
 ];
 
-/// `cargo xtask projects` builds and runs them.
+/// The stage `templates` builds and runs them.
 #[test]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 fn leaves_new_projects() {

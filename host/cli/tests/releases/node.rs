@@ -3,9 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use eigenshift_chain::Wallet;
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::{Finished, compiled, finish, private_folder};
 use eigenshift_testing::wait::Wait;
+use eigenshift_types::B256;
 use serde_json::Value;
 
 use crate::COMMAND_TIMEOUT;
@@ -28,6 +30,14 @@ impl Member {
 
     pub fn command(&self, words: &[&str]) -> Finished {
         finish(&mut self.node.prepare(words), COMMAND_TIMEOUT)
+    }
+
+    /// Writes `join.json`, the join authorization with which the node bootstraps its cluster.
+    pub fn authorize_join(&self, signer: &Wallet) {
+        let said = self.command(&["operator", "statement", "join.json", "--found"]).success();
+        let hash: B256 = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
+        let signature = signer.sign_hash(hash).unwrap().to_string();
+        self.command(&["operator", "statement", "join.json", "--signature", &signature]).success();
     }
 
     pub fn get(&self, what: &str) -> Value {

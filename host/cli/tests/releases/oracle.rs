@@ -13,7 +13,7 @@ use eigenshift_testing::components;
 use eigenshift_testing::nodes::example;
 use eigenshift_testing::process::free_port;
 use eigenshift_testing::releases::{Release, V0_1, V0_2};
-use eigenshift_types::{B256, Bundle};
+use eigenshift_types::Bundle;
 
 use crate::chain::Chain;
 use crate::current;
@@ -91,7 +91,7 @@ impl Oracle {
     pub fn bootstrap(program: &Path, release: Release, folder: &Path) -> Self {
         let mut oracle = Self::new(program, release, folder, Chain::of_the_example(program));
         if release != V0_1 {
-            oracle.authorize_join();
+            oracle.member.authorize_join(&operator());
         }
         oracle.start(&["--found", "price-oracle"]);
         oracle.answer("request-0");
@@ -105,14 +105,6 @@ impl Oracle {
             oracle.until_proposal();
         }
         oracle
-    }
-
-    /// Writes `join.json`, the join authorization with which the node bootstraps its cluster.
-    fn authorize_join(&self) {
-        let said = self.member.command(&["operator", "statement", "join.json", "--found"]).success();
-        let hash: B256 = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
-        let signature = operator().sign_hash(hash).unwrap().to_string();
-        self.member.command(&["operator", "statement", "join.json", "--signature", &signature]).success();
     }
 
     /// Starts the node, and waits until it leads.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::alone;
-use eigenshift_testing::releases::{self, Release, V0_3};
+use eigenshift_testing::releases::{self, Release, V0_3, V0_4};
 use serde_json::{Value, json};
 
 use crate::ecdsa::{Avs, Plugin};
@@ -25,10 +25,12 @@ const BATCH: Case =
     Case { archive: "pending-batch.tar.gz", plugin: Plugin::BatchedSquares, leave_open: hold_batch, end: Node::kill };
 const SOURCE_CHAIN: Case =
     Case { archive: "source-chain.tar.gz", plugin: Plugin::Attestor, leave_open: refuse_answers, end: Node::kill };
+const OPERATOR_SET: Case =
+    Case { archive: "operator-set.tar.gz", plugin: Plugin::SlowSquares, leave_open: refuse_answers, end: Node::kill };
 
-/// The contract refuses the answers, so the questions wait for another attempt.
+/// No answer reaches the contract, so the questions wait for another attempt.
 fn refuse_answers(avs: &mut Avs) {
-    avs.set_threshold(2);
+    avs.block_answers(true);
     avs.ask(2);
     avs.until("all tasks are certified", || avs.member.tasks().iter().filter(|task| task["signed"] == 1).count() == 4);
     // The attempts expire after a minute. Mining meanwhile would only enlarge the frozen chain.
@@ -83,7 +85,7 @@ fn freeze(case: &Case) {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
     let mut avs = Avs::new(&releases::program("eigenshift"), folder, case.plugin);
-    avs.release("1.0.0", &[]);
+    avs.release("1.0.0", "release.wasm", &[]);
     avs.bootstrap();
     avs.ask(2);
     avs.until_answered(2);
@@ -93,6 +95,7 @@ fn freeze(case: &Case) {
     std::fs::write(folder.join("state.json"), state.to_string()).unwrap();
     (case.end)(&mut avs.member.node);
     let mut files = vec!["data", "release.wasm", "state.json"];
+    files.extend(folder.join("join.json").exists().then_some("join.json"));
     for (chain, file) in avs.chains() {
         // A later attempt reads the chain at its question's block.
         chain.save_with_history(&folder.join(file));
@@ -124,9 +127,12 @@ fn completes(release: Release, case: &Case) {
     let before = read_json(&folder.join("state.json"));
     // A new leader may still be applying its log.
     avs.member.until(&format!("the node has the state {before:#}"), || includes(&state(&avs.member), &before));
+    assert_eq!(before["cluster"]["settings"]["ledger_version"], release.ledger_version);
+    let settings = avs.member.command(&["cluster", "settings", "--toml"]).success();
+    assert_eq!(settings.contains("publisher-threshold = 2"), case.plugin.publishers().len() == 2, "{settings}");
     assert_eq!(avs.answers().len(), 2);
 
-    avs.set_threshold(1);
+    avs.block_answers(false);
     avs.member.command(&["task", "retry"]).success();
     avs.until_answered(4);
     let now = tasks(&avs.member);
@@ -149,6 +155,11 @@ fn questions_that_waited_in_0_3_are_answered() {
 }
 
 #[test]
+fn questions_that_waited_in_0_4_are_answered() {
+    completes(V0_4, &WAITING);
+}
+
+#[test]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 fn leaves_a_pending_batch() {
     freeze(&BATCH);
@@ -160,6 +171,11 @@ fn the_answers_in_a_pending_batch_of_0_3_reach_the_chain() {
 }
 
 #[test]
+fn the_answers_in_a_pending_batch_of_0_4_reach_the_chain() {
+    completes(V0_4, &BATCH);
+}
+
+#[test]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 fn leaves_questions_of_a_source_chain() {
     freeze(&SOURCE_CHAIN);
@@ -168,4 +184,20 @@ fn leaves_questions_of_a_source_chain() {
 #[test]
 fn questions_of_a_source_chain_that_waited_in_0_3_are_answered() {
     completes(V0_3, &SOURCE_CHAIN);
+}
+
+#[test]
+fn questions_of_a_source_chain_that_waited_in_0_4_are_answered() {
+    completes(V0_4, &SOURCE_CHAIN);
+}
+
+#[test]
+#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
+fn leaves_questions_of_an_operator_set() {
+    freeze(&OPERATOR_SET);
+}
+
+#[test]
+fn a_node_of_0_4_with_a_slow_bundle_two_publishers_and_a_delegated_join_answers_its_waiting_questions() {
+    completes(V0_4, &OPERATOR_SET);
 }

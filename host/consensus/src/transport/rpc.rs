@@ -196,7 +196,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::process::Command;
 
-    use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3};
+    use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3, V0_4};
     use eigenshift_types::frame;
     use serde::de::DeserializeOwned;
 
@@ -220,6 +220,11 @@ mod tests {
     #[test]
     fn messages_of_release_0_3_are_read_and_written_unchanged() {
         check_messages(V0_3);
+    }
+
+    #[test]
+    fn messages_of_release_0_4_are_read_and_written_unchanged() {
+        check_messages(V0_4);
     }
 
     /// A release's `messages.gz` has a line for each message of real nodes: its name, the request and the reply.

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use eigenshift_engine::guard::{Guard, GuardError, GuardedTask, Owner, SignedResponse};
 use eigenshift_env::Env;
-use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3};
+use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3, V0_4};
 use eigenshift_types::{B256, NodeId, NodeKey, Service, TaskIndex};
 use serde_json::Value;
 
@@ -22,6 +22,11 @@ fn no_response_that_release_0_2_signed_gets_a_second_digest() {
 #[test]
 fn no_response_that_release_0_3_signed_gets_a_second_digest() {
     refuses_second_digests(V0_3, 7);
+}
+
+#[test]
+fn no_response_that_release_0_4_signed_gets_a_second_digest() {
+    refuses_second_digests(V0_4, 7);
 }
 
 fn refuses_second_digests(release: Release, audited_signatures: usize) {

@@ -208,6 +208,22 @@ mod tests {
         plan(Terms { exclude: operators.iter().copied().collect(), ..terms() })
     }
 
+    /// In the frozen plan, all operators have equal stakes on all days.
+    #[test]
+    fn the_terms_of_a_plan_of_0_4_give_the_same_bytes() {
+        let file = PlanFile::read(&eigenshift_testing::releases::V0_4.frozen().join("team/plan.json")).unwrap();
+        let json: serde_json::Value = serde_json::from_str(&file.text).unwrap();
+        let earners = json["operators"].as_object().unwrap().iter().map(|(operator, earner)| {
+            let count = |key: &str| serde_json::from_value(earner["participation"][key].clone()).unwrap();
+            (operator.parse().unwrap(), Participation { signed: count("signed"), certificates: count("certificates") })
+        });
+        let participation: BTreeMap<Address, Participation> = earners.collect();
+        let stakes: BTreeMap<Address, U256> = participation.keys().map(|operator| (*operator, U256::ONE)).collect();
+        let terms = file.terms.clone();
+        let rosters = terms.from.through(terms.to).map(|day| Roster { day, stakes: stakes.clone() }).collect();
+        file.compare(&Plan::new(terms, 18, rosters, &participation).unwrap()).unwrap();
+    }
+
     #[test]
     fn an_operator_that_is_absent_from_every_certificate_is_paid_in_full() {
         let participation = Participation { signed: 0, certificates: 9 };

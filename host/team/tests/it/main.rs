@@ -9,6 +9,7 @@
 
 mod launch;
 mod operators;
+mod releases;
 mod rewards;
 mod second_day;
 mod status;

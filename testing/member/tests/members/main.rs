@@ -154,13 +154,23 @@ async fn a_cluster_goes_from_ledger_version_2_to_4_while_tasks_run_and_only_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn a_cluster_with_members_of_0_3_goes_from_ledger_version_2_to_4_while_tasks_run() {
+    upgrade_the_ledger_while_tasks_run().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
+async fn a_cluster_with_members_of_0_4_goes_from_ledger_version_2_to_5_while_tasks_run() {
+    upgrade_the_ledger_while_tasks_run().await;
+}
+
+async fn upgrade_the_ledger_while_tasks_run() {
     const ALL: [u8; 4] = [1, 2, 3, 4];
     let mut cluster = half_and_half(2).await;
     let load = cluster.start_load(3);
     cluster.until_more_answered(&ALL, TASKS_PER_VERSION).await;
-    for next in [3, 4] {
+    for next in 3..=Release::selected().ledger_version {
         cluster.change_settings(1, &ALL, |settings| settings.ledger_version = next).await;
         cluster.until_more_answered(&ALL, TASKS_PER_VERSION).await;
     }
@@ -169,10 +179,20 @@ async fn a_cluster_with_members_of_0_3_goes_from_ledger_version_2_to_4_while_tas
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn a_member_of_0_3_installs_a_snapshot_of_ledger_version_4() {
+    the_old_member_installs_a_snapshot().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
+async fn a_member_of_0_4_installs_a_snapshot_of_ledger_version_5() {
+    the_old_member_installs_a_snapshot().await;
+}
+
+async fn the_old_member_installs_a_snapshot() {
     let mut cluster = all_but_one_upgraded().await;
-    miss_the_upgrade(&mut cluster, 4).await;
+    miss_the_upgrade(&mut cluster, Release::selected().ledger_version).await;
     cluster.until_voters(4).await;
     cluster.answer().await;
     // Without operator 4, a certificate needs the signature of the old member.
@@ -218,7 +238,7 @@ async fn a_member_of_0_2_refuses_a_snapshot_of_ledger_version_4() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn a_member_of_0_3_refuses_a_snapshot_of_ledger_version_5() {
     the_old_member_refuses_a_snapshot(5).await;
 }

@@ -15,7 +15,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3};
+use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3, V0_4};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 use random::Log;
 
@@ -27,6 +29,9 @@ const RULES_OF_VERSION_3: usize = 2;
 
 /// The commands that ledger version 4 adds.
 const COMMANDS_OF_VERSION_4: usize = 9;
+
+/// Without these first entries of a frozen log, there is no cluster.
+const BOOTSTRAP_ENTRIES: usize = 10;
 
 /// What a program makes of a log: a line for each entry.
 fn replay(program: &Path, log: &str) -> Vec<String> {
@@ -83,6 +88,27 @@ fn covering_logs() -> Vec<Log> {
     panic!("the logs have only {:?} and {:?}", accepted(&kept), rules_of_version_3(&kept));
 }
 
+/// Returns a random log for each seed, and the ledger's frozen logs, which have the commands that only version 5 has. With every seed
+/// but 0, those lose some commands, so that the later ones meet other states.
+fn logs_of_version_5(seeds: Range<u64>) -> Vec<String> {
+    let mut texts: Vec<String> = logs(seeds.clone(), 500, 5).iter().map(Log::text).collect();
+    for seed in seeds {
+        let mut dice = StdRng::seed_from_u64(seed);
+        for name in ["accounts", "bls", "durable", "ecdsa", "upgrade"] {
+            let frozen = std::fs::read_to_string(V0_4.frozen().join(format!("ledger-5/{name}.log"))).unwrap();
+            let entries = frozen.lines().enumerate().map(|(position, line)| {
+                let mut words: Vec<&str> = line.split(' ').take(5).collect();
+                if seed > 0 && position >= BOOTSTRAP_ENTRIES && words[3] == "command" && dice.random_ratio(1, 12) {
+                    words.splice(3.., ["blank", "-"]);
+                }
+                words.join(" ") + "\n"
+            });
+            texts.push(entries.collect());
+        }
+    }
+    texts
+}
+
 #[test]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
 fn two_releases_make_the_same_of_random_and_damaged_commands() {
@@ -96,9 +122,12 @@ fn two_releases_make_the_same_of_random_and_damaged_commands() {
         all.extend(logs(22..34, 600, 4));
         all.extend(covering_logs());
     }
-    for (number, log) in all.iter().enumerate() {
-        let text = log.text();
-        compare(&format!("log {number}"), &text, &replay(&releases::program("replay"), &text));
+    let mut texts: Vec<String> = all.iter().map(Log::text).collect();
+    if Release::selected().ledger_version >= 5 {
+        texts.extend(logs_of_version_5(0..8));
+    }
+    for (number, text) in texts.iter().enumerate() {
+        compare(&format!("log {number}"), text, &replay(&releases::program("replay"), text));
     }
 }
 
@@ -121,8 +150,7 @@ fn tar(arguments: &[&str], archive: &Path, folder: &Path) {
 fn leaves_a_log_and_the_answers_to_it() {
     let release = Release::selected();
     let folder = tempfile::tempdir().unwrap();
-    for (number, log) in covering_logs().iter().enumerate() {
-        let text = log.text();
+    for (number, text) in logs_of_version_5(0..2).into_iter().enumerate() {
         let answers = replay(&releases::program("replay"), &text).join("\n");
         std::fs::write(folder.path().join(format!("{number}.log")), text).unwrap();
         std::fs::write(folder.path().join(format!("{number}.answers")), answers).unwrap();
@@ -159,4 +187,9 @@ fn the_log_of_0_2_has_the_answers_and_digests_of_0_2() {
 #[test]
 fn the_log_of_0_3_has_the_answers_and_digests_of_0_3() {
     compare_frozen_logs(V0_3);
+}
+
+#[test]
+fn the_log_of_0_4_has_the_answers_and_digests_of_0_4() {
+    compare_frozen_logs(V0_4);
 }

@@ -55,9 +55,9 @@ impl Log {
         let publishers = vec![Sim::empty().operators[3].address()];
         let sim = Sim::with(|settings| {
             settings.publishers = publishers;
-            // The other logs reach version 4 by upgrades, if at all.
+            // The other logs reach that version by upgrades, if at all.
             if newest_version >= 4 && dice.random_ratio(3, 4) {
-                settings.ledger_version = 4;
+                settings.ledger_version = newest_version;
             }
             if dice.random() {
                 settings.rotation.mode = Mode::Assignment;

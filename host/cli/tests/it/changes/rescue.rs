@@ -1,4 +1,4 @@
-//! Questions that wait on ledger version 4 survive the upgrade, after which a fix answers them.
+//! Questions that wait on nodes of an earlier release survive the upgrade, after which a fix answers them.
 
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::process::alone;
@@ -23,7 +23,7 @@ async fn upgrade_node(team: &mut Team, number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.3: `cargo xtask mixed`"]
+#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn a_cluster_of_0_3_upgrades_to_ledger_version_5_while_tasks_run_and_a_fix_answers_its_waiting_questions() {
     let _alone = alone();
     let mut workspace = Workspace::new().await;
@@ -59,5 +59,26 @@ async fn a_cluster_of_0_3_upgrades_to_ledger_version_5_while_tasks_run_and_a_fix
 
     team.ship(NO_BUG).await;
     team.until_rescued("a trap on release 0.3, from the fix's activation").await;
+    assert_eq!(team.max_digests_per_task(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
+async fn a_fix_answers_questions_that_waited_on_0_4_while_half_of_the_nodes_are_upgraded() {
+    let _alone = alone();
+    let mut workspace = Workspace::new().await;
+    workspace.set_program(&releases::program("eigenshift"));
+    let mut team = Team::start(workspace, PLAIN, "trap-in-on-task-request", SHORT_ATTEMPTS).await;
+    team.ask(HIT).await;
+    team.until_open(HIT).await;
+    team.until_all("the questions wait", |status| status.questions.waiting >= HIT).await;
+
+    team.cluster.workspace.set_program(PROGRAM.as_ref());
+    // A certificate needs three operators, so both releases sign each answer.
+    for number in [1, 2] {
+        upgrade_node(&mut team, number).await;
+    }
+    team.ship(NO_BUG).await;
+    team.until_rescued("a trap on release 0.4, from the fix's activation").await;
     assert_eq!(team.max_digests_per_task(), 1);
 }

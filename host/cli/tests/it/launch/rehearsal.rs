@@ -15,7 +15,7 @@ use eigenshift_node::local::setup;
 use eigenshift_testing::chain::safe::Safe;
 use eigenshift_testing::docs::markdown;
 use eigenshift_testing::nodes::{Miner, files};
-use eigenshift_testing::process::{Finished, Running, finish, private_folder};
+use eigenshift_testing::process::{Finished, Running, finish, of_release, private_folder};
 use eigenshift_testing::registry::Server;
 use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::workspace::Workspace;
@@ -27,7 +27,7 @@ use serde_json::json;
 use super::operator::Operator;
 use crate::machines::AvsTestbed;
 use crate::operators::write;
-use crate::program::eigenshift;
+use crate::program::{PROGRAM, eigenshift};
 
 pub const PAGE: &str = include_str!("../../../../../docs/teams/launch.md");
 
@@ -35,6 +35,8 @@ pub struct Rehearsal {
     testbed: AvsTestbed,
     /// The plugin's project.
     pub team: PathBuf,
+    /// Runs the team's commands.
+    pub program: PathBuf,
     pub safe: Safe,
     /// Anybody may mint it.
     pub token: Address,
@@ -100,6 +102,7 @@ impl Rehearsal {
         Self {
             testbed,
             team,
+            program: PROGRAM.into(),
             safe,
             token,
             kind,
@@ -165,7 +168,7 @@ impl Rehearsal {
     pub fn follow(&self, line: &str) -> Finished {
         assert!(PAGE.lines().any(|on_page| on_page == line), "the page lacks `{line}`");
         let expand = |word| str::strip_prefix(word, '$').map_or(word, |variable| self.variables[variable].as_str());
-        let mut command = eigenshift(&self.team, line.split(' ').skip(1).map(expand));
+        let mut command = of_release(&self.program, &self.team, line.split(' ').skip(1).map(expand));
         // Keeps the user's own credentials out of the test.
         finish(command.env("DOCKER_CONFIG", &self.team), STEP_TIMEOUT)
     }

@@ -1,4 +1,4 @@
-//! Compares the samples with `testing/releases/0.3/requests.txt`, which release 0.3 wrote from the same values.
+//! Compares the samples with each release's `requests.txt`, which that release wrote from the same values.
 //!
 //! Recorded traffic has only the requests that its cluster happened to send. The samples cover every kind and variant.
 //! A later release may add samples, but must still produce every frozen line.
@@ -6,21 +6,20 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use eigenshift_testing::releases::{Release, V0_3, V0_4};
+
 use super::samples;
 use crate::peers::messages::RequestKind;
 
 const HEADER: &str = "\
-# The requests between members in release 0.3. This file never changes.
+# The requests between members in this release. This file never changes.
 #   KIND request BODY, KIND reply BODY    BODY is JSON, or a Rust byte string if it is binary or empty
 #   refusal body BODY                     a refusal, which can replace any reply
 #   refusal SOURCE CODE                   a refusal's code; its message is prose, and is not frozen
 ";
 
-/// The engine's 31 kinds, and one of the consensus crate.
-const FROZEN_KINDS: usize = 32;
-
-fn path() -> PathBuf {
-    eigenshift_testing::root().join("testing/releases/0.3/requests.txt")
+fn path(release: Release) -> PathBuf {
+    release.frozen().join("requests.txt")
 }
 
 /// The kinds that have a line for `part`, which is `request` or `reply`.
@@ -31,14 +30,24 @@ fn kinds<'a>(text: &'a str, part: &str) -> BTreeSet<&'a str> {
 
 #[test]
 fn requests_and_replies_of_release_0_3_are_read_and_written_unchanged() {
-    let frozen = std::fs::read_to_string(path()).unwrap();
-    assert_eq!(kinds(&frozen, "reply").len(), FROZEN_KINDS);
+    compare(V0_3, 32);
+}
+
+#[test]
+fn requests_and_replies_of_release_0_4_are_read_and_written_unchanged() {
+    compare(V0_4, 38);
+}
+
+/// `frozen_kinds` counts the engine's kinds, and one of the consensus crate.
+fn compare(release: Release, frozen_kinds: usize) {
+    let frozen = std::fs::read_to_string(path(release)).unwrap();
+    assert_eq!(kinds(&frozen, "reply").len(), frozen_kinds);
     let current = samples::text();
     let frozen: BTreeSet<&str> = frozen.lines().filter(|line| !line.starts_with('#')).collect();
     let current: BTreeSet<&str> = current.lines().collect();
     let lost: Vec<&str> = frozen.difference(&current).copied().collect();
     let added: Vec<&str> = current.difference(&frozen).copied().collect();
-    assert!(lost.is_empty(), "release 0.3 sends:\n{}\nbut this checkout sends:\n{}", lost.join("\n"), added.join("\n"));
+    assert!(lost.is_empty(), "the release sends:\n{}\nbut this checkout sends:\n{}", lost.join("\n"), added.join("\n"));
 }
 
 #[test]
@@ -52,11 +61,9 @@ fn every_request_kind_has_a_sample_request_and_reply() {
     }
 }
 
+/// The samples are this checkout's, so a release is frozen before any request changes.
 #[test]
-#[ignore = "writes the frozen file, which happens once, at the release's commit"]
-fn leaves_the_requests_of_release_0_3() {
-    let file = path();
-    if !file.exists() {
-        std::fs::write(file, format!("{HEADER}{}", samples::text())).unwrap();
-    }
+#[ignore = "`cargo xtask freeze` runs this"]
+fn leaves_the_requests_between_members() {
+    std::fs::write(path(Release::selected()), format!("{HEADER}{}", samples::text())).unwrap();
 }
