@@ -47,7 +47,7 @@ pub fn example(workspace: &Workspace, package: &str, example: &str) -> Command {
 
 #[derive(Args)]
 pub struct BenchArgs {
-    /// Run only these groups; `timing`, the tests that compare times, runs only when it is named
+    /// Run only these groups; `timing`, which takes half an hour, runs only when it is named
     #[arg(value_parser = PossibleValuesParser::new(groups()))]
     groups: Vec<String>,
 }
@@ -69,8 +69,8 @@ pub fn command(workspace: &Workspace, BenchArgs { groups: names }: &BenchArgs) -
     OTHER_BENCHES.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, bench)| bench(workspace))
 }
 
-/// Runs the timing tests, one at a time. They need an otherwise idle machine.
-pub fn timing(workspace: &Workspace) -> Result<()> {
+/// Runs the tests that compare times with targets, one at a time. They need an otherwise idle machine.
+fn timing(workspace: &Workspace) -> Result<()> {
     let variables = vec![("EIGENSHIFT_OPTIMISED", node::build_release(workspace)?)];
     Suite::build(workspace)?.run_group(Group::Timing, |_| true, &Options { variables, serial: true })
 }

@@ -1,13 +1,14 @@
-//! Static checks: formatting, lints, licences and advisories.
+//! The checks that are single commands of cargo: formatting, lints, licences, advisories, and the tests outside the suite.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
-use crate::{fuzz, mcl};
+use crate::stages::run::Skipped;
+use crate::{demo_plugin, fuzz, mcl};
 
 /// Fails if a toolchain component is missing. `subcommand` is the cargo subcommand that the component provides.
 fn require(workspace: &Workspace, subcommand: &str, component: &str) -> Result<()> {
@@ -15,13 +16,12 @@ fn require(workspace: &Workspace, subcommand: &str, component: &str) -> Result<(
     workspace::run_quietly(workspace.cargo(&workspace.root).args([subcommand, "--version"]), &what).map(drop)
 }
 
-/// Fails if clippy is missing, so that this is reported before the build and not after it.
-pub fn require_clippy(workspace: &Workspace) -> Result<()> {
+pub fn require_linters(workspace: &Workspace) -> Result<()> {
+    require(workspace, "fmt", "rustfmt")?;
     require(workspace, "clippy", "clippy")
 }
 
 pub fn formatting(workspace: &Workspace) -> Result<()> {
-    require(workspace, "fmt", "rustfmt")?;
     for folder in [&workspace.root, &workspace.plugins(), &fuzz::folder(workspace), &mcl::folder(workspace)] {
         let what = format!("cargo fmt in {} (run `cargo fmt --all` there)", folder.display());
         workspace::run(workspace.cargo(folder).args(["fmt", "--all", "--check"]), &what)?;
@@ -29,11 +29,27 @@ pub fn formatting(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Lints all targets of the workspace in `folder`. Clippy keeps its results apart from those of builds, so neither invalidates the other.
-pub fn lints(workspace: &Workspace, folder: &Path) -> Result<()> {
-    let mut clippy = workspace.cargo(folder);
-    clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--", "-D", "warnings"]);
-    workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))
+/// Lints all targets of each workspace. Clippy keeps its results apart from those of builds, so neither invalidates the other.
+pub fn lints(workspace: &Workspace) -> Result<()> {
+    for folder in [&workspace.root, &workspace.plugins(), &fuzz::folder(workspace)] {
+        let mut clippy = workspace.cargo(folder);
+        clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--keep-going", "--", "-D", "warnings"]);
+        workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))?;
+    }
+    Ok(())
+}
+
+pub fn doctests(workspace: &Workspace) -> Result<()> {
+    let mut cargo = workspace.cargo(&workspace.root);
+    workspace::run_quietly(cargo.args(["test", "--workspace", "--locked", "--doc"]), "the examples in comments")
+        .map(drop)
+}
+
+/// Tests the plugins natively: their logic does not need WebAssembly. This also compiles the frozen sources of each release.
+pub fn plugin_tests(workspace: &Workspace) -> Result<()> {
+    demo_plugin::check(workspace)?;
+    let mut cargo = workspace.cargo(&workspace.plugins());
+    workspace::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
 }
 
 /// Returns the path of `cargo-deny` or `cargo-nextest`.
@@ -64,8 +80,7 @@ pub fn advisories(workspace: &Workspace) -> Result<()> {
     let mut entries = cargo_home.join("advisory-dbs").read_dir().into_iter().flatten().flatten();
     if !entries.any(|entry| entry.path().is_dir()) {
         let deny = tool(workspace, "cargo-deny")?;
-        println!("skipped: there is no advisory database; `{} fetch db` downloads it", deny.display());
-        return Ok(());
+        bail!(Skipped(format!("there is no advisory database; `{} fetch db` downloads it", deny.display())));
     }
     // Offline, cargo-deny cannot download crates either.
     for folder in [&workspace.root, &workspace.plugins()] {

@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
-use crate::checks;
+use crate::search::Search;
+use crate::stages::needs::require_programs;
 
 /// What cargo-fuzz passes to the compiler: coverage instrumentation for libFuzzer, and the address sanitizer.
 const FLAGS: [&str; 9] = [
@@ -25,36 +27,39 @@ const FLAGS: [&str; 9] = [
 const TIMEOUT_SECONDS: u32 = 20;
 const MAX_MEMORY_MB: u32 = 2048;
 
-/// Time for each target in the stage `fuzz`.
-const SHORT_SECONDS: u32 = 5;
+/// Time for one target in a trial of the search `fuzz`.
+const TRIAL_SECONDS: u32 = 30;
 
 /// Default time for each target in `cargo xtask fuzz`.
 const LONG_SECONDS: u32 = 600;
 
-/// The Cargo profiles for long runs, and for the `fuzz` stage of `cargo xtask test`, where the build takes longer than the runs.
-const LONG_PROFILE: &str = "release";
-const SHORT_PROFILE: &str = "short";
-
-/// Runs each target for a short time. New inputs are deleted, so that every run starts from the
-/// committed corpus.
-pub fn stage(workspace: &Workspace) -> Result<()> {
-    checks::lints(workspace, &folder(workspace))?;
-    let targets = Targets::build(workspace, SHORT_PROFILE, None)?;
-    let scratch = targets.output.join("scratch");
-    for name in &targets.names {
-        if scratch.exists() {
-            std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot empty {}", scratch.display()))?;
-        }
-        let mut run = targets.fuzz(name, SHORT_SECONDS, &scratch)?;
-        run.arg("-print_final_stats=1");
-        let output = targets.with_reproduction(name, workspace::run_quietly(&mut run, &what(name)))?;
-        let count = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
-        println!("fuzz: {name}: {} inputs in {SHORT_SECONDS} s", count.unwrap_or("no").trim());
-    }
-    Ok(())
+pub fn require_tools(_: &Workspace) -> Result<()> {
+    // libFuzzer is written in C++.
+    require_programs(&[("c++", "g++")])
 }
 
-/// The `fuzz-lock` stage. CI does not build the targets, and each new dependency of the crates that they use outdates their lock file.
+/// The search `fuzz`. Its trials take the targets in turn, and each continues with the inputs that the earlier ones have found.
+pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
+    let targets = Targets::build(workspace, None)?;
+    let trial = move |number, time_left: Duration| {
+        let (name, round) = Search::in_turn(&targets.names, number)?;
+        // An input that has failed must pass before the target counts as fixed.
+        for input in std::fs::read_dir(targets.artifacts(name)).into_iter().flatten() {
+            let replayed = workspace::run_quietly(targets.program(name)?.arg(input?.path()), &what(name));
+            targets.with_reproduction(name, replayed)?;
+        }
+        let seconds = u32::try_from(time_left.as_secs()).unwrap_or(u32::MAX).clamp(1, TRIAL_SECONDS);
+        let mut run = targets.fuzz(name, seconds, round + 1)?;
+        let output = workspace::run_quietly(run.arg("-print_final_stats=1"), &what(name));
+        let output = targets.with_reproduction(name, output)?;
+        let count = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+        println!("fuzz: {name}: {} inputs in {seconds} s", count.unwrap_or("no").trim());
+        Ok(())
+    };
+    Ok(Search { threads: 1, trial: Box::new(trial) })
+}
+
+/// The step `fuzz-lock`. Each new dependency of the crates that the targets use outdates their lock file.
 pub fn check_lock_file(workspace: &Workspace) -> Result<()> {
     let what = "checking host/bls/fuzz/Cargo.lock (run `cargo update --workspace` there)";
     let mut update = workspace.cargo(&folder(workspace));
@@ -87,18 +92,18 @@ impl<'a> Request<'a> {
 
 /// Fuzzes for a long time. New inputs stay in `target/fuzz/corpus`, and the next run continues from them.
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<()> {
+    require_tools(workspace)?;
     match Request::read(arguments)? {
         Request::Fuzz(target, seconds) => {
-            let targets = Targets::build(workspace, LONG_PROFILE, target)?;
+            let targets = Targets::build(workspace, target)?;
             targets.names.iter().try_for_each(|name| {
-                let found = targets.output.join("corpus").join(name);
-                targets.with_reproduction(name, workspace::run(&mut targets.fuzz(name, seconds, &found)?, &what(name)))
+                targets.with_reproduction(name, workspace::run(&mut targets.fuzz(name, seconds, 1)?, &what(name)))
             })
         }
         Request::Input(target, input) => {
             ensure!(input.is_file(), "{} is neither a number of seconds nor a file", input.display());
             let input = std::path::absolute(input).context("there is no current folder")?;
-            let targets = Targets::build(workspace, LONG_PROFILE, Some(target))?;
+            let targets = Targets::build(workspace, Some(target))?;
             targets.with_reproduction(target, workspace::run(targets.program(target)?.arg(input), &what(target)))
         }
     }
@@ -120,7 +125,7 @@ struct Targets {
 
 impl Targets {
     /// Builds all targets, or one.
-    fn build(workspace: &Workspace, profile: &str, only: Option<&str>) -> Result<Self> {
+    fn build(workspace: &Workspace, only: Option<&str>) -> Result<Self> {
         let folder = folder(workspace);
         let mut names = names(&folder)?;
         if let Some(only) = only {
@@ -135,7 +140,7 @@ impl Targets {
         let triple = host_triple()?;
         let mut build = workspace.cargo(&folder);
         // With `--target`, build scripts and macros are built without the flags.
-        build.args(["build", "--profile", profile, "--locked", "--target", &triple, "--target-dir"]).arg(&output);
+        build.args(["build", "--release", "--locked", "--target", &triple, "--target-dir"]).arg(&output);
         match only {
             Some(name) => build.args(["--bin", name]),
             None => build.arg("--bins"),
@@ -145,17 +150,17 @@ impl Targets {
         build.env("RUSTC_BOOTSTRAP", "1");
         workspace::run(&mut build, "building the fuzz targets")?;
 
-        let programs = output.join(triple).join(profile);
+        let programs = output.join(triple).join("release");
         Ok(Self { folder, output, programs, names })
     }
 
-    /// Returns the command that fuzzes a target for a time. It starts from the committed corpus, and writes new inputs
-    /// to `found`.
-    fn fuzz(&self, name: &str, seconds: u32, found: &Path) -> Result<Command> {
-        std::fs::create_dir_all(found).with_context(|| format!("cannot create {}", found.display()))?;
+    /// Returns the command that fuzzes a target for a time. It starts from the committed corpus, and from the new inputs
+    /// of earlier runs.
+    fn fuzz(&self, name: &str, seconds: u32, seed: u64) -> Result<Command> {
+        let found = self.output.join("corpus").join(name);
+        std::fs::create_dir_all(&found).with_context(|| format!("cannot create {}", found.display()))?;
         let mut run = self.program(name)?;
-        // With a fixed seed, two runs try the same inputs.
-        run.arg("-seed=1").arg(format!("-max_total_time={seconds}"));
+        run.arg(format!("-seed={seed}")).arg(format!("-max_total_time={seconds}"));
         // libFuzzer writes into the first folder.
         run.arg(found).arg(self.folder.join("corpus").join(name));
         Ok(run)

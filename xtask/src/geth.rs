@@ -17,9 +17,21 @@ use crate::suite::{Group, Options, Suite};
 /// Needs Go 1.25. Go's checksum database verifies the download.
 const VERSION: &str = "v1.17.10";
 
+/// The test that CI runs. The stage `geth` has the others.
+const IN_CI: &str = "geth::questions_outlive_an_outage_beyond_the_state_of_a_full_node::batched";
+
+pub fn prepare(workspace: &Workspace) -> Result<()> {
+    program(workspace).map(drop)
+}
+
+pub fn in_ci(workspace: &Workspace) -> Result<()> {
+    let options = options(workspace)?;
+    Suite::build(workspace)?.run_group(Group::Geth, |test| test == IN_CI, &options)
+}
+
 pub fn stage(workspace: &Workspace) -> Result<()> {
     let options = options(workspace)?;
-    Suite::build(workspace)?.run_group(Group::Geth, |_| true, &options)
+    Suite::build(workspace)?.run_group(Group::Geth, |test| test != IN_CI, &options)
 }
 
 /// Runs the benchmark whose function has this name.

@@ -1,7 +1,8 @@
-//! Set up, show, test and measure the project: `cargo xtask setup|demo|test|bench|fuzz|docs`.
+//! Set up, show, test and measure the project: `cargo xtask setup|demo|lint|test|search|bench|docs`.
 //!
 //! # Layout
-//! - `stages`: the tiers and stages of `test`. `suite`: builds and runs the workspace's tests. `checks`: formatting, lints, licences.
+//! - `stages`: the checks of `lint` and `test`, and their record. `search`: the searches, which have a time budget.
+//! - `suite`: builds and runs the workspace's tests. `checks`: formatting, lints, licences. `endurance`: three tests at length.
 //! - `languages`: builds the plugins in Go, TypeScript and Python. `go`: lints and tests all Go code.
 //!   `go_bindings`: generates the Go SDK's bindings. `demo_plugin`: keeps the demo's plugin built with the sources.
 //! - `docs`: writes and checks the documentation. `walkthroughs`: runs its commands.
@@ -19,8 +20,8 @@
 //!
 //! # Guarantees
 //! - Each command sets up what it needs, says what it installs, and installs it once.
-//! - A missing tool is a failure that says how to get the tool. Only stages that need git history or an advisory database are skipped
-//!   without them, and they say so.
+//! - A missing tool is named with its remedy, before anything is built.
+//! - A stage that lacks git history or an advisory database is skipped, and never counts as passed.
 //!
 //! # Not here
 //! Anything that a node needs at run time. Installing tools and building the Rust plugins: `eigenshift_testing::setup`.
@@ -31,6 +32,7 @@ mod checks;
 mod contracts;
 mod demo_plugin;
 mod docs;
+mod endurance;
 mod forge;
 mod fuzz;
 mod geth;
@@ -48,6 +50,7 @@ mod parallel;
 mod peers;
 mod releases;
 mod scale;
+mod search;
 mod shipping;
 mod sim;
 mod stages;
@@ -64,6 +67,7 @@ use eigenshift_testing::setup::workspace::{self, Failed, Workspace};
 use eigenshift_testing::setup::{chain_tools, eigenlayer, guests, progress};
 
 use crate::package::Processor;
+use crate::stages::needs::Need;
 
 const AFTER_HELP: &str = "\
 Downloads go to the folder `eigenshift` in your cache folder. You may delete it.
@@ -73,8 +77,14 @@ With EIGENSHIFT_NO_RUSTUP=1 or RUSTUP_AUTO_INSTALL=0, rustup installs nothing: a
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask", after_help = AFTER_HELP)]
 enum Command {
-    /// Run the first tier of tests: format, lints, unit and integration tests
+    /// Run the unit and integration tests; with options, the other checks
     Test(stages::TestArgs),
+    /// Check the format of the Rust code, and run clippy
+    Lint,
+    /// Search for faults for some time: simulator seeds, planted bugs, property tests, fuzzing and network faults
+    Search(search::SearchArgs),
+    #[command(hide = true)]
+    Worker(stages::run::WorkerArgs),
     /// Run the demo; `cargo xtask demo -- --help` lists its options
     Demo {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -89,7 +99,7 @@ enum Command {
     /// Run benchmarks, and print one figure on each line
     Bench(bench::BenchArgs),
     /// Run the long forms of three tests, for minutes
-    Endurance(stages::EnduranceArgs),
+    Endurance(endurance::EnduranceArgs),
     /// Compare the ledger with that of the previous release, and run its nodes beside new ones
     Mixed,
     /// Simulate clusters with faults, one for each seed
@@ -102,7 +112,7 @@ enum Command {
         #[arg(num_args = ..=2)]
         arguments: Vec<String>,
     },
-    /// Build, test and run the projects that each release has created, in three languages
+    /// Build, test and run the projects that each release has created
     Projects,
     /// Install the program from this clone's last commit, and run its demo in an empty folder
     Installed,
@@ -126,7 +136,7 @@ enum Command {
     },
     /// Build the plugins into plugins/target/components
     Guests {
-        /// Also those in Go, TypeScript and Python; needs Go 1.25, Node.js 20 and Python 3.10 with venv
+        /// Also those in Go, TypeScript and Python; needs Go 1.25, Node.js 20 and Python 3.11 with venv
         #[arg(long)]
         all_languages: bool,
     },
@@ -161,9 +171,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let command = Command::parse();
-    if !matches!(&command, Command::Test(arguments) if arguments.background) {
-        progress::start_reporting();
-    }
+    progress::start_reporting();
     match Workspace::find().and_then(|workspace| run(&workspace, command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -178,9 +186,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
     // `setup` and `anvil` are not listed: the walkthroughs run them while a test run holds the lock.
     let uses_scratch_folders = matches!(
         command,
-        Command::Mixed
-            | Command::Projects
-            | Command::Page
+        Command::Page
             | Command::Freeze { .. }
             | Command::Contracts
             | Command::Package { .. }
@@ -190,18 +196,21 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
     let _lock = uses_scratch_folders.then(|| stages::exclusive(workspace)).transpose()?;
     match command {
         Command::Test(arguments) => stages::test(workspace, &arguments),
+        Command::Lint => stages::lint(workspace),
+        Command::Search(arguments) => search::command(workspace, &arguments),
+        Command::Worker(arguments) => stages::run::worker(workspace, &arguments),
         Command::Demo { arguments } => demo(workspace, &arguments),
         Command::Setup { anvil } => {
             guests::build(workspace)?;
             if anvil { chain_tools::install(workspace).map(drop) } else { Ok(()) }
         }
         Command::Bench(arguments) => bench::command(workspace, &arguments),
-        Command::Endurance(arguments) => stages::endurance(workspace, &arguments),
-        Command::Mixed => releases::previous(workspace),
+        Command::Endurance(arguments) => endurance::command(workspace, &arguments),
+        Command::Mixed => stages::named(workspace, "mixed"),
         Command::Sim(options) => sim::command(workspace, &options),
         Command::Chaos(options) => chaos::command(workspace, &options),
         Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
-        Command::Projects => walkthroughs::projects::test_release_projects(workspace),
+        Command::Projects => stages::named(workspace, "projects"),
         Command::Installed => installed::check(workspace),
         Command::Package { arm64 } => {
             package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE })
@@ -211,6 +220,9 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Scale => scale::command(workspace),
         Command::Peers { flags } => peers::command(workspace, &flags),
         Command::Guests { all_languages } => {
+            if all_languages {
+                [Need::Go, Need::Node, Need::Python].into_iter().try_for_each(|need| need.provide(workspace))?;
+            }
             guests::build(workspace)?;
             if all_languages { languages::build(workspace) } else { Ok(()) }
         }
@@ -286,7 +298,7 @@ mod tests {
     #[test]
     fn every_command_in_the_documents_parses() {
         let commands = documented_commands();
-        for expected in ["demo", "test", "test --all", "anvil"] {
+        for expected in ["demo", "lint", "test", "test --all", "test --status", "anvil"] {
             assert!(commands.iter().any(|command| command == expected), "`cargo xtask {expected}` is not documented");
         }
         for command in commands {

@@ -6,13 +6,17 @@ pub mod docker;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_build::Library;
 use eigenshift_testing::setup::packages::{self, Tool};
+use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 use sha2::{Digest, Sha256};
+
+use crate::node;
+use crate::stages::needs::require_programs;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -68,10 +72,6 @@ impl Processor {
     }
 }
 
-fn is_installed(program: &str) -> bool {
-    Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
-}
-
 /// The inputs that all packages share.
 struct Parts<'a> {
     workspace: &'a Workspace,
@@ -90,15 +90,36 @@ struct Parts<'a> {
 pub fn require_tools(workspace: &Workspace, processor: Processor) -> Result<()> {
     ensure!(workspace.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
     let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::NATIVE);
-    for (program, package) in PROGRAMS.into_iter().chain(linker) {
-        ensure!(is_installed(program), "{program} is missing: `apt-get install {package}`");
-    }
-    Ok(())
+    require_programs(&Vec::from_iter(PROGRAMS.into_iter().chain(linker)))
+}
+
+/// Builds everything that takes minutes. The tools and the licences come first, because they fail sooner than the program.
+pub fn prepare(workspace: &Workspace) -> Result<()> {
+    packages::cargo_tool(workspace, &CYCLONEDX)?;
+    licences(workspace)?;
+    node::build_release(workspace).map(drop)
+}
+
+/// Returns a file with the licences of all dependencies. It is cached by the hash of its inputs, because collecting them takes minutes.
+fn licences(workspace: &Workspace) -> Result<PathBuf> {
+    let inputs = sources::hash(&workspace.root, &["Cargo.lock", "packaging/licences.toml", "packaging/licences.hbs"])?;
+    let name = format!("licences-{}", packages::short_hash(inputs.as_bytes()));
+    let program = packages::cargo_tool(workspace, &ABOUT)?;
+    let folder = packages::cached(workspace, &name, "the licences of all dependencies", |folder| {
+        // The tool runs offline, and reads the crates of all platforms. A build fetches only those of this one.
+        workspace::run(workspace.cargo(&workspace.root).args(["fetch", "--locked", "--quiet"]), "cargo fetch")?;
+        let mut about = workspace.child(program, &workspace.root);
+        about.args(["generate", "--frozen", "--fail", "--manifest-path", "host/cli/Cargo.toml"]);
+        about.args(["--config", "packaging/licences.toml", "--output-file"]).arg(folder.join("licences.txt"));
+        workspace::run_quietly(about.arg("packaging/licences.hbs"), "cargo about").map(drop)
+    })?;
+    Ok(folder.join("licences.txt"))
 }
 
 /// Writes all packages for a processor into [`folder`].
 pub fn write(workspace: &Workspace, processor: Processor) -> Result<()> {
     require_tools(workspace, processor)?;
+    prepare(workspace)?;
     let parts = Parts::build(workspace, processor)?;
     let written =
         [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?].map(|path| {
@@ -158,29 +179,12 @@ impl<'a> Parts<'a> {
         empty(folder(workspace))?;
         let mut date = workspace.child("git", &workspace.root);
         let date = workspace::run_quietly(date.args(["log", "-1", "--format=%ct"]), "git log")?.trim().to_owned();
-        let mut build = workspace.cargo(&workspace.root);
-        workspace::run(build.args(["build", "--release", "--locked", "--package", "eigenshift"]), "cargo build")?;
-        let own = workspace.target().join("release/eigenshift");
+        let own = node::build_release(workspace)?;
         let help = empty(workspace.target().join("xtask/package/help"))?;
         workspace::run(Command::new(&own).arg("help-files").arg(&help), "eigenshift help-files")?;
         let program = if processor == Processor::NATIVE { own } else { for_arm64(workspace)? };
         let glibc = glibc(&fs::read(&program)?).context("the program does not use glibc")?;
-        // Cache the licences by the hash of the lock file, because collecting them takes minutes.
-        let lock = packages::short_hash(&fs::read(workspace.root.join("Cargo.lock"))?);
-        let licences = workspace.target().join(format!("xtask/package/licences-{lock}.txt"));
-        if !licences.exists() {
-            let packaging = workspace.root.join("packaging");
-            let mut about = Command::new(packages::cargo_tool(workspace, &ABOUT)?);
-            about.current_dir(&workspace.root).args([
-                "generate",
-                "--frozen",
-                "--fail",
-                "--manifest-path",
-                "host/cli/Cargo.toml",
-            ]);
-            about.arg("--config").arg(packaging.join("licences.toml")).arg("--output-file").arg(&licences);
-            workspace::run_quietly(about.arg(packaging.join("licences.hbs")), "cargo about")?;
-        }
+        let licences = licences(workspace)?;
         Ok(Self { workspace, processor, date, program, glibc, help, licences })
     }
 

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::package::{self, Processor, debian, docker, image};
+use crate::stages::needs::require_programs;
 
 /// Runs as root in the fresh system, after it has booted.
 const SCRIPT: &str = include_str!("packaged.sh");
@@ -38,29 +39,29 @@ const VOLUME: &str = "eigenshift-check";
 const FOR_SYSTEM: [(&str, &str); 2] = [("systemd-nspawn", "systemd-container"), ("mmdebstrap", "mmdebstrap")];
 const FOR_CONTAINER: [(&str, &str); 2] = [("podman", "podman"), ("runc", "runc")];
 
-fn require(programs: &[(&str, &str)]) -> Result<()> {
-    for (program, package) in programs {
-        let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        ensure!(found.is_ok(), "{program} is missing: `apt-get install {package}`");
-    }
-    Ok(())
-}
-
 /// Fails if [`stage`] cannot run on this machine, and says what to do about it.
 pub fn require_stage_tools(workspace: &Workspace) -> Result<()> {
     package::require_tools(workspace, Processor::NATIVE)?;
-    require(&FOR_CONTAINER)
+    require_programs(&FOR_CONTAINER)
 }
 
-/// The `packages` stage: builds the packages, loads the container image, and runs it by its name.
+/// The stage `packages`: builds the packages, and runs the demo with the Debian package's program and in the container image.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     package::write(workspace, Processor::NATIVE)?;
+    let folder = workspace.target().join("xtask/package/unpacked");
+    workspace::remove_folder(&folder)?;
+    let mut unpack = Command::new("dpkg-deb");
+    workspace::run(unpack.arg("--extract").arg(debian(workspace, Processor::NATIVE)).arg(&folder), "dpkg-deb")?;
+    let mut program = Command::new(folder.join("usr/bin/eigenshift"));
+    // Nothing of this clone or of its caches is at hand.
+    program.current_dir(&folder).env_clear().env("HOME", &folder);
+    workspace::run(program.args(["demo", "--tasks", "2"]), "the demo of the Debian package")?;
     with_image(workspace, || demo(VOLUME, "2", "the demo in a container"))
 }
 
 pub fn check(workspace: &Workspace) -> Result<()> {
-    require(&FOR_SYSTEM)?;
-    require(&FOR_CONTAINER)?;
+    require_programs(&FOR_SYSTEM)?;
+    require_programs(&FOR_CONTAINER)?;
     ensure!(
         debian(workspace, Processor::NATIVE).exists() && image(workspace, Processor::NATIVE).exists(),
         "there are no packages: run `cargo xtask package`"
@@ -76,7 +77,10 @@ fn in_debian(workspace: &Workspace) -> Result<()> {
         let mut strap = Command::new("mmdebstrap");
         strap.args(["--quiet", "--variant=minbase"]);
         strap.arg("--include=systemd,systemd-sysv,dbus,ca-certificates,man-db,procps");
-        workspace::run(strap.arg(package::codename()?).arg(&archive), "mmdebstrap")?;
+        // The archive gets its name only when it is complete.
+        let partial = system.with_extension("partial.tar");
+        workspace::run(strap.arg(package::codename()?).arg(&partial), "mmdebstrap")?;
+        fs::rename(partial, &archive)?;
     }
     if system.exists() {
         fs::remove_dir_all(&system).with_context(|| format!("cannot remove {}", system.display()))?;

@@ -18,7 +18,7 @@ const MONITORING: [&str; 2] = ["alerts.yml", "dashboard.json"];
 /// Number of tasks that fill the charts of the screenshot. The stage runs fewer.
 const PICTURE_TASKS: &str = "90";
 
-/// The stage `page`.
+/// The step `page`.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     let modules = install(workspace)?;
     check_sources(workspace, &modules)?;
@@ -126,7 +126,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 /// Returns the path of Prometheus's promtool. Takes it from Debian's packages if it is not installed.
-fn promtool(workspace: &Workspace) -> Result<PathBuf> {
+pub fn promtool(workspace: &Workspace) -> Result<PathBuf> {
     const ADVICE: &str = "promtool is missing: install Prometheus (https://prometheus.io/download)";
     let asked = Command::new("promtool").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if asked.is_ok_and(|status| status.success()) {

@@ -8,7 +8,7 @@ use anyhow::Result;
 /// jobs when that returns false or an error.
 pub fn for_each<J: Send, R: Send>(
     threads: usize,
-    jobs: Vec<J>,
+    jobs: impl IntoIterator<Item = J, IntoIter: Send>,
     work: impl Fn(J) -> R + Sync,
     mut report: impl FnMut(R) -> Result<bool>,
 ) -> Result<()> {
@@ -29,4 +29,8 @@ pub fn for_each<J: Send, R: Send>(
         }
         Ok(())
     })
+}
+
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }

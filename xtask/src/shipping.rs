@@ -26,16 +26,18 @@ chmod +x run
 
 /// The stage `shipping`.
 pub fn stage(workspace: &Workspace) -> Result<()> {
-    let variables = vec![
-        ("EIGENSHIFT_DOCKER_REGISTRY", registry(workspace)?),
-        ("EIGENSHIFT_SKOPEO", program(workspace, "skopeo", "a client for OCI registries")?),
-    ];
+    let variables =
+        vec![("EIGENSHIFT_DOCKER_REGISTRY", registry(workspace)?), ("EIGENSHIFT_SKOPEO", skopeo(workspace)?)];
     Suite::build(workspace)?.run_group(Group::Shipping, |_| true, &Options { variables, serial: false })
 }
 
 /// Returns the path of the OCI registry's program.
 pub fn registry(workspace: &Workspace) -> Result<PathBuf> {
     program(workspace, "docker-registry", "an OCI registry")
+}
+
+pub fn skopeo(workspace: &Workspace) -> Result<PathBuf> {
+    program(workspace, "skopeo", "a client for OCI registries")
 }
 
 /// Returns the path of a program. Takes it from the Debian package of the same name if it is not installed.

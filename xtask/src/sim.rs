@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -11,12 +10,13 @@ use eigenshift_testing::setup::progress;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
-use crate::suite::{self, Suite};
+use crate::search::Search;
+use crate::suite::{self, Group, Suite};
 
 pub mod planted;
 mod refresh;
 
-pub use planted::{check_patches, find as find_planted};
+pub use planted::check_patches;
 
 /// The options that runs with slow calls do not support.
 const OTHER_THAN_SLOW: [&str; 9] =
@@ -109,6 +109,10 @@ fn build(workspace: &Workspace, root: &Path, arguments: &[&str]) -> Result<PathB
     workspace::executable(&messages, "eigenshift-sim").context("cargo reported no executable")
 }
 
+pub fn build_optimised(workspace: &Workspace) -> Result<PathBuf> {
+    build(workspace, &workspace.root, &OPTIMISED_BUILD_ARGS)
+}
+
 /// The number of operators in a seed's cluster, unless the caller chose one: mostly three.
 fn nodes(seed: u64) -> u64 {
     [3, 3, 4, 3, 5, 3, 3, 7].into_iter().nth((seed % 8) as usize).unwrap_or(3)
@@ -180,6 +184,11 @@ struct RunResult {
 }
 
 impl RunResult {
+    fn of(run: &mut Command) -> Result<Self> {
+        let output = run.output().context("cannot start the simulator")?;
+        Ok(Self { passed: output.status.success(), output: String::from_utf8_lossy(&output.stdout).into_owned() })
+    }
+
     /// The invariant that the run has violated.
     fn violated_invariant(&self) -> Option<&str> {
         self.output.lines().find_map(|line| line.strip_prefix("  rule: ")).filter(|_| !self.passed)
@@ -193,16 +202,11 @@ fn run_all<T: Send>(
     mut report: impl FnMut(T, RunResult) -> bool,
 ) -> Result<()> {
     let _step = progress::step("the simulator");
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     parallel::for_each(
-        cores,
-        runs.collect(),
-        |(item, mut run)| (item, run.output()),
-        |(item, output)| {
-            let output = output.context("cannot start the simulator")?;
-            let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            Ok(report(item, RunResult { passed: output.status.success(), output: text }))
-        },
+        parallel::cores(),
+        Vec::from_iter(runs),
+        |(item, mut run)| (item, RunResult::of(&mut run)),
+        |(item, result)| Ok(report(item, result?)),
     )
 }
 
@@ -213,9 +217,9 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     if options.planted {
         return planted::command(workspace, options);
     }
-    let program = build(workspace, &workspace.root, &OPTIMISED_BUILD_ARGS)?;
+    let program = build_optimised(workspace)?;
     if options.slow_scenarios {
-        return check_slow_scenarios(&program, options);
+        return check_runs(slow_scenarios(&program, options)?.into_iter(), true);
     }
     match options.seed {
         Some(seed) => workspace::run(&mut sim_command(&program, seed, options), &format!("seed {seed}")),
@@ -225,44 +229,44 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
 
 /// Runs seeds, and prints the output of each one that fails.
 fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) -> Result<()> {
+    check_runs(seeds.map(|seed| sim_command(program, seed, options)), false)
+}
+
+/// Prints the whole output of each run that fails. With `summaries`, also prints the last line of the others.
+fn check_runs(runs: impl Iterator<Item = Command>, summaries: bool) -> Result<()> {
     let mut passed = 0;
     let mut failed = Vec::new();
-    run_all(seeds.map(|seed| (seed, sim_command(program, seed, options))), |seed, result| {
+    run_all(runs.map(|run| (arguments(&run), run)), |arguments, result| {
         if result.passed {
             passed += 1;
+            if summaries {
+                println!("{arguments}: {}", result.output.lines().next_back().unwrap_or_default());
+            }
         } else {
             println!("{}", result.output);
-            failed.push(seed);
+            failed.push(arguments);
         }
         true
     })?;
-    failed.sort_unstable();
-    ensure!(failed.is_empty(), "{} of {} seeds failed: {failed:?}", failed.len(), passed + failed.len());
-    println!("sim: {passed} seeds passed");
+    ensure!(failed.is_empty(), "{} of {} runs failed: {}", failed.len(), passed + failed.len(), failed.join("; "));
+    println!("sim: {passed} runs passed");
     Ok(())
 }
 
-/// Runs the scenarios about slow calls. Prints the summary of each one that passes, and the whole output of the others.
-fn check_slow_scenarios(program: &Path, options: &Options) -> Result<()> {
-    let listed = Command::new(program).arg("--list-slow").output().context("cannot start the simulator")?;
-    let names = String::from_utf8_lossy(&listed.stdout);
-    ensure!(listed.status.success() && !names.is_empty(), "the simulator lists no scenario about slow calls");
-    let runs = names.lines().map(|name| {
-        let options = Options { scenario: Some(name.to_owned()), ..options.clone() };
-        (name, sim_command(program, options.seed.unwrap_or(options.from), &options))
-    });
-    let mut failed = Vec::new();
-    run_all(runs, |name, result| {
-        if result.passed {
-            println!("{name}: {}", result.output.lines().next_back().unwrap_or_default());
-        } else {
-            println!("{name}:\n{}", result.output);
-            failed.push(name);
-        }
-        true
-    })?;
-    ensure!(failed.is_empty(), "these scenarios failed: {failed:?}");
-    Ok(())
+fn arguments(run: &Command) -> String {
+    run.get_args().map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns a run of each scenario about slow calls.
+fn slow_scenarios(program: &Path, options: &Options) -> Result<Vec<Command>> {
+    let listed = RunResult::of(Command::new(program).arg("--list-slow"))?;
+    ensure!(listed.passed && !listed.output.is_empty(), "the simulator lists no scenario about slow calls");
+    Ok(listed.output.lines().map(|name| scenario(program, name, options)).collect())
+}
+
+fn scenario(program: &Path, name: &str, options: &Options) -> Command {
+    let options = Options { scenario: Some(name.to_owned()), ..options.clone() };
+    sim_command(program, options.seed.unwrap_or(options.from), &options)
 }
 
 /// Prints how many network round trips a task takes, and its latency in each rotation mode. Both are measured in simulated time, so a debug
@@ -283,59 +287,58 @@ pub fn rounds(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// The number of fixed seeds and of new seeds in each run of the `sim` stage.
-const FIXED_SEEDS: u64 = 6;
-const NEW_SEEDS: u64 = 4;
-/// The same for ECDSA. Four consecutive seeds cover faults, the adversary and outages.
-const FIXED_ECDSA_SEEDS: u64 = 4;
-const NEW_ECDSA_SEEDS: u64 = 2;
-/// The seeds with batches, moving fees, changes or a source chain are fixed. They use ECDSA, which is faster.
-const FEATURE_SEEDS: u64 = 4;
-/// These cover both kinds of long call, the adversary and a swap.
-const SLOW_SEEDS: u64 = 3;
-
-/// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
-/// build would take longer than it saves on these seeds.
+/// The stage `sim`. It reuses the debug build of the simulator's own tests: an optimised build would take longer than it saves on these
+/// seeds. Four consecutive seeds cover faults, the adversary and outages. Most use ECDSA, which is faster.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
     let program = workspace.target().join("debug/eigenshift-sim");
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-    // Two runs never start in the same second.
-    let first = now.as_secs() * NEW_SEEDS;
-    println!("sim: seeds 0 to {}, and {first} to {}", FIXED_SEEDS - 1, first + NEW_SEEDS - 1);
-    check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())?;
-    println!("sim: ECDSA seeds 0 to {}, and {first} to {}", FIXED_ECDSA_SEEDS - 1, first + NEW_ECDSA_SEEDS - 1);
-    check(&program, (0..FIXED_ECDSA_SEEDS).chain(first..first + NEW_ECDSA_SEEDS), &Options::ecdsa())?;
-    println!(
-        "sim: ECDSA seeds 0 to {} with each of batches, moving fees, changes and a source chain",
-        FEATURE_SEEDS - 1
-    );
-    check(&program, 0..FEATURE_SEEDS, &Options { batch: true, ..Options::ecdsa() })?;
-    check(&program, 0..FEATURE_SEEDS, &Options { fees: true, ..Options::ecdsa() })?;
-    check(&program, 0..FEATURE_SEEDS, &Options { changes: true, ..Options::ecdsa() })?;
-    check(&program, 0..FEATURE_SEEDS, &Options { source_chain: true, ..Options::ecdsa() })?;
-    println!("sim: ECDSA seeds 0 to {} with slow calls", SLOW_SEEDS - 1);
-    check(&program, 0..SLOW_SEEDS, &Options { slow: true, ..Options::ecdsa() })
+    let modes = [
+        Options { seeds: 6, ..Options::default() },
+        Options { seeds: 4, ..Options::ecdsa() },
+        Options { seeds: 4, batch: true, ..Options::ecdsa() },
+        Options { seeds: 4, fees: true, ..Options::ecdsa() },
+        Options { seeds: 4, changes: true, ..Options::ecdsa() },
+        Options { seeds: 4, source_chain: true, ..Options::ecdsa() },
+        // These cover both kinds of long call, the adversary and a swap.
+        Options { seeds: 3, slow: true, ..Options::ecdsa() },
+    ];
+    check_runs(modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode))), false)
 }
 
-/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages. Then, in
-/// the default mode: 300 ECDSA seeds, 1,000 seeds with batches, 300 with both, 1,000 with moving fees (the last 400 of
-/// them with batches), and 1,000 with a source chain. Finally, 1,000 seeds with changes, 300 with slow calls, the
-/// scenarios about slow calls, and the large backlogs.
-pub fn release_stage(workspace: &Workspace) -> Result<()> {
-    command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 300, ..Options::ecdsa() })?;
-    command(workspace, &Options { seeds: 1_000, batch: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 300, batch: true, ..Options::ecdsa() })?;
-    command(workspace, &Options { seeds: 600, fees: true, ..Options::default() })?;
-    command(workspace, &Options { from: 600, seeds: 400, fees: true, batch: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, source_chain: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 1_000, changes: true, ..Options::default() })?;
-    command(workspace, &Options { seeds: 300, slow: true, ..Options::ecdsa() })?;
-    command(workspace, &Options { slow_scenarios: true, ..Options::default() })?;
-    BACKLOG_SCENARIOS.into_iter().try_for_each(|name| {
-        command(workspace, &Options { seeds: 1, scenario: Some(name.to_owned()), ..Options::default() })
-    })
+/// The stage `scenarios`: the simulator's long tests, the large backlogs, and the scenarios about slow calls.
+pub fn scenarios(workspace: &Workspace) -> Result<()> {
+    let program = build_optimised(workspace)?;
+    let options = suite::Options { variables: vec![("EIGENSHIFT_SIM", program.clone())], serial: false };
+    let tests = Suite::build(workspace)?.run_group(Group::Scenario, |_| true, &options);
+    let backlogs = BACKLOG_SCENARIOS.map(|name| scenario(&program, name, &Options::default()));
+    check_runs(backlogs.into_iter().chain(slow_scenarios(&program, &Options::default())?), true).and(tests)
+}
+
+/// The search `seeds`. It runs each seed in each mode, and then the next seed.
+pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
+    let program = build_optimised(workspace)?;
+    let modes = [
+        Options::default(),
+        Options { adversary: true, ..Options::default() },
+        Options { outages: true, ..Options::default() },
+        Options { batch: true, ..Options::default() },
+        Options { fees: true, ..Options::default() },
+        Options { fees: true, batch: true, ..Options::default() },
+        Options { source_chain: true, ..Options::default() },
+        Options { changes: true, ..Options::default() },
+        Options::ecdsa(),
+        Options { batch: true, ..Options::ecdsa() },
+        Options { slow: true, ..Options::ecdsa() },
+    ];
+    let trial = move |number, _| {
+        let (mode, seed) = Search::in_turn(&modes, number)?;
+        let mut run = sim_command(&program, seed, mode);
+        let result = RunResult::of(&mut run)?;
+        if !result.passed {
+            println!("{}", result.output);
+        }
+        ensure!(result.passed, "{} {}", program.display(), arguments(&run));
+        Ok(())
+    };
+    Ok(Search { threads: parallel::cores(), trial: Box::new(trial) })
 }

@@ -1,7 +1,8 @@
 //! Build the workspace's tests, and run them.
 //!
 //! The test binaries are the same as for `cargo test --workspace`, so both commands share their build. Cargo would run the binaries
-//! sequentially. Most tests spend their time waiting, so this module runs several binaries in parallel.
+//! sequentially. Most tests spend their time waiting, so this module runs several binaries in parallel. Each ignored test gets a
+//! process of its own, which shows its time, and lets an interrupted stage resume.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -13,10 +14,18 @@ use eigenshift_testing::setup::progress;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
+use crate::stages::record;
+
+/// The variable in which a stage's process gets the result of [`build_and_list`].
+pub const LIST_VARIABLE: &str = "EIGENSHIFT_TEST_PROGRAMS";
+/// The variable in which it gets the value of `--only`.
+pub const ONLY_VARIABLE: &str = "EIGENSHIFT_ONLY";
 
 /// If more test binaries run in parallel, plugins starve on two busy cores, because their compilation and long calls run at idle priority.
 const PROGRAMS_AT_ONCE: usize = 2;
 const THREADS_PER_PROGRAM: usize = 4;
+/// The same for ignored tests. At most two of them run a cluster of processes.
+const TESTS_AT_ONCE: usize = 4;
 
 /// Ends a test program that hangs. Its output then names the tests that were running.
 const PROGRAM_TIMEOUT: &str = "40m";
@@ -25,10 +34,13 @@ const TIMED_OUT: i32 = 124;
 /// The kinds of ignored tests. Each kind is run by a stage or a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
+    /// The one long test of a feature that CI runs with real processes.
+    Feature,
     Long,
-    /// Too long for CI's time limit.
     ExtraLong,
-    /// Tests that compare durations, and so depend on the machine.
+    /// The simulator's long tests, which run on an optimised build.
+    Scenario,
+    /// Benchmarks that compare durations with targets.
     Timing,
     /// Writes the frozen files of a release.
     Freeze,
@@ -52,13 +64,20 @@ impl Group {
         let function = test.rsplit("::").next().unwrap_or(test);
         if test.split("::").any(|part| part.starts_with("timing_")) {
             Some(Self::Timing)
+        } else if package == "host/sim" {
+            Some(Self::Scenario)
+        } else if function.starts_with("feature_") {
+            Some(Self::Feature)
         } else if function.starts_with("long_") {
             Some(Self::Long)
         } else if function.starts_with("extra_long_") {
             Some(Self::ExtraLong)
         } else if function.starts_with("leaves_") {
             Some(Self::Freeze)
-        } else if ["testing/member", "testing/replay"].contains(&package) || test.starts_with("changes::") {
+        } else if ["testing/member", "testing/replay"].contains(&package)
+            || test.starts_with("changes::")
+            || function.starts_with("mixed_")
+        {
             Some(Self::Mixed)
         } else if test.starts_with("go::") || function.starts_with("go_") {
             Some(Self::Go)
@@ -130,6 +149,16 @@ pub fn build_messages(cargo: &mut Command, what: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Builds all tests and the programs that they run. Benchmarks are only linted. Returns a file with cargo's messages.
+pub fn build_and_list(workspace: &Workspace) -> Result<PathBuf> {
+    let mut cargo = workspace.cargo(&workspace.root);
+    cargo.args(["test", "--workspace", "--tests", "--no-run", "--locked"]);
+    let messages = build_messages(&mut cargo, "building the tests")?;
+    let file = workspace.target().join("debug/tests.json");
+    workspace::write_if_changed(&file, messages.as_bytes())?;
+    Ok(file)
+}
+
 /// How tests run.
 #[derive(Default)]
 pub struct Options {
@@ -145,9 +174,7 @@ pub struct Suite<'a> {
 }
 
 impl<'a> Suite<'a> {
-    /// Builds all tests and the programs that they run. Benchmarks are only linted.
-    ///
-    /// Only the first call asks cargo: later, a background stage may hold cargo's lock for minutes.
+    /// Builds the tests, unless this process or its parent has.
     pub fn build(workspace: &'a Workspace) -> Result<Self> {
         static BUILT: OnceLock<Vec<Program>> = OnceLock::new();
         let programs = match BUILT.get() {
@@ -161,9 +188,8 @@ impl<'a> Suite<'a> {
     }
 
     fn compile(workspace: &Workspace) -> Result<Vec<Program>> {
-        let mut cargo = workspace.cargo(&workspace.root);
-        cargo.args(["test", "--workspace", "--tests", "--no-run", "--locked"]);
-        let messages = build_messages(&mut cargo, "building the tests")?;
+        let list = std::env::var_os(LIST_VARIABLE).map_or_else(|| build_and_list(workspace), |list| Ok(list.into()))?;
+        let messages = std::fs::read_to_string(&list).with_context(|| format!("cannot read {}", list.display()))?;
         let mut programs: Vec<Program> =
             messages.lines().filter_map(|line| Program::from_message(workspace, line)).collect();
         ensure!(!programs.is_empty(), "cargo reported no test binary in {}", workspace.root.display());
@@ -176,6 +202,8 @@ impl<'a> Suite<'a> {
     fn command(&self, program: &Program) -> Command {
         let mut command = self.workspace.child("timeout", &self.workspace.root.join(&program.package));
         command.args(["--foreground", PROGRAM_TIMEOUT]).arg(&program.path);
+        // The tests of this crate must not write to the record.
+        command.env_remove(record::PASSED_VARIABLE);
         command
     }
 
@@ -199,7 +227,7 @@ impl<'a> Suite<'a> {
                 );
             }
         }
-        self.run(self.programs.iter().map(|program| (program, Vec::new())).collect(), &Options::default())
+        self.run(self.programs.iter().map(|program| (program, None)).collect(), &Options::default())
     }
 
     /// Runs the ignored tests of a group whose names `is_wanted` accepts.
@@ -215,31 +243,50 @@ impl<'a> Suite<'a> {
     fn run_matching(&self, only_ignored: bool, matches: impl Fn(&str, &str) -> bool, options: &Options) -> Result<()> {
         let mut runs = Vec::new();
         for program in self.programs {
-            let mut tests = self.list(program, only_ignored)?;
-            tests.retain(|test| matches(&program.package, test));
-            if !tests.is_empty() {
-                tests.extend(["--exact", "--include-ignored"].map(str::to_owned));
-                runs.push((program, tests));
-            }
+            let tests = self.list(program, only_ignored)?.into_iter().filter(|test| matches(&program.package, test));
+            let tests: Vec<String> = tests.collect();
+            // Spreading each program's tests over the whole run keeps those that wait for a cluster from taking all threads.
+            let count = tests.len();
+            runs.extend(tests.into_iter().enumerate().map(|(number, test)| (1000 * number / count, program, test)));
         }
         ensure!(!runs.is_empty(), "no test is selected: were tests renamed?");
-        self.run(runs, options)
+        runs.sort_by_key(|(position, ..)| *position);
+        self.run(runs.into_iter().map(|(_, program, test)| (program, Some(test))).collect(), options)
     }
 
-    /// Runs programs with their arguments. A failure does not stop the others.
-    fn run(&self, runs: Vec<(&Program, Vec<String>)>, options: &Options) -> Result<()> {
-        let (programs, threads) = if options.serial { (1, 1) } else { (PROGRAMS_AT_ONCE, THREADS_PER_PROGRAM) };
-        let run = |(program, arguments): (&Program, Vec<String>)| {
+    /// Runs single tests, or all tests of a program that are not ignored. A failure does not stop the others.
+    fn run(&self, mut runs: Vec<(&Program, Option<String>)>, options: &Options) -> Result<()> {
+        let name = |program: &Program, test: &Option<String>| match test {
+            Some(test) => format!("{} {test}", program.package),
+            None => program.name(),
+        };
+        // The same test runs once for each release.
+        let unit = |name: &str| format!("{name} {:?}", options.variables);
+        let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
+        runs.retain(|(program, test)| {
+            test.as_ref().is_none_or(|test| test.contains(&only))
+                && !record::has_passed_before(&unit(&name(program, test)))
+        });
+        let at_once = match runs.first() {
+            _ if options.serial => 1,
+            Some((_, Some(_))) => TESTS_AT_ONCE,
+            _ => PROGRAMS_AT_ONCE,
+        };
+        let run = |(program, test): (&Program, Option<String>)| {
             let mut command = self.command(program);
-            command.args(arguments).args(["--test-threads", &threads.to_string()]);
+            match &test {
+                Some(test) => command.args([test, "--exact", "--include-ignored"]),
+                None => command.args([&only, "--test-threads", &THREADS_PER_PROGRAM.to_string()]),
+            };
             command.args(options.serial.then_some("--nocapture")).envs(options.variables.iter().cloned());
-            let _step = progress::step(&program.name());
+            let name = name(program, &test);
+            let _step = progress::step(&name);
             let start = Instant::now();
             let output = command.output().with_context(|| workspace::cannot_start(&command, "running tests"));
-            (program.name(), output, start.elapsed())
+            (name, output, start.elapsed())
         };
         let mut failed = Vec::new();
-        parallel::for_each(programs, runs, run, |(name, output, took)| {
+        parallel::for_each(at_once, runs, run, |(name, output, took)| {
             let output = output?;
             let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
             if options.serial || !output.status.success() {
@@ -251,13 +298,15 @@ impl<'a> Suite<'a> {
                 Some(passed) => passed.to_owned(),
                 None => output.status.to_string(),
             };
-            println!("{name:<44}{:>4} s  {result}", took.as_secs());
-            if !output.status.success() {
+            println!("{:>4} s  {result:<18}{name}", took.as_secs());
+            if output.status.success() {
+                record::note_as_passed(&unit(&name))?;
+            } else {
                 failed.push(name);
             }
             Ok(true)
         })?;
-        ensure!(failed.is_empty(), "tests failed in {}", failed.join(", "));
+        ensure!(failed.is_empty(), "these failed: {}", failed.join(", "));
         Ok(())
     }
 }
@@ -270,7 +319,9 @@ mod tests {
     fn ignored_tests_are_grouped_by_name_or_package() {
         for (package, test, group) in [
             ("host/node", "swap::long_twenty_swaps", Some(Group::Long)),
-            ("host/sim", "long_seeds", Some(Group::Long)),
+            ("host/sim", "long_seeds", Some(Group::Scenario)),
+            ("host/cli", "keyless::feature_a_lifecycle", Some(Group::Feature)),
+            ("host/cli", "launch::releases::mixed_a_launch", Some(Group::Mixed)),
             ("host/node", "listener_attacks::timing_a_task_takes_as_long_under_attack", Some(Group::Timing)),
             ("testing/member", "messages::leaves_the_messages", Some(Group::Freeze)),
             ("testing/member", "two_releases", Some(Group::Mixed)),

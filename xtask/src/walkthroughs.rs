@@ -46,7 +46,7 @@ await() {
 # The tests have built the program already, and have run its demo.
 cargo() { [ "$1" = build ] || [ "$1 ${2:-}" = "xtask demo" ] || command cargo "$@"; }
 anvil() {
-    "$(cd "$clone" && cargo xtask anvil | tail -1)" "$@" > "$logs/chain" &
+    "$("$XTASK" anvil | tail -1)" "$@" > "$logs/chain" &
     await 8545 'GET / HTTP/1.0\r\n\r\n' HTTP "$logs/chain"
 }
 eigenshift() {
@@ -65,7 +65,7 @@ eigenshift() {
     nodes[$config]=$!
     await "$(sed -n 's/^http = ".*:\([0-9]*\)".*/\1/p' "$config")" 'GET /readyz HTTP/1.0\r\n\r\n' ' 200 ' "$log"
 }
-logs=$PWD clone=$PWD/eigenshift
+logs=$PWD
 "#;
 
 const CHAIN: &str = "anvil --hardfork prague --block-time 1";
@@ -114,7 +114,6 @@ grep -rq '"why":"the cluster began with it"' data/audit
 "#;
 
 /// Runs the pages for plugin authors with the `eigenshift` that the tests built, and checks that a crash reports its source line.
-/// Also lints the templates in TypeScript and Python.
 pub fn run(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
@@ -197,6 +196,8 @@ fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) ->
     std::os::unix::fs::symlink(&workspace.root, folder.join("eigenshift"))?;
     let mut bash = workspace.child("bash", &folder);
     bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);
+    // `cargo xtask` would wait while a background stage builds.
+    bash.env("XTASK", format!("/proc/{}/exe", std::process::id()));
     // Share one target folder, because the projects need the same crates.
     bash.env("CARGO_TARGET_DIR", workspace.root.join("target/xtask/walkthrough-crates"));
     let output = workspace::run_quietly(&mut bash, what)?;

@@ -14,11 +14,9 @@ fn run(arguments: &[&str]) -> (bool, Vec<String>) {
 }
 
 fn output_of(arguments: &[&str]) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_eigenshift-sim"))
-        .args(["--limit", HANG_TIMEOUT_SECONDS])
-        .args(arguments)
-        .output()
-        .unwrap();
+    // The stage `scenarios` names an optimised build.
+    let program = std::env::var_os("EIGENSHIFT_SIM").unwrap_or_else(|| env!("CARGO_BIN_EXE_eigenshift-sim").into());
+    let output = Command::new(program).args(["--limit", HANG_TIMEOUT_SECONDS]).args(arguments).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
@@ -61,7 +59,7 @@ fn a_leader_whose_endpoint_of_a_source_chain_is_behind_steps_down() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_questions_of_a_source_chain_survive_halts_reorgs_and_a_malicious_leader() {
     for scenario in ["source-halted", "source-down", "source-reorgs", "source-events-moved"] {
         let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", scenario]);
@@ -76,14 +74,14 @@ fn answers_go_alone_when_members_refuse_their_batch() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_seed_with_faults_mines_batches() {
     let (passed, last) = run(&["--batch", "--seed", "2"]);
     assert!(passed && last[0].contains(" batches ") && !last[0].contains(" 0 batches "), "{last:?}");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_batches_respect_turns_waits_operator_sets_and_the_contracts_span() {
     for scenario in ["batch-turns", "batch-long-wait", "batch-across-sets", "batch-beyond-span"] {
         passes(scenario);
@@ -91,7 +89,7 @@ fn long_batches_respect_turns_waits_operator_sets_and_the_contracts_span() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_batch_survives_bad_replies_a_stuck_transaction_and_a_front_runner() {
     for scenario in ["batch-bad-replies", "batch-stuck", "batch-front-run"] {
         passes(scenario);
@@ -99,14 +97,14 @@ fn long_a_batch_survives_bad_replies_a_stuck_transaction_and_a_front_runner() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_neither_leader_nor_aggregator_can_abuse_batches() {
     passes("batch-size-inflated");
     passes("batch-of-a-byzantine-aggregator");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_more_seeds_are_deterministic() {
     for seed in ["2", "6"] {
         is_deterministic(&["--seed", seed]);
@@ -114,7 +112,7 @@ fn long_more_seeds_are_deterministic() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
     for nodes in [3, 5, 7] {
         let (passed, last) = run(&["--rounds", "--nodes", &nodes.to_string()]);
@@ -124,7 +122,7 @@ fn long_a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_learners_traffic_at_most_doubles_when_the_cluster_triples() {
     let learner_figures = |nodes: &str| -> Vec<f64> {
         let (passed, text) = output_of(&["--traffic", "--nodes", nodes]);
@@ -142,14 +140,14 @@ fn long_a_learners_traffic_at_most_doubles_when_the_cluster_triples() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_assigned_task_takes_one_round_trip_more() {
     let (passed, last) = run(&["--rounds-of-assigned", "--nodes", "4"]);
     assert!(passed && last == ["transaction_rounds_4 4 rounds", "certificate_rounds_4 3.5 rounds"], "{last:?}");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
     for (what, trouble) in [
         ("link", "slow: it needs 0.4 s"),
@@ -166,20 +164,20 @@ fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_shared_account_has_no_nonce_gaps_despite_cancellations_and_deep_reorgs() {
     let (passed, last) = run(&["--scenario", "shared-account", "--seed", "3"]);
     assert!(passed, "{last:?}");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_the_cluster_survives_a_leader_crash_during_a_membership_change() {
     assert!(run(&["--scenario", "voters-half-changed"]).0);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_node_that_wants_to_leave_transfers_leadership_even_while_voters_change() {
     assert!(run(&["--scenario", "half-changed-and-leaving"]).0);
 }
@@ -200,7 +198,7 @@ fn a_task_ends_when_somebody_else_has_submitted_its_answer() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_operators_sign_again_after_their_disks_were_full() {
     assert!(run(&["--scenario", "disks-full-for-a-moment"]).0);
 }
@@ -214,7 +212,7 @@ fn a_deposed_leader_learns_of_the_election_from_a_follower() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_voter_that_restarts_does_not_vote_twice() {
     assert!(run(&["--scenario", "voter-restarts"]).0);
 }
@@ -240,37 +238,37 @@ fn a_leader_that_nobody_follows_stops_leading() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_tasks_complete_under_any_leader_while_links_stay_broken() {
     assert!(run(&["--scenario", "links-broken-for-long"]).0);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_operator_recovers_automatically_after_its_disk_was_full_for_long() {
     assert!(run(&["--scenario", "disk-full-for-long"]).0);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
     assert!(run(&["--scenario", "disk-fails-each-minute"]).0);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_operator_forgets_nothing_when_its_disk_loses_pages_of_databases() {
     assert!(run(&["--scenario", "databases-not-written"]).0);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_timers_follow_the_time_though_the_leaders_clock_is_minutes_off() {
     assert!(run(&["--scenario", "clocks-minutes-off"]).0);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_node_rejects_a_stale_database_and_tolerates_other_stale_files() {
     assert!(run(&["--scenario", "a-file-of-yesterday"]).0);
 }
@@ -285,7 +283,7 @@ fn a_panic_and_a_hang_fail_the_run() {
 
 /// With three operators, the complaint of one is enough. `cargo xtask sim --versions` runs 1,000 tasks for each seed.
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_only_faulty_versions_are_rolled_back_despite_noisy_results() {
     let (passed, last) = run(&["--short-versions", "--nodes", "3"]);
     assert!(passed && last[0].starts_with("5 good versions stay"), "{last:?}");
@@ -312,7 +310,7 @@ fn a_byzantine_member_cannot_force_settings_by_upgrade_or_forgery() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() {
     passes("upgrade-while-away");
 }
@@ -340,7 +338,7 @@ fn an_operator_without_a_disk_joins_no_cluster_with_another_id() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_median_tolerates_one_silent_malformed_or_outlier_observer() {
     passes("observed-with-one-liar");
 }
@@ -351,25 +349,25 @@ fn a_censoring_leader_needs_half_the_threshold_stake_to_control_the_median() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_nobody_answers_a_task_whose_observations_are_forged_old_doubled_or_too_few() {
     passes("observed-and-forged");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_gets_one_value_however_often_it_asks_and_is_replaced_if_it_drops_the_result() {
     passes("observed-and-dropped");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_answer_that_does_not_follow_from_the_observations_needs_the_threshold_and_is_noticed() {
     passes("observed-and-ignored");
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_observed_tasks_complete_with_one_operator_down_and_one_byzantine() {
     passes("observed-40-times");
 }
@@ -381,7 +379,7 @@ fn a_slow_or_failing_service_holds_up_only_the_tasks_of_its_own_events() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_task_with_observations_takes_four_round_trips() {
     let (passed, last) = run(&["--rounds", "--observe", "--nodes", "4"]);
     assert!(passed && last == ["transaction_rounds_4 4 rounds", "certificate_rounds_4 4 rounds"], "{last:?}");
@@ -393,7 +391,7 @@ fn a_join_reply_is_repeated_unless_the_node_lost_its_disk() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_adversary_is_deterministic_and_violates_no_invariant() {
     is_deterministic(&["--adversary", "--seed", "0"]);
 }
@@ -409,44 +407,44 @@ fn no_invented_request_is_answered() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_invented_request_is_answered_on_version_2() {
     passes("invented-requests-on-version-2");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_operator_signs_two_tasks_of_one_event() {
     passes("events-twice");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_that_marks_its_successors_down_is_replaced() {
     passes("successors-marked-down");
     passes("successors-marked-down-on-version-2");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_that_sends_nothing_to_one_voter_is_replaced() {
     passes("followers-starved");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_unsent_transaction_blocks_no_task_and_costs_others_no_gas() {
     passes("transactions-never-sent");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_change_of_urls_removes_nobody() {
     passes("url-change-replayed");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_aggregator_neither_fails_a_task_nor_spoils_its_certificate() {
     passes("tasks-failed");
     passes("certificates-falsified");
@@ -458,7 +456,7 @@ fn questions_wait_while_accounts_are_empty_and_are_then_answered_once() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
     passes("questions-skipped");
     passes("questions-planned");
@@ -469,13 +467,13 @@ fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_flood_among_ignored_events_is_answered_once() {
     passes("flood");
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_questions_outlast_an_outage_until_their_deadline() {
     passes("service-down");
     passes("past-the-deadline");
@@ -483,7 +481,7 @@ fn extra_long_questions_outlast_an_outage_until_their_deadline() {
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_failing_questions_starve_no_others_and_keep_their_tasks() {
     passes("questions-that-trap");
     passes("questions-that-trap-on-version-4");
@@ -492,19 +490,19 @@ fn extra_long_failing_questions_starve_no_others_and_keep_their_tasks() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_nobody_pays_for_an_answer_after_the_contracts_response_window() {
     passes("response-window");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_that_reaches_too_little_stake_transfers_leadership() {
     passes("leader-without-stake");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_successor_answers_what_is_open_and_nothing_else() {
     passes("lost-majority");
     passes("late-member");
@@ -512,7 +510,7 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts() {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
         let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
@@ -521,7 +519,7 @@ fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts() 
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_members_close_and_open_their_ports_and_the_last_voter_keeps_its_listener() {
     passes("outbound-only-switch");
 }
@@ -557,7 +555,7 @@ fn a_healthy_cluster_logs_no_warning() {
 
 /// In seed 85 the leader creates a signed task again with another flag. In 879 it marks the voters with right clocks as down.
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_question_is_lost_to_recreated_tasks_or_false_clocks() {
     for (seed, nodes) in [("85", "4"), ("879", "7")] {
         let (passed, last) = run(&["--adversary", "--seed", seed, "--nodes", nodes]);
@@ -577,70 +575,70 @@ fn pending_answers_are_mined_within_five_blocks_of_a_sixfold_fee_rise() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_batches_and_fast_chains_follow_a_fee_rise() {
     passes_with_ecdsa(&["--scenario", "fee-rise", "--batch"]);
     passes_with_ecdsa(&["--scenario", "fee-rise-fast-blocks"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_payment_failure_ends_with_the_fee_spike() {
     passes_with_ecdsa(&["--scenario", "fee-spike-small-balance"]);
     passes_with_ecdsa(&["--scenario", "fee-spike-daily-limit"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_node_pays_up_to_its_limits_and_no_more() {
     passes_with_ecdsa(&["--scenario", "fee-near-limit"]);
     passes_with_ecdsa(&["--scenario", "daily-limit-reached"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_blocked_sender_gives_up_its_turn_and_names_the_nonce() {
     passes_with_ecdsa(&["--scenario", "sender-blocked"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_lost_transaction_is_rebroadcast_while_receipts_are_refused() {
     passes_with_ecdsa(&["--scenario", "lost-while-indexing"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_full_nodes_suffice_after_an_outage_beyond_128_blocks() {
     passes_with_ecdsa(&["--scenario", "pruned-outage"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_crash_during_repricing_blocks_no_account() {
     passes_with_ecdsa(&["--scenario", "fee-rise-restart"]);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_unaffordable_answer_delays_no_other() {
     passes_with_ecdsa(&["--scenario", "costly-answer"]);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_avs_with_a_low_fee_limit_does_not_block_its_neighbour() {
     passes("fee-limits-differ");
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_nobody_is_reassigned_or_accused_during_an_hour_above_the_fee_limit() {
     passes_with_ecdsa(&["--scenario", "fee-above-limit-for-an-hour"]);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_batches_outlast_spikes_blocked_senders_and_outages() {
     for scenario in
         ["fee-above-limit", "fee-spike-small-balance", "fee-rise-restart", "sender-blocked", "pruned-outage"]
@@ -650,13 +648,13 @@ fn extra_long_batches_outlast_spikes_blocked_senders_and_outages() {
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_a_seed_with_moving_fees_is_deterministic() {
     is_deterministic(&["--fees", "--seed", "2"]);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_a_false_plan_is_closed_although_the_state_of_its_event_is_pruned() {
     let (passed, last) = run(&["--seed", "193", "--nodes", "4", "--fees", "--adversary"]);
     assert!(passed, "{last:?}");
@@ -673,7 +671,7 @@ fn a_rollback_answers_the_questions_on_which_a_release_trapped() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_sweep_finds_the_events_that_a_release_hid() {
     passes("fix-filter");
     passes("fix-no-filter");
@@ -682,14 +680,14 @@ fn long_a_sweep_finds_the_events_that_a_release_hid() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fix_reopens_the_questions_that_a_release_refused() {
     passes("fix-refused-trigger");
     passes("fix-refused-task");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fix_rescues_a_trap_in_every_callback() {
     passes("fix-trigger-trap");
     passes("fix-observe-trap");
@@ -697,21 +695,21 @@ fn long_a_fix_rescues_a_trap_in_every_callback() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_trap_before_the_task_exists_causes_a_rollback() {
     passes("rollback-trigger-trap");
     passes("rollback-observe-trap");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fixed_submit_delivers_the_signed_answer() {
     passes("fix-submit-failure");
     passes("fix-submit-revert");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
     passes("fix-slots-and-requests");
     passes("fix-claimed-slots-and-requests");
@@ -720,41 +718,41 @@ fn long_a_fix_rescues_slots_requests_and_off_chain_results() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fix_rescues_questions_from_before_an_upgrade_or_outage() {
     passes("fix-after-upgrade");
     passes("fix-after-outage");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_fix_rescues_declined_questions_behind_the_floor_or_without_their_tasks() {
     passes("fix-is-answered-after-upgrade");
     passes("fix-broken-fix-after-eviction");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_questions_survive_a_broken_fix_and_ten_swaps_during_a_batch() {
     passes("fix-broken-fix");
     passes("swaps-during-a-batch");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_new_subscription_gets_its_earlier_questions_answered() {
     passes("second-contract");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_half_signed_answer_completes_under_its_former_bundle_without_an_unlock() {
     let (passed, last) = run(&["--scenario", "guard-other-answer"]);
     assert!(passed && last[0].contains(" 0 needed an unlock"), "{last:?}");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
     for scenario in ["unlock-digest", "unlock-after-upgrade", "unlock-response", "guard-lost"] {
         let (passed, last) = run(&["--scenario", scenario]);
@@ -763,7 +761,7 @@ fn long_a_locked_question_raises_an_alert_and_is_answered_after_an_unlock() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_neither_a_locked_minority_nor_new_keys_nor_pruning_need_an_unlock() {
     passes("guard-minority-signed");
     passes("guard-retired-keys");
@@ -771,19 +769,19 @@ fn long_neither_a_locked_minority_nor_new_keys_nor_pruning_need_an_unlock() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_seed_with_changes_is_deterministic() {
     is_deterministic(&["--changes", "--scheme", "ecdsa", "--seed", "1"]);
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_loses_no_question_by_forging_attempts() {
     passes_with_ecdsa(&["--scenario", "attempts-forged"]);
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_a_leader_cannot_skip_a_question_on_version_4() {
     passes("questions-skipped-on-version-4");
     passes("closed-as-answered-on-version-4");
@@ -805,14 +803,14 @@ fn a_delegated_join_counts_only_while_its_signer_acts_for_the_operator() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_operator_calls_a_slow_service_once_despite_a_new_leader_and_attempt() {
     passes("slow-task-new-attempt");
     passes("slow-observe-new-attempt");
 }
 
 #[test]
-#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_seeds_with_slow_calls_are_deterministic() {
     is_deterministic(&["--slow", "--seed", "1"]);
     is_deterministic(&["--slow", "--seed", "2"]);

@@ -26,6 +26,9 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
+use crate::search::Search;
+use crate::stages::needs::{Need, require_programs};
+
 /// `eigenshift devnet` registers this many operators, with equal stakes. Nodes are numbered from 1.
 const NODES: u8 = 4;
 
@@ -48,7 +51,9 @@ pub struct Options {
 }
 
 pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
-    require_root()?;
+    if options.isolated.is_none() {
+        require_tools(workspace)?;
+    }
     let program = match &options.program {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
         None => crate::suite::build_binary(workspace, "eigenshift")?,
@@ -63,15 +68,23 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     run::run(workspace, &program, folder, options.seed, Duration::from_mins(options.minutes.into()))
 }
 
-pub fn stage(workspace: &Workspace) -> Result<()> {
+/// The search `chaos`. A trial is a seed.
+pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
     let program = crate::suite::build_binary(workspace, "eigenshift")?;
-    (1..=3).try_for_each(|seed| isolate(workspace, &program, seed, DEFAULT_MINUTES))
+    let trial = move |number: u64, time_left: Duration| {
+        let minutes = u16::try_from(time_left.as_secs().div_ceil(60)).unwrap_or(u16::MAX).clamp(1, DEFAULT_MINUTES);
+        let seed = number + 1;
+        isolate(workspace, &program, seed, minutes)
+            .with_context(|| format!("`cargo xtask chaos --seed {seed} --minutes {minutes}`"))
+    };
+    Ok(Search { threads: 1, trial: Box::new(trial) })
 }
 
-pub fn require_root() -> Result<()> {
+pub fn require_tools(workspace: &Workspace) -> Result<()> {
     let user = std::fs::metadata("/proc/self").context("`chaos` needs Linux with /proc")?.uid();
     ensure!(user == 0, "`chaos` creates network namespaces, which needs root: run it as root");
-    Ok(())
+    require_programs(&[("ip", "iproute2"), ("unshare", "util-linux")])?;
+    Need::Tests.provide(workspace)
 }
 
 /// Runs one seed in new namespaces. Its folder is removed only if it passes.

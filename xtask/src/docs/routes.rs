@@ -10,7 +10,7 @@ use crate::suite::{Options, Suite};
 
 const FOLDER: &str = "docs/reference/openapi";
 
-/// Each listener's heading and document. The stage `releases` identifies a route by the heading.
+/// Each listener's heading and document. The step `releases` identifies a route by the heading.
 const LISTENERS: [(&str, &str); 3] = [
     ("Public listener", "public.json"),
     ("Admin listener", "admin.json"),

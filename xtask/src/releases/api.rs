@@ -1,8 +1,9 @@
-//! Compares the stable Rust API with that of the previous release, using cargo-semver-checks.
+//! Compares the stable Rust API with that of the previous release, using cargo-semver-checks. `signatures` compares the types.
 //!
 //! The tool checks whole crates, but of most host crates only a part is stable. So the rest is marked as hidden in the
 //! release's rustdoc JSON, and the types that may grow are marked as non-exhaustive.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,6 +14,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use serde_json::{Value, json};
 
 use super::programs::{self, Libraries};
+use super::signatures;
 
 const SEMVER_CHECKS: Tool = Tool {
     name: "cargo-semver-checks",
@@ -98,11 +100,6 @@ fn rules() -> impl Iterator<Item = (&'static str, Promise)> {
 
 /// The most specific rule decides. A module that leads to a covered item is stable.
 fn promise(path: &str) -> Option<Promise> {
-    // No function took or returned these OpenAPI stand-ins. Their names now re-export the real types from other crates,
-    // which cargo-semver-checks cannot follow.
-    if is_within(path, "eigenshift_engine::status::schemas") {
-        return None;
-    }
     let rule = rules().filter(|(rule, _)| is_within(path, rule)).max_by_key(|(rule, _)| rule.len());
     rule.map(|(_, promise)| promise)
         .or_else(|| rules().any(|(rule, _)| is_within(rule, path)).then_some(Promise::Stable))
@@ -200,12 +197,48 @@ fn find_planted_break(tool: &Path, baseline: &Path, folder: &Path) -> Result<()>
     Ok(())
 }
 
-/// The stage `api`.
-pub fn check(workspace: &Workspace) -> Result<()> {
-    if !programs::is_in_history(workspace, PREVIOUS) {
-        println!("skipped: the Rust API of release {}, because {}", PREVIOUS.version, super::NO_HISTORY);
-        return Ok(());
+/// Describes the fields, parameters and results of `old` that have another type in `new`, which has all covered crates.
+fn changed_types(old: &Api, new: &[Api]) -> Vec<String> {
+    let last = |path: &str| path.rsplit("::").next().unwrap_or_default().to_owned();
+    let mut by_name: BTreeMap<String, Vec<(&Api, String, String)>> = BTreeMap::new();
+    for api in new {
+        for (id, path) in api.items() {
+            by_name.entry(last(&path)).or_default().push((api, id, path));
+        }
     }
+    let mut changes = Vec::new();
+    // A variant is compared as a member of its enum.
+    let is_variant = |id: &str| old.0.pointer(&format!("/index/{id}/inner/variant")).is_some();
+    let is_public = |id: &str| old.0.pointer(&format!("/index/{id}/visibility")).is_some_and(|shown| shown == "public");
+    for (id, path) in
+        old.items().iter().filter(|(id, path)| promise(path).is_some() && is_public(id) && !is_variant(id))
+    {
+        let before = signatures::of(&old.0, id);
+        let namesakes = by_name.get(&last(path)).map(Vec::as_slice).unwrap_or_default();
+        // An item that has moved is found by its name.
+        let has_moved = namesakes.iter().all(|(_, _, now)| now != path);
+        let candidates = namesakes.iter().filter(|(_, _, now)| has_moved || now == path);
+        let compared = candidates.map(|(api, id, _)| signatures::changes(path, &before, &signatures::of(&api.0, id)));
+        changes.extend(compared.min_by_key(Vec::len).unwrap_or_default());
+    }
+    changes
+}
+
+/// Gives all fields of one of the release's crates another type. The check must object.
+fn find_planted_types(baseline: &Path, new: &[Api]) -> Result<()> {
+    let mut old = Api::read(baseline, "eigenshift_engine")?;
+    let items = old.0.get_mut("index").and_then(Value::as_object_mut).into_iter().flat_map(|index| index.values_mut());
+    for field in items.filter_map(|item| item.pointer_mut("/inner/struct_field")) {
+        *field = json!({ "primitive": "char" });
+    }
+    let found = changed_types(&old, new).iter().any(|change| change.contains("AvsStatus::leads was `char`"));
+    ensure!(found, "the check misses a planted change of a field's type");
+    Ok(())
+}
+
+/// The step `rust-api`.
+pub fn check(workspace: &Workspace) -> Result<()> {
+    ensure!(programs::is_in_history(workspace, PREVIOUS), super::no_history(PREVIOUS));
     let tool = packages::cargo_tool(workspace, &SEMVER_CHECKS)?;
     let baseline = baseline(workspace)?;
     let folder = workspace.root.join("target/xtask/api");
@@ -213,6 +246,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
     for root in [&workspace.root, &workspace.plugins()] {
         document(workspace, workspace.cargo(root), "--workspace", &folder)?;
     }
+    let current = crates().into_iter().map(|name| Api::read(&folder, name)).collect::<Result<Vec<Api>>>()?;
     let mut broken = Vec::new();
     for name in crates() {
         let old = Api::read(&baseline, name)?;
@@ -221,15 +255,17 @@ pub fn check(workspace: &Workspace) -> Result<()> {
             let exists = items.iter().any(|(_, path)| is_within(path, rule));
             ensure!(exists, "release {} has no {rule}: correct the path in {}", PREVIOUS.version, file!());
         }
-        match compare(&tool, &folder, old, Api::read(&folder, name)?)? {
-            None => println!("api: {name} is compatible with release {}", PREVIOUS.version),
-            Some(report) => {
-                println!("{report}");
-                broken.push(name);
-            }
+        let mut breaks = changed_types(&old, &current);
+        breaks.extend(compare(&tool, &folder, old, Api::read(&folder, name)?)?);
+        if breaks.is_empty() {
+            println!("api: {name} is compatible with release {}", PREVIOUS.version);
+        } else {
+            println!("{}", breaks.join("\n"));
+            broken.push(name);
         }
     }
     ensure!(broken.is_empty(), "programs for {} would not compile with {}", PREVIOUS.version, broken.join(", "));
+    find_planted_types(&baseline, &current)?;
     find_planted_break(&tool, &baseline, &folder)
 }
 

@@ -4,6 +4,8 @@
 
 pub mod api;
 mod programs;
+mod signatures;
+pub mod solidity;
 mod surface;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +16,8 @@ use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use self::programs::Libraries;
+use crate::stages::needs::Need;
+use crate::stages::run::Skipped;
 use crate::suite::{Group, Options, Suite};
 
 /// Plugins whose components are frozen.
@@ -31,16 +35,24 @@ const SOURCES: [(&str, &str); 7] = [
 ];
 
 /// Type and name of the key files that the frozen configuration refers to.
-const KEY_FILES: [(&str, &str); 4] =
-    [("ecdsa", "operator.json"), ("ecdsa", "sender.json"), ("ecdsa", "signing.json"), ("bls", "operator.bls.json")];
+const KEY_FILES: [(&str, &str); 5] = [
+    ("ecdsa", "operator.json"),
+    ("ecdsa", "retired.json"),
+    ("ecdsa", "sender.json"),
+    ("ecdsa", "signing.json"),
+    ("bls", "operator.bls.json"),
+];
 
 /// The tests that run a release's programs to write frozen files, each with the file that it writes last.
-const WRITERS: [(&str, &str); 10] = [
+const WRITERS: [(&str, &str); 13] = [
     ("leaves_a_log_and_the_answers_to_it", "ledger.tar.gz"),
     ("leaves_a_pending_batch", "pending-batch.tar.gz"),
     ("leaves_new_projects", "projects.tar.gz"),
     ("leaves_questions_of_a_source_chain", "source-chain.tar.gz"),
-    ("leaves_release_files_and_a_descriptor", "shipping/descriptor.toml"),
+    ("leaves_questions_of_an_operator_set", "operator-set.tar.gz"),
+    ("leaves_release_files_and_descriptors", "shipping-format-2/descriptor.toml"),
+    ("leaves_the_files_of_a_team", "team/plan.json"),
+    ("leaves_the_requests_between_members", "requests.txt"),
     ("leaves_the_files_of_a_node", "killed.tar.gz"),
     ("leaves_the_http_answers", "answers.txt"),
     ("leaves_the_messages_between_nodes", "messages.gz"),
@@ -48,15 +60,19 @@ const WRITERS: [(&str, &str); 10] = [
     ("leaves_waiting_questions", "waiting-questions.tar.gz"),
 ];
 
-const NO_HISTORY: &str =
-    "its commit is not in this folder's git history; clone the repository, or run `git fetch --unshallow`";
+fn no_history(release: Release) -> Skipped {
+    Skipped(format!(
+        "release {} is not in the git history: clone the repository, or run `git fetch --unshallow`",
+        release.version
+    ))
+}
 
 fn variables(release: Release, programs: PathBuf) -> Vec<(&'static str, PathBuf)> {
     vec![(RELEASE_VARIABLE, release.version.into()), (PROGRAMS_VARIABLE, programs)]
 }
 
 /// Builds what [`previous`] runs.
-pub fn prepare(workspace: &Workspace) -> Result<()> {
+pub fn prepare_previous(workspace: &Workspace) -> Result<()> {
     programs::find(workspace, PREVIOUS, Libraries::Shared).map(drop)
 }
 
@@ -65,17 +81,31 @@ pub fn previous(workspace: &Workspace) -> Result<()> {
     mixed(workspace, PREVIOUS, Libraries::Shared)
 }
 
-/// Runs each release beside this checkout, with exactly the libraries that it was released with.
-pub fn all(workspace: &Workspace) -> Result<()> {
-    RELEASES.into_iter().try_for_each(|release| mixed(workspace, release, Libraries::Locked))
+/// The releases that [`older`] runs. That includes the previous one only if [`previous`] has built it with other libraries than its own.
+fn older_releases(workspace: &Workspace) -> impl Iterator<Item = Release> {
+    RELEASES
+        .into_iter()
+        .rev()
+        .filter(|release| *release != PREVIOUS || !programs::has_same_libraries(workspace, *release))
+}
+
+/// Builds what [`older`] runs.
+pub fn prepare_older(workspace: &Workspace) -> Result<()> {
+    older_releases(workspace).try_for_each(|release| programs::find(workspace, release, Libraries::Locked).map(drop))
+}
+
+/// Runs each release beside this checkout, with exactly the libraries that it was released with. A failure does not stop the others.
+pub fn older(workspace: &Workspace) -> Result<()> {
+    let run = |release: Release| {
+        println!("with release {}:", release.version);
+        mixed(workspace, release, Libraries::Locked).with_context(|| format!("with release {}", release.version))
+    };
+    Vec::from_iter(older_releases(workspace).map(run)).into_iter().collect()
 }
 
 /// Compares the ledger with that of a release on random commands, and runs its nodes beside new ones.
 fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<()> {
-    let Some(programs) = programs::find(workspace, release, libraries)? else {
-        println!("skipped: the comparison with release {}, because {NO_HISTORY}", release.version);
-        return Ok(());
-    };
+    let programs = programs::find(workspace, release, libraries)?;
     // A test with `_0_1` in its name applies only to release 0.1.
     let is_about = |test: &str, release: &Release| test.contains(&format!("_{}", release.version.replace('.', "_")));
     let applies = |test: &str| RELEASES.iter().all(|other| *other == release || !is_about(test, other));
@@ -95,8 +125,8 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
         "{} has no config/every-key.toml: copy that of the last release, and add the new keys",
         frozen.display()
     );
+    [Need::Tests, Need::Node].into_iter().try_for_each(|need| need.provide(workspace))?;
     let programs = programs::find(workspace, release, Libraries::Locked)?;
-    let programs = programs.with_context(|| format!("cannot build release {}: {NO_HISTORY}", release.version))?;
     let sources = programs::unpack(workspace, release)?;
     let unpacked = Workspace { root: sources.clone(), cache: workspace.cache.clone() };
     guests::build(&unpacked).context("cannot build the release's plugins")?;
@@ -117,6 +147,7 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
         copy(&sources.join(from), &frozen.join("sources").join(to))?;
     }
     copy(&sources.join("wit"), &frozen.join("wit"))?;
+    workspace::write_if_changed(&frozen.join(solidity::FILE), solidity::text(workspace, &sources)?.as_bytes())?;
     let config = frozen.join("config");
     for (kind, file) in KEY_FILES {
         if config.join(file).exists() {
@@ -128,7 +159,7 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
     }
     let mut variables = variables(release, programs);
     variables.push(("EIGENSHIFT_COMPONENTS", components));
-    run_writers(workspace, &frozen, &Options { variables, serial: true })?;
+    run_writers(workspace, &frozen, &Options { variables, serial: false })?;
     let offered: Vec<String> = surface::of(&sources)?.into_iter().collect();
     workspace::write_if_changed(&done, (offered.join("\n") + "\n").as_bytes()).map(drop)
 }

@@ -42,17 +42,25 @@ pub fn unpack(workspace: &Workspace, release: Release) -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// Returns the folder with the release's `eigenshift`, `member` and `replay`. Returns none if they are not in the cache, and the clone
-/// has no history to build them from.
-pub fn find(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<Option<PathBuf>> {
+/// Whether the release's lock file has the same third-party crates as this checkout's.
+pub fn has_same_libraries(workspace: &Workspace, release: Release) -> bool {
+    let checksums =
+        |lock: &str| Vec::from_iter(lock.lines().filter(|line| line.starts_with("checksum")).map(str::to_owned));
+    let theirs =
+        workspace.child("git", &workspace.root).args(["show", &format!("{}:Cargo.lock", release.commit)]).output();
+    let ours = read(&workspace.root.join("Cargo.lock")).unwrap_or_default();
+    theirs.is_ok_and(|theirs| checksums(&String::from_utf8_lossy(&theirs.stdout)) == checksums(&ours))
+}
+
+/// Returns the folder with the release's `eigenshift`, `member` and `replay`.
+pub fn find(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<PathBuf> {
+    let libraries = if has_same_libraries(workspace, release) { Libraries::Locked } else { libraries };
     let helpers = sources::hash(&workspace.root, &["testing/member/src", "testing/replay/src"])?;
     let inputs = packages::short_hash(format!("{} {helpers}", release.commit).as_bytes());
     let name = format!("release-{}-{libraries:?}-{inputs}", release.version).to_lowercase();
-    if !workspace.cache.join(&name).is_dir() && !is_in_history(workspace, release) {
-        return Ok(None);
-    }
+    ensure!(workspace.cache.join(&name).is_dir() || is_in_history(workspace, release), super::no_history(release));
     let what = format!("the programs of release {}", release.version);
-    packages::cached(workspace, &name, &what, |folder| build(workspace, release, libraries, folder)).map(Some)
+    packages::cached(workspace, &name, &what, |folder| build(workspace, release, libraries, folder))
 }
 
 /// Unpacks the release's sources, and prepares them for [`Workspace::cargo_in_copy`]. Returns their folder.

@@ -10,7 +10,9 @@ use anyhow::{Context, Result, bail, ensure};
 use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
-use super::{OPTIMISED_BUILD_ARGS, Options, build, check, refresh, run_all, sim_command};
+use super::{OPTIMISED_BUILD_ARGS, Options, RunResult, build, check, refresh, run_all, sim_command};
+use crate::parallel;
+use crate::search::Search;
 
 /// The environment variable that selects a run's bug. `switch.rs` reads it.
 const BUG_ENV_VAR: &str = "EIGENSHIFT_PLANTED";
@@ -190,41 +192,28 @@ fn build_copy(workspace: &Workspace, bugs: &[Bug], arguments: &[&str]) -> Result
     build(workspace, &copy_sources(workspace, bugs)?, arguments)
 }
 
-/// The maximum number of seeds for each bug in the `found` stage of `cargo xtask test`.
+/// The maximum number of seeds for each bug in the search `planted`.
 const MAX_SEEDS: u64 = 12;
 
-/// The `found` stage of `cargo xtask test`: finds each planted bug with its scenario, or with one of the first seeds.
-pub fn find(workspace: &Workspace) -> Result<()> {
+/// The search `planted`. A trial must find one bug with its scenario, or with one of the first seeds.
+pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
     let bugs = bugs(&workspace.root)?;
     let program = build_copy(workspace, &bugs, &DEBUG_BUILD_ARGS)?;
-    let options = Options::default();
     // If the copy failed without a bug, the other failures would mean nothing.
-    check(&program, 0..2, &options)?;
-    let mut missed: Vec<&Bug> = bugs.iter().collect();
-    for seed in 0..MAX_SEEDS {
-        let mut found = Vec::new();
-        let runs = missed.iter().map(|bug| {
-            let mut run =
-                sim_command(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
-            run.env(BUG_ENV_VAR, &bug.name);
-            (*bug, run)
-        });
-        run_all(runs, |bug, result| {
-            if let Some(rule) = result.violated_invariant() {
-                let scenario = bug.scenario.as_ref().map_or_else(String::new, |name| format!(", scenario {name}"));
-                println!("{}: found by seed {seed}{scenario}: {rule}", bug.name);
-                found.push(&bug.name);
+    check(&program, 0..2, &Options::default())?;
+    let trial = move |number, _| {
+        let (Bug { name, scenario, .. }, _) = Search::in_turn(&bugs, number)?;
+        for seed in 0..MAX_SEEDS {
+            let mut run = sim_command(&program, seed, &Options { scenario: scenario.clone(), ..Options::default() });
+            if let Some(rule) = RunResult::of(run.env(BUG_ENV_VAR, name))?.violated_invariant() {
+                let scenario = scenario.as_ref().map_or_else(String::new, |name| format!(", scenario {name}"));
+                println!("{name}: found by seed {seed}{scenario}: {rule}");
+                return Ok(());
             }
-            true
-        })?;
-        missed.retain(|bug| !found.contains(&&bug.name));
-        if missed.is_empty() {
-            return Ok(());
         }
-    }
-    let names: Vec<&str> = missed.iter().map(|bug| bug.name.as_str()).collect();
-    let names = names.join(" ");
-    bail!("{MAX_SEEDS} seeds did not find every planted bug; try more with `cargo xtask sim --planted {names}`")
+        bail!("{MAX_SEEDS} seeds did not find the bug; try more with `cargo xtask sim --planted {name}`")
+    };
+    Ok(Search { threads: parallel::cores(), trial: Box::new(trial) })
 }
 
 /// Plants the named bugs, or all, and counts how many seeds it takes to find each. Fails if one is not found.

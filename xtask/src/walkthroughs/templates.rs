@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::workspace::Workspace;
 
 use super::run_script_in;
+use crate::stages::run::Skipped;
 use crate::suite::Suite;
 
 pub(super) const TEMPLATES: [&str; 4] = ["plain", "onchain", "observe", "onchain,observe"];
@@ -49,12 +50,12 @@ impl Combination {
     }
 
     /// The tests come last, so that the time is that of an author who wants to see an answer first.
-    fn script(self) -> String {
+    fn script(self, with_starters: bool) -> String {
         let Self { language, template, unit_tests } = self;
         // The Rust projects share a target folder, so each needs its own package name.
         let name = format!("my-{}", template.replace(',', "-"));
         let recorded = if template.contains("observe") { " --recorded" } else { "" };
-        let starters = if template.contains("onchain") { STARTERS } else { "" };
+        let starters = if with_starters && template.contains("onchain") { STARTERS } else { "" };
         format!(
             "eigenshift plugin new {name} --lang {language} --template {template}\n\
              cd {name}\n\
@@ -84,15 +85,26 @@ fn select(filter: &str) -> Result<Vec<Combination>> {
     Ok(selected)
 }
 
-/// Runs the combinations one at a time, so that their times are comparable. A failure does not stop the others.
 pub fn stage(workspace: &Workspace) -> Result<()> {
-    let selected = select(&std::env::var(FILTER).unwrap_or_default())?;
+    let filter = std::env::var(FILTER).unwrap_or_default();
+    run(workspace, select(&filter)?, true)?;
+    ensure!(filter.trim().is_empty(), Skipped(format!("{FILTER} selects only some templates")));
+    Ok(())
+}
+
+/// What CI runs: a plugin in TypeScript and one in Python answer a contract. Other stages of CI do so in Rust and Go.
+pub fn in_scripting_languages(workspace: &Workspace) -> Result<()> {
+    run(workspace, select("js:onchain python:onchain")?, false)
+}
+
+/// Runs the combinations one at a time, so that their times are comparable. A failure does not stop the others.
+fn run(workspace: &Workspace, selected: Vec<Combination>, with_starters: bool) -> Result<()> {
     Suite::build(workspace)?;
     println!("time from `plugin new` to the end of `dev --tasks 1`, with a debug build and this machine's caches:");
     let mut failed = Vec::new();
     for combination in selected {
         let label = combination.label();
-        match seconds_to_answer(workspace, combination) {
+        match seconds_to_answer(workspace, &label, &combination.script(with_starters)) {
             Ok(seconds) => println!("{label:<24}{seconds:>5} s"),
             Err(error) => {
                 println!("{label:<24}{error:#}");
@@ -104,8 +116,8 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-fn seconds_to_answer(workspace: &Workspace, combination: Combination) -> Result<u64> {
-    let output = run_script_in(workspace, "template", &combination.label(), &combination.script())?;
+fn seconds_to_answer(workspace: &Workspace, label: &str, script: &str) -> Result<u64> {
+    let output = run_script_in(workspace, "template", label, script)?;
     output.lines().find_map(|line| line.strip_prefix(MARK)?.parse().ok()).context("the script printed no time")
 }
 

@@ -185,8 +185,8 @@ impl Workspace {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_operators_complete_their_lifecycle_without_account_keys_on_nodes() {
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_operators_complete_their_lifecycle_without_account_keys_on_nodes() {
     let _alone = alone();
     // The nodes inherit this environment.
     assert!(!std::env::vars_os().any(|(_, value)| has_key(value.as_encoded_bytes())));

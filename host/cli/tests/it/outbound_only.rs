@@ -10,8 +10,8 @@ use crate::nodes::{OPERATORS, Workspace};
 const HIDDEN: [usize; 2] = [3, 4];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_operators_with_outbound_only_join_sign_and_restart_without_a_raft_listener() {
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_operators_with_outbound_only_join_sign_and_restart_without_a_raft_listener() {
     let _alone = alone();
     let workspace = Workspace::new().await;
     for number in HIDDEN {

@@ -177,8 +177,8 @@ impl Bridge {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_each_message_is_attested_once_despite_a_killed_leader_a_lagging_endpoint_and_reorgs() {
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_each_message_is_attested_once_despite_a_killed_leader_a_lagging_endpoint_and_reorgs() {
     let _alone = alone();
     let mut bridge = Bridge::start().await;
     bridge.send(20).await;

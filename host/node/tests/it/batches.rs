@@ -281,8 +281,8 @@ async fn a_batch_that_reverts_on_chain_is_not_followed_by_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_batch_that_needs_too_much_gas_is_halved_until_its_answers_go_alone() {
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_a_batch_that_needs_too_much_gas_is_halved_until_its_answers_go_alone() {
     let avs = Avs::small(BATCHED, 1, &[]).await;
     assert_eq!(avs.ask(5_000_000).await, [[0, 1], [2, 3]]);
     // This batch exceeds a block, so it cannot be estimated. Its halves still exceed the limit of a transaction.

@@ -33,8 +33,8 @@ async fn set_appointed(cluster: &Cluster, signer: &Wallet, is_appointed: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long-running: `cargo xtask test long`"]
-async fn long_an_appointee_bootstraps_a_cluster_and_its_node_is_removable_once_it_is_revoked() {
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_an_appointee_bootstraps_a_cluster_and_its_node_is_removable_once_it_is_revoked() {
     let mut cluster = Cluster::prepare(&Plan::of(2)).await;
     register(&mut cluster, RegistryKind::OperatorSet).await;
     // The authorization needs the node's ports, which a first run chooses.

@@ -183,7 +183,7 @@ pub fn build(workspace: &Workspace) -> Result<()> {
     // Without the stamp, an interrupted build is repeated even if the sources change back.
     drop(std::fs::remove_file(&stamp));
     let _step = super::progress::step("building the plugins");
-    let library = Library::find(TARGET, &workspace.cache, &workspace.root)?;
+    let library = standard_library(workspace)?;
     eprintln!("setup: compiling the plugins for {TARGET} with the {}", library.origin());
     compile(workspace, &library)?;
     std::fs::create_dir_all(&folder)?;
@@ -192,6 +192,11 @@ pub fn build(workspace: &Workspace) -> Result<()> {
         eprintln!("setup: plugin {} is {built}", guest.name);
     }
     workspace::write_if_changed(&stamp, hash.as_bytes()).map(drop)
+}
+
+/// Finds Rust's standard library for the plugins. Installs it if it is missing.
+pub fn standard_library(workspace: &Workspace) -> Result<Library> {
+    Ok(Library::find(TARGET, &workspace.cache, &workspace.root)?)
 }
 
 fn compile(workspace: &Workspace, library: &Library) -> Result<()> {

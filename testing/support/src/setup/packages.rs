@@ -126,10 +126,11 @@ pub fn needs_node() -> Result<()> {
     Ok(())
 }
 
-fn needs_python() -> Result<()> {
-    const ADVICE: &str = "install Python 3.10 or later with venv (Debian: `apt-get install python3-venv`)";
+/// The packages need Python 3.11 or later.
+pub fn needs_python() -> Result<()> {
+    const ADVICE: &str = "install Python 3.11 or later with venv (Debian: `apt-get install python3-venv`)";
     // Debian has ensurepip in a package of its own. Without it, virtual environments have no pip.
-    const PROBE: &str = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 10))";
+    const PROBE: &str = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))";
     let status = Command::new("python3").args(["-c", PROBE]).stderr(Stdio::null()).status();
     let Ok(status) = status else { bail!("python3 is missing; {ADVICE}") };
     ensure!(status.success(), "python3 is too old or has no venv; {ADVICE}");

@@ -1,0 +1,314 @@
+//! The checks of `cargo xtask lint` and `cargo xtask test`. A check is finite, and must pass. `search` and `bench` have the rest.
+//!
+//! # Layout
+//! - This file lists the stages. A stage has steps that share a setup, and is the unit that gets a result.
+//! - `needs`: finds or installs the tools, before anything is built.
+//! - `run`: runs each stage in a process of its own. `record`: keeps the results.
+
+pub mod needs;
+pub mod record;
+pub mod run;
+
+use std::fs::File;
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use eigenshift_testing::setup::guests;
+use eigenshift_testing::setup::workspace::{self, Workspace};
+
+use self::needs::Need;
+use self::record::Record;
+use crate::suite::{Group, Options, Suite};
+use crate::{
+    checks, contracts, docs, forge, fuzz, geth, go, go_bindings, languages, openapi, package, packaged, page, releases,
+    shipping, sim, walkthroughs,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tier {
+    /// `cargo xtask lint`.
+    Lint,
+    /// `cargo xtask test`. Needs only Rust and npm.
+    First,
+    /// What CI adds to those two. Together, they must fit into 90 minutes on two slow cores.
+    Extended,
+    /// What only `--all` adds.
+    Release,
+}
+
+/// A name, and the function that does the work.
+type Step = (&'static str, fn(&Workspace) -> Result<()>);
+
+struct Stage {
+    name: &'static str,
+    tier: Tier,
+    needs: &'static [Need],
+    /// A failing step does not stop the later ones.
+    steps: &'static [Step],
+    /// Builds what the steps would otherwise build first. It runs in the background, during earlier stages.
+    prepare: Option<Step>,
+    /// Whether the stage may run at idle priority beside another one. Then it must not depend on timeouts.
+    background: bool,
+}
+
+const fn stage(tier: Tier, name: &'static str, needs: &'static [Need], steps: &'static [Step]) -> Stage {
+    Stage { name, tier, needs, steps, prepare: None, background: false }
+}
+
+impl Stage {
+    const fn in_background(self) -> Self {
+        Self { background: true, ..self }
+    }
+
+    const fn prepared_by(self, step: Step) -> Self {
+        Self { prepare: Some(step), ..self }
+    }
+}
+
+/// Stages that wait for real time come first in their tier, because the background builds use the idle cores meanwhile.
+const STAGES: &[Stage] = {
+    use Need::{Go, Linters, Node, Packaging, Promtool, Python, Registry, Tests};
+    use Tier::{Extended, First, Lint, Release};
+    &[
+        stage(Lint, "lint", &[Linters], &[("fmt", checks::formatting), ("lints", checks::lints)]).in_background(),
+        stage(First, "docs", &[], &[("pages", docs::stage)]),
+        stage(
+            First,
+            "test",
+            &[Tests],
+            &[
+                ("plugins", guests::build),
+                ("releases", releases::check_surface),
+                ("tests", |workspace| Suite::build(workspace)?.run_default()),
+            ],
+        ),
+        stage(First, "doctests", &[Tests], &[("examples", checks::doctests)]).in_background(),
+        stage(First, "guests", &[], &[("plugin-tests", checks::plugin_tests)]).in_background(),
+        stage(
+            Extended,
+            "http",
+            &[Tests, Node, Python, Promtool],
+            &[("page", page::stage), ("openapi", openapi::stage)],
+        ),
+        stage(Extended, "shipping", &[Tests, Registry], &[("registries", shipping::stage)]),
+        stage(Extended, "operators", &[Tests, Python, Registry], &[("quickstarts", walkthroughs::operators)]),
+        stage(Extended, "mixed", &[Tests], &[("previous-release", releases::previous)])
+            .prepared_by(("prepare", releases::prepare_previous)),
+        stage(
+            Extended,
+            "features",
+            &[Tests, Node, Python, Go],
+            &[
+                ("feature-tests", |workspace| run_group(workspace, Group::Feature)),
+                ("script-plugins", walkthroughs::templates::in_scripting_languages),
+                ("geth-outage", geth::in_ci),
+            ],
+        )
+        .prepared_by(("prepare-geth", geth::prepare)),
+        stage(Extended, "go", &[Tests, Node, Python, Go], &[("go-modules", go::stage)]),
+        stage(Extended, "sim", &[Tests], &[("fixed-seeds", sim::stage)]),
+        stage(
+            Extended,
+            "sources",
+            &[Node, Python],
+            &[
+                ("planted", sim::check_patches),
+                ("fuzz-lock", fuzz::check_lock_file),
+                ("contracts", contracts::check),
+                ("licences", checks::licences),
+            ],
+        )
+        .in_background(),
+        stage(
+            Extended,
+            "api",
+            &[Tests, Node],
+            &[("solidity-api", releases::solidity::check), ("rust-api", releases::api::check)],
+        )
+        .in_background(),
+        stage(Extended, "script-lints", &[Tests, Node, Python], &[("sdks", walkthroughs::lints::stage)])
+            .in_background(),
+        stage(Extended, "forge", &[Tests, Node], &[("solidity", forge::stage)]).in_background(),
+        stage(
+            Release,
+            "long",
+            &[Tests, Node, Go],
+            &[
+                ("long-tests", |workspace| run_group(workspace, Group::Long)),
+                ("extra-long", |workspace| run_group(workspace, Group::ExtraLong)),
+            ],
+        ),
+        stage(Release, "geth", &[Tests, Go], &[("geth-faults", geth::stage)]),
+        stage(
+            Release,
+            "languages",
+            &[Tests, Node, Python, Go],
+            &[("same-bytes", languages::stage), ("go-bindings", |workspace| go_bindings::run(workspace, true))],
+        ),
+        stage(Release, "all-releases", &[Tests, Go], &[("older-releases", releases::older)])
+            .prepared_by(("prepare-releases", releases::prepare_older)),
+        stage(Release, "scenarios", &[Tests], &[("long-scenarios", sim::scenarios)])
+            .prepared_by(("prepare-sim", |workspace| sim::build_optimised(workspace).map(drop))),
+        stage(
+            Release,
+            "walkthroughs",
+            &[Tests, Node, Python, Go],
+            &[("guides", walkthroughs::run), ("book", docs::book)],
+        ),
+        stage(
+            Release,
+            "templates",
+            &[Tests, Node, Python, Go],
+            &[
+                ("new-projects", walkthroughs::templates::stage),
+                ("projects", walkthroughs::projects::test_release_projects),
+            ],
+        ),
+        stage(Release, "packages", &[Packaging], &[("demos", packaged::stage)])
+            .prepared_by(("prepare-packages", package::prepare)),
+        stage(Release, "advisories", &[Python], &[("rustsec", checks::advisories)]),
+    ]
+};
+
+/// Names that are not checks, each with its command.
+const OTHER_COMMANDS: [(&str, &str); 6] = [
+    ("seeds", "search seeds"),
+    ("found", "search planted"),
+    ("chaos", "search chaos"),
+    ("fuzz", "search fuzz"),
+    ("nextest", "search properties"),
+    ("timing", "bench timing"),
+];
+
+fn run_group(workspace: &Workspace, group: Group) -> Result<()> {
+    Suite::build(workspace)?.run_group(group, |_| true, &Options::default())
+}
+
+#[derive(Args, Default)]
+pub struct TestArgs {
+    /// Run only these stages, or steps of stages; `--status` lists both
+    #[arg(value_parser = known_name, conflicts_with_all = ["extended", "all", "status"])]
+    names: Vec<String>,
+    /// Run the stages that CI adds to `cargo xtask lint` and `cargo xtask test`
+    #[arg(long, conflicts_with_all = ["all", "status"])]
+    extended: bool,
+    /// Run every check that has not passed on these sources yet
+    #[arg(long, conflicts_with = "status")]
+    all: bool,
+    /// Print each stage's last result. Fails unless all have passed on these sources
+    #[arg(long)]
+    status: bool,
+    /// Of the stages' Rust tests, run only those with this text in their names. Nothing is recorded
+    #[arg(long, value_name = "TEXT", requires = "names")]
+    only: Option<String>,
+}
+
+fn known_name(name: &str) -> Result<String> {
+    if let Some((_, command)) = OTHER_COMMANDS.iter().find(|(other, _)| *other == name) {
+        bail!("that is not a check: run `cargo xtask {command}`");
+    }
+    let is_known = STAGES.iter().any(|stage| stage.name == name || stage.steps.iter().any(|(step, _)| *step == name));
+    ensure!(is_known, "`cargo xtask test --status` lists the stages and their steps");
+    Ok(name.to_owned())
+}
+
+/// A stage, and those of its steps that are to run.
+struct Job {
+    stage: &'static Stage,
+    steps: Vec<&'static str>,
+    /// Only a whole stage gets a result in the record.
+    is_whole: bool,
+}
+
+impl TestArgs {
+    fn jobs(&self, tier: Tier) -> Vec<Job> {
+        let is_named = |name: &str| self.names.iter().any(|named| named == name);
+        let job = |stage: &'static Stage| {
+            let is_selected = if self.names.is_empty() { self.all || stage.tier == tier } else { is_named(stage.name) };
+            let steps: Vec<&str> =
+                stage.steps.iter().map(|(name, _)| *name).filter(|name| is_selected || is_named(name)).collect();
+            Job { stage, is_whole: steps.len() == stage.steps.len() && self.only.is_none(), steps }
+        };
+        STAGES.iter().map(job).filter(|job| !job.steps.is_empty()).collect()
+    }
+}
+
+/// Locks this clone's `target/xtask` against other runs, until the returned file is dropped.
+pub fn exclusive(workspace: &Workspace) -> Result<File> {
+    workspace::lock(&workspace.root.join("target/xtask/lock"), "running `cargo xtask` in this clone")
+}
+
+pub fn test(workspace: &Workspace, arguments: &TestArgs) -> Result<()> {
+    if arguments.status {
+        return status(workspace);
+    }
+    let tier = if arguments.extended { Tier::Extended } else { Tier::First };
+    run::jobs(workspace, arguments.jobs(tier), arguments)?;
+    if arguments.all { status(workspace) } else { Ok(()) }
+}
+
+pub fn lint(workspace: &Workspace) -> Result<()> {
+    let arguments = TestArgs::default();
+    run::jobs(workspace, arguments.jobs(Tier::Lint), &arguments)
+}
+
+/// Runs one stage or step.
+pub fn named(workspace: &Workspace, name: &str) -> Result<()> {
+    test(workspace, &TestArgs { names: vec![name.to_owned()], ..TestArgs::default() })
+}
+
+fn status(workspace: &Workspace) -> Result<()> {
+    let record = Record::open(workspace)?;
+    println!("\n{}", record::HEADING);
+    for stage in STAGES {
+        let steps: Vec<&str> = stage.steps.iter().map(|(name, _)| *name).collect();
+        println!("{}  {}", record.row(stage.name), steps.join(", "));
+    }
+    for stage in STAGES {
+        if let Some(note) = record.read(stage.name).map(|entry| entry.note).filter(|note| !note.is_empty()) {
+            println!("{}: {note}", stage.name);
+        }
+    }
+    let passed = STAGES.iter().filter(|stage| record.has_passed(stage.name)).count();
+    let summary = format!("{passed} of {} stages have passed on these sources", STAGES.len());
+    ensure!(passed == STAGES.len(), "{summary}; `cargo xtask test --all` runs the others");
+    println!("{summary}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_name_means_one_thing() {
+        let steps = STAGES.iter().flat_map(|stage| stage.steps.iter().chain(&stage.prepare)).map(|(name, _)| *name);
+        let others = OTHER_COMMANDS.map(|(name, _)| name);
+        let mut seen = BTreeSet::new();
+        for name in STAGES.iter().map(|stage| stage.name).chain(steps).chain(others) {
+            assert!(seen.insert(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_part_of_a_stage_gets_no_result() {
+        let jobs = |names: &[&str], only: Option<&str>| {
+            let names = names.iter().map(|name| (*name).to_owned()).collect();
+            let jobs = TestArgs { names, only: only.map(str::to_owned), ..TestArgs::default() }.jobs(Tier::First);
+            Vec::from_iter(jobs.into_iter().map(|job| (job.steps, job.is_whole)))
+        };
+        assert_eq!(jobs(&["http"], None), [(vec!["page", "openapi"], true)]);
+        assert_eq!(jobs(&["openapi"], None), [(vec!["openapi"], false)]);
+        assert_eq!(jobs(&["http"], Some("reply")), [(vec!["page", "openapi"], false)]);
+    }
+
+    #[test]
+    fn the_contributors_guide_describes_each_stage() {
+        let guide = std::fs::read_to_string(eigenshift_testing::root().join("CONTRIBUTING.md")).unwrap();
+        for stage in STAGES {
+            assert!(guide.contains(&format!("| `{}` |", stage.name)), "{}", stage.name);
+        }
+    }
+}
