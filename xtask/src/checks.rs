@@ -1,6 +1,6 @@
 //! The checks that are single commands of cargo: formatting, lints, licences, advisories, and the tests outside the suite.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, bail};
@@ -29,14 +29,15 @@ pub fn formatting(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Lints all targets of each workspace. Clippy keeps its results apart from those of builds, so neither invalidates the other.
 pub fn lints(workspace: &Workspace) -> Result<()> {
-    for folder in [&workspace.root, &workspace.plugins(), &fuzz::folder(workspace)] {
-        let mut clippy = workspace.cargo(folder);
-        clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--keep-going", "--", "-D", "warnings"]);
-        workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))?;
-    }
-    Ok(())
+    clippy(workspace, &workspace.root).and(clippy(workspace, &workspace.plugins()))
+}
+
+/// Lints all targets of the workspace in `folder`. Clippy keeps its results apart from those of builds, so neither invalidates the other.
+pub fn clippy(workspace: &Workspace, folder: &Path) -> Result<()> {
+    let mut clippy = workspace.cargo(folder);
+    clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--keep-going", "--", "-D", "warnings"]);
+    workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))
 }
 
 pub fn doctests(workspace: &Workspace) -> Result<()> {

@@ -1,9 +1,10 @@
-//! Compares the stable Rust API with that of the previous release, using cargo-semver-checks. `signatures` compares the types.
+//! Compares the stable Rust API with that of the previous release, in two ways.
 //!
-//! The tool checks whole crates, but of most host crates only a part is stable. So the rest is marked as hidden in the
-//! release's rustdoc JSON, and the types that may grow are marked as non-exhaustive.
+//! CI compares paths, members and types (`signatures`). Before a release, cargo-semver-checks adds its many rarer rules; it takes minutes
+//! to compile, and compares no types. That tool checks whole crates, but of most host crates only a part is stable. So the rest is marked
+//! as hidden in the release's rustdoc JSON, and the types that may grow are marked as non-exhaustive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -49,8 +50,8 @@ const STABLE: &[&str] = &[
     "eigenshift_engine::avs::AvsHandle",
     "eigenshift_engine::context::Timeouts",
     "eigenshift_engine::logic",
+    "eigenshift_engine::peers::bodies::Triggered",
     "eigenshift_engine::signing::bls_key",
-    "eigenshift_engine::tasks::create::Triggered",
     "eigenshift_env::Env",
     "eigenshift_env::clock",
     "eigenshift_env::disk",
@@ -133,6 +134,12 @@ impl Api {
         .collect()
     }
 
+    /// Returns where an item of any crate is defined.
+    fn definition(&self, id: &str) -> Option<String> {
+        let parts = self.0.pointer(&format!("/paths/{id}/path"))?.as_array()?.iter().filter_map(Value::as_str);
+        Some(parts.collect::<Vec<_>>().join("::"))
+    }
+
     fn list(&mut self, id: &str, field: &str) -> Option<&mut Vec<Value>> {
         self.0.pointer_mut(&format!("/index/{id}/{field}"))?.as_array_mut()
     }
@@ -186,87 +193,109 @@ fn compare(tool: &Path, folder: &Path, mut old: Api, mut new: Api) -> Result<Opt
     Ok((!output.status.success()).then(|| report.into_owned()))
 }
 
-/// Removes a variant from the release's API, so that today's enum seems to have gained it. The check must object.
-fn find_planted_break(tool: &Path, baseline: &Path, folder: &Path) -> Result<()> {
-    let mut old = Api::read(baseline, "eigenshift_bls")?;
+/// Removes a variant from the release's `eigenshift_bls`, so that today's enum seems to have gained it.
+fn remove_a_variant(old: &mut Api) -> Result<()> {
     let key = old.items().into_iter().find(|(_, path)| path == "eigenshift_bls::any::SecretKey");
-    key.and_then(|(id, _)| old.list(&id, "inner/enum/variants")?.pop()).context("cannot plant a break in SecretKey")?;
-    let report = compare(tool, folder, old, Api::read(folder, "eigenshift_bls")?)?.unwrap_or_default();
-    ensure!(report.contains("enum_variant_added"), "the check misses a planted break\n{report}");
-    println!("api: the planted break is found");
-    Ok(())
+    let removed = key.and_then(|(id, _)| old.list(&id, "inner/enum/variants")?.pop());
+    removed.map(drop).context("cannot plant a break in SecretKey")
 }
 
-/// Describes the fields, parameters and results of `old` that have another type in `new`, which has all covered crates.
-fn changed_types(old: &Api, new: &[Api]) -> Vec<String> {
-    let last = |path: &str| path.rsplit("::").next().unwrap_or_default().to_owned();
-    let mut by_name: BTreeMap<String, Vec<(&Api, String, String)>> = BTreeMap::new();
-    for api in new {
-        for (id, path) in api.items() {
-            by_name.entry(last(&path)).or_default().push((api, id, path));
+/// The covered crates of one checkout, by name.
+type Crates = BTreeMap<&'static str, Api>;
+
+fn read_crates(folder: &Path) -> Result<Crates> {
+    crates().into_iter().map(|name| Ok((name, Api::read(folder, name)?))).collect()
+}
+
+/// Describes what programs that use the crates `old` would lose with `new`.
+fn breaks(old: &Crates, new: &Crates) -> BTreeSet<String> {
+    let definitions: BTreeMap<String, (&Api, String)> =
+        new.values().flat_map(|api| api.items().into_iter().map(move |(id, path)| (path, (api, id)))).collect();
+    let mut breaks = BTreeSet::new();
+    for (old, new) in old.values().zip(new.values()) {
+        let importable = signatures::importable(&new.0);
+        for (path, id) in signatures::importable(&old.0) {
+            let defined = old.definition(&id).unwrap_or_default();
+            let Some(promise) = promise(&defined).or_else(|| promise(&path)) else { continue };
+            let Some(now) = importable.get(&path) else {
+                breaks.insert(format!("{path} is gone"));
+                continue;
+            };
+            // The item may have moved to another crate. That of a third party is not compared.
+            if let Some((api, now)) = new.definition(now).and_then(|path| definitions.get(&path)) {
+                let before = signatures::of(&old.0, &id, promise == Promise::Growing);
+                breaks.extend(signatures::changes(&defined, &before, &signatures::of(&api.0, now, false)));
+            }
         }
     }
-    let mut changes = Vec::new();
-    // A variant is compared as a member of its enum.
-    let is_variant = |id: &str| old.0.pointer(&format!("/index/{id}/inner/variant")).is_some();
-    let is_public = |id: &str| old.0.pointer(&format!("/index/{id}/visibility")).is_some_and(|shown| shown == "public");
-    for (id, path) in
-        old.items().iter().filter(|(id, path)| promise(path).is_some() && is_public(id) && !is_variant(id))
-    {
-        let before = signatures::of(&old.0, id);
-        let namesakes = by_name.get(&last(path)).map(Vec::as_slice).unwrap_or_default();
-        // An item that has moved is found by its name.
-        let has_moved = namesakes.iter().all(|(_, _, now)| now != path);
-        let candidates = namesakes.iter().filter(|(_, _, now)| has_moved || now == path);
-        let compared = candidates.map(|(api, id, _)| signatures::changes(path, &before, &signatures::of(&api.0, id)));
-        changes.extend(compared.min_by_key(Vec::len).unwrap_or_default());
-    }
-    changes
+    breaks
 }
 
-/// Gives all fields of one of the release's crates another type. The check must object.
-fn find_planted_types(baseline: &Path, new: &[Api]) -> Result<()> {
-    let mut old = Api::read(baseline, "eigenshift_engine")?;
-    let items = old.0.get_mut("index").and_then(Value::as_object_mut).into_iter().flat_map(|index| index.values_mut());
-    for field in items.filter_map(|item| item.pointer_mut("/inner/struct_field")) {
+/// Gives the release's API other field types, and one variant less. The check must object to both.
+fn find_planted_breaks(mut old: Crates, new: &Crates) -> Result<()> {
+    let index = old.get_mut("eigenshift_engine").and_then(|api| api.0.get_mut("index")?.as_object_mut());
+    for field in index.into_iter().flatten().filter_map(|(_, item)| item.pointer_mut("/inner/struct_field")) {
         *field = json!({ "primitive": "char" });
     }
-    let found = changed_types(&old, new).iter().any(|change| change.contains("AvsStatus::leads was `char`"));
-    ensure!(found, "the check misses a planted change of a field's type");
+    remove_a_variant(old.get_mut("eigenshift_bls").context("eigenshift_bls is not covered")?)?;
+    let found = breaks(&old, new);
+    for planted in ["AvsStatus::leads was `char`", "SecretKey's complete list"] {
+        ensure!(found.iter().any(|line| line.contains(planted)), "the check misses a planted break: {planted}");
+    }
     Ok(())
 }
 
-/// The step `rust-api`.
-pub fn check(workspace: &Workspace) -> Result<()> {
+/// Returns the folders with the rustdoc JSON of the previous release, and of this checkout.
+fn documents(workspace: &Workspace) -> Result<[PathBuf; 2]> {
     ensure!(programs::is_in_history(workspace, PREVIOUS), super::no_history(PREVIOUS));
-    let tool = packages::cargo_tool(workspace, &SEMVER_CHECKS)?;
-    let baseline = baseline(workspace)?;
     let folder = workspace.root.join("target/xtask/api");
     workspace::remove_folder(&folder)?;
     for root in [&workspace.root, &workspace.plugins()] {
         document(workspace, workspace.cargo(root), "--workspace", &folder)?;
     }
-    let current = crates().into_iter().map(|name| Api::read(&folder, name)).collect::<Result<Vec<Api>>>()?;
+    Ok([baseline(workspace)?, folder])
+}
+
+/// The step `rust-api`.
+pub fn check(workspace: &Workspace) -> Result<()> {
+    let _lock = lock(workspace)?;
+    let [baseline, folder] = documents(workspace)?;
+    let old = read_crates(&baseline)?;
+    let new = read_crates(&folder)?;
+    let items: Vec<(String, String)> = old.values().flat_map(Api::items).collect();
+    for (rule, _) in rules() {
+        let exists = items.iter().any(|(_, path)| is_within(path, rule));
+        ensure!(exists, "release {} has no {rule}: correct the path in {}", PREVIOUS.version, file!());
+    }
+    let found = Vec::from_iter(breaks(&old, &new));
+    ensure!(found.is_empty(), "programs for {} would not compile:\n  {}", PREVIOUS.version, found.join("\n  "));
+    println!("api: the Rust API is compatible with release {}", PREVIOUS.version);
+    find_planted_breaks(old, &new)
+}
+
+/// The step `semver`.
+pub fn check_with_semver_checks(workspace: &Workspace) -> Result<()> {
+    let tool = packages::cargo_tool(workspace, &SEMVER_CHECKS)?;
+    let _lock = lock(workspace)?;
+    let [baseline, folder] = documents(workspace)?;
     let mut broken = Vec::new();
     for name in crates() {
-        let old = Api::read(&baseline, name)?;
-        let items = old.items();
-        for (rule, _) in rules().filter(|(rule, _)| is_within(rule, name)) {
-            let exists = items.iter().any(|(_, path)| is_within(path, rule));
-            ensure!(exists, "release {} has no {rule}: correct the path in {}", PREVIOUS.version, file!());
-        }
-        let mut breaks = changed_types(&old, &current);
-        breaks.extend(compare(&tool, &folder, old, Api::read(&folder, name)?)?);
-        if breaks.is_empty() {
-            println!("api: {name} is compatible with release {}", PREVIOUS.version);
-        } else {
-            println!("{}", breaks.join("\n"));
+        if let Some(report) = compare(&tool, &folder, Api::read(&baseline, name)?, Api::read(&folder, name)?)? {
+            println!("{report}");
             broken.push(name);
         }
     }
     ensure!(broken.is_empty(), "programs for {} would not compile with {}", PREVIOUS.version, broken.join(", "));
-    find_planted_types(&baseline, &current)?;
-    find_planted_break(&tool, &baseline, &folder)
+    let mut old = Api::read(&baseline, "eigenshift_bls")?;
+    remove_a_variant(&mut old)?;
+    let report = compare(&tool, &folder, old, Api::read(&folder, "eigenshift_bls")?)?.unwrap_or_default();
+    ensure!(report.contains("enum_variant_added"), "the check misses a planted break\n{report}");
+    Ok(())
+}
+
+/// The two steps share a folder, and can run in different lanes.
+fn lock(workspace: &Workspace) -> Result<std::fs::File> {
+    workspace::lock(&workspace.root.join("target/xtask/api.lock"), "comparing the Rust API")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The types of fields, parameters and results in rustdoc's JSON. cargo-semver-checks does not compare them.
+//! What programs rely on in a crate, read from rustdoc's JSON: importable paths, members with their types, and implemented traits.
 //!
 //! A type is compared by its name, without its module, so that moving it is no break.
 
@@ -7,7 +7,14 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// The type of each public member of an item, by the member's name. A function, alias or constant has one, whose name is empty.
+/// Further entries name the item's traits, and list the members of an item that must not gain any.
 pub type Signatures = BTreeMap<String, String>;
+
+/// Programs cannot name these traits.
+const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
+
+/// Ends the walk through modules that re-export each other.
+const MAX_MODULE_DEPTH: usize = 8;
 
 static NULL: Value = Value::Null;
 
@@ -21,33 +28,91 @@ fn variant(value: &Value) -> (&str, &Value) {
     only.map_or(("", &NULL), |(key, value)| (key.as_str(), value))
 }
 
-/// Returns the signatures of the item with this id in a crate's JSON.
-pub fn of(api: &Value, id: &str) -> Signatures {
+fn items<'a>(api: &'a Value, ids: &'a Value) -> impl Iterator<Item = &'a Value> {
+    ids.as_array().into_iter().flatten().map(|id| at(api, &format!("/index/{id}")))
+}
+
+fn has_attribute(item: &Value, text: &str) -> bool {
+    at(item, "/attrs").as_array().into_iter().flatten().any(|found| found == text || at(found, "/other") == text)
+}
+
+fn is_public(item: &Value) -> bool {
+    at(item, "/visibility") == "public" && !has_attribute(item, "#[doc(hidden)]")
+}
+
+/// Returns each path by which another crate can import something, with the id of that item.
+pub fn importable(api: &Value) -> BTreeMap<String, String> {
+    let root = at(api, &format!("/index/{}", at(api, "/root")));
+    let mut paths = BTreeMap::new();
+    let mut modules = vec![(root, text(at(root, "/name")), 0)];
+    while let Some((module, prefix, depth)) = modules.pop() {
+        for item in items(api, at(module, "/inner/module/items")).filter(|item| is_public(item)) {
+            let named = item.pointer("/inner/use").unwrap_or(item);
+            let id = at(named, "/id").to_string();
+            let is_glob = at(named, "/is_glob") == true;
+            let path = if is_glob { prefix.clone() } else { format!("{prefix}::{}", text(at(named, "/name"))) };
+            if depth < MAX_MODULE_DEPTH {
+                modules.push((at(api, &format!("/index/{id}")), path.clone(), depth + 1));
+            }
+            if !is_glob {
+                paths.insert(path, id);
+            }
+        }
+    }
+    paths
+}
+
+/// Returns the signatures of the item with this id in a crate's JSON. If it `may_grow`, they omit the lists of members.
+pub fn of(api: &Value, id: &str, may_grow: bool) -> Signatures {
     let mut signatures = Signatures::new();
     collect(api, at(api, &format!("/index/{id}")), "", &mut signatures);
+    signatures.retain(|name, _| !(may_grow && name.ends_with(ALL_MEMBERS)));
     signatures
 }
 
+const ALL_MEMBERS: &str = "'s complete list of members";
+
 fn collect(api: &Value, item: &Value, name: &str, signatures: &mut Signatures) {
     let (kind, inner) = variant(at(item, "/inner"));
-    let mut members = |ids: &Value, only_public: bool| {
-        for member in ids.as_array().into_iter().flatten().map(|id| at(api, &format!("/index/{id}"))) {
-            if !only_public || at(member, "/visibility") == "public" {
-                let child =
-                    at(member, "/name").as_str().map_or_else(|| name.to_owned(), |own| format!("{name}::{own}"));
-                collect(api, member, &child, signatures);
-            }
-        }
+    let parts: Vec<&Value> = ["/kind/plain/fields", "/kind/struct/fields", "/kind/tuple", "/variants", "/items"]
+        .into_iter()
+        .flat_map(|pointer| items(api, at(inner, pointer)))
+        .collect();
+    // Programs construct or match these with all their members, and implement all required ones of a trait.
+    let is_exhaustive = match kind {
+        "struct" => parts.iter().all(|field| is_public(field)),
+        _ => ["enum", "variant", "trait"].contains(&kind),
     };
-    let own = match kind {
-        "struct" | "enum" | "variant" => {
-            for fields in ["/kind/plain/fields", "/kind/struct/fields", "/kind/tuple", "/variants"] {
-                members(at(inner, fields), kind == "struct");
-            }
-            return members(at(inner, "/impls"), false);
+    if is_exhaustive && !has_attribute(item, "non_exhaustive") {
+        let required = parts.iter().filter(|part| at(part, "/inner/function/has_body") != true);
+        let mut names: Vec<String> = required.map(|part| text(at(part, "/name"))).collect();
+        // The order of variants gives their discriminants.
+        if kind != "enum" {
+            names.sort();
         }
-        "trait" => return members(at(inner, "/items"), false),
-        "impl" if at(inner, "/trait").is_null() => return members(at(inner, "/items"), true),
+        signatures.insert(format!("{name}{ALL_MEMBERS}"), names.join(", "));
+    }
+    if kind == "variant" {
+        signatures.insert(name.to_owned(), text(at(inner, "/discriminant")));
+    }
+    let own = match kind {
+        "impl" if !at(inner, "/trait").is_null() => {
+            let implemented = text(at(inner, "/trait"));
+            let is_own = at(inner, "/blanket_impl").is_null() && at(inner, "/is_negative") != true;
+            if is_own && !UNSTABLE_TRAITS.contains(&implemented.as_str()) {
+                let entry = format!("{name}'s `impl {implemented} for {}`", text(at(inner, "/for")));
+                signatures.insert(entry, String::new());
+            }
+            return;
+        }
+        "struct" | "enum" | "variant" | "trait" | "impl" => {
+            // The other kinds' members have the visibility of their parent.
+            let is_shown = |part: &&Value| !["struct", "impl"].contains(&kind) || is_public(part);
+            for part in parts.into_iter().filter(is_shown) {
+                collect(api, part, &format!("{name}::{}", text(at(part, "/name"))), signatures);
+            }
+            return items(api, at(inner, "/impls")).for_each(|block| collect(api, block, name, signatures));
+        }
         "struct_field" => text(inner),
         "type_alias" | "constant" | "static" | "assoc_const" => text(at(inner, "/type")),
         "function" => {
@@ -86,11 +151,11 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Describes each member whose type differs. Missing members are left to cargo-semver-checks.
+/// Describes each entry that is gone or differs.
 pub fn changes(path: &str, old: &Signatures, new: &Signatures) -> Vec<String> {
-    let changed = |(member, before): (&String, &String)| {
-        let now = new.get(member).filter(|now| *now != before)?;
-        Some(format!("{path}{member} was `{before}`, and is `{now}`"))
+    let changed = |(member, before): (&String, &String)| match new.get(member) {
+        None => Some(format!("{path}{member} is gone")),
+        Some(now) => (now != before).then(|| format!("{path}{member} was `{before}`, and is `{now}`")),
     };
     old.iter().filter_map(changed).collect()
 }
@@ -115,7 +180,7 @@ mod tests {
             "3": { "name": null, "inner": { "impl": { "trait": null, "items": [4] } } },
             "4": { "name": "set", "visibility": "public", "inner": { "function": function } },
         });
-        of(&json!({ "index": index }), "0")
+        of(&json!({ "index": index }), "0", false)
     }
 
     #[test]
@@ -129,5 +194,33 @@ mod tests {
                 "Status::shown was `Option<String>`, and is `Option<Address>`"
             ]
         );
+    }
+
+    #[test]
+    fn an_enum_may_gain_a_variant_only_if_it_is_non_exhaustive_or_may_grow() {
+        let signatures = |variants: &[u8], attribute: &str, may_grow: bool| {
+            let plain = |name: &str| json!({ "name": name, "inner": { "variant": { "kind": "plain" } } });
+            let item = json!({ "attrs": [attribute], "inner": { "enum": { "variants": variants } } });
+            of(&json!({ "index": { "0": item, "1": plain("A"), "2": plain("B") } }), "0", may_grow)
+        };
+        let breaks = |old: Signatures, new: Signatures| changes("E", &old, &new).len();
+        assert_eq!(breaks(signatures(&[1], "", false), signatures(&[1, 2], "", false)), 1);
+        assert_eq!(breaks(signatures(&[1], "", false), signatures(&[1], "non_exhaustive", false)), 1);
+        assert_eq!(breaks(signatures(&[1], "non_exhaustive", false), signatures(&[1, 2], "non_exhaustive", false)), 0);
+        assert_eq!(breaks(signatures(&[1], "", true), signatures(&[1, 2], "", true)), 0);
+        assert_eq!(breaks(signatures(&[1, 2], "", true), signatures(&[1], "", true)), 1);
+    }
+
+    #[test]
+    fn an_item_is_importable_through_public_modules_and_re_exports() {
+        let module = |id: u8, name: &str, visibility: &str, items: &[u8]| json!({ "id": id, "name": name, "visibility": visibility, "inner": { "module": { "items": items } } });
+        let index = json!({
+            "0": module(0, "lib", "public", &[1, 3]),
+            "1": module(1, "private", "crate", &[2]),
+            "2": { "id": 2, "name": "Item", "visibility": "public" },
+            "3": { "id": 3, "visibility": "public", "inner": { "use": { "name": "Renamed", "id": 2 } } },
+        });
+        let paths = importable(&json!({ "root": 0, "index": index }));
+        assert_eq!(paths, BTreeMap::from([("lib::Renamed".to_owned(), "2".to_owned())]));
     }
 }

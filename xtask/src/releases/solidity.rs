@@ -25,8 +25,13 @@ const PROBES: &str = "Probes.sol";
 
 /// Changes that the check must find: a file, a text in it, its replacement, and a part of a line that is then lost.
 const PLANTED_BREAKS: [[&str; 4]; 3] = [
-    ["contracts/checkers/MiddlewareChecker.sol", " view", " ", "MiddlewareChecker abi function"],
-    ["contracts/avs/AvsBase.sol", "uint32 count;", "uint64 count;", "AvsBase.AvsStorage storage"],
+    [
+        "contracts/checkers/MiddlewareChecker.sol",
+        "view returns (uint96[]",
+        "returns (uint96[]",
+        "MiddlewareChecker abi function",
+    ],
+    ["contracts/avs/AvsBase.sol", "uint32 count;", "bool first; uint32 count;", "AvsBase.AvsStorage storage"],
     [
         "contracts/checkers/TableHistory.sol",
         "private _notes;",

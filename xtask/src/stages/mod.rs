@@ -145,10 +145,23 @@ const STAGES: &[Stage] = {
             &[Tests, Node, Python, Go],
             &[("same-bytes", languages::stage), ("go-bindings", |workspace| go_bindings::run(workspace, true))],
         ),
-        stage(Release, "all-releases", &[Tests, Go], &[("older-releases", releases::older)])
-            .prepared_by(("prepare-releases", releases::prepare_older)),
-        stage(Release, "scenarios", &[Tests], &[("long-scenarios", sim::scenarios)])
-            .prepared_by(("prepare-sim", |workspace| sim::build_optimised(workspace).map(drop))),
+        stage(
+            Release,
+            "all-releases",
+            &[Tests, Go],
+            &[("older-releases", releases::older), ("semver", releases::api::check_with_semver_checks)],
+        )
+        .prepared_by(("prepare-releases", releases::prepare_older)),
+        stage(
+            Release,
+            "scenarios",
+            &[Tests, Linters],
+            &[
+                ("long-scenarios", sim::scenarios),
+                ("fuzz-lints", |workspace| checks::clippy(workspace, &fuzz::folder(workspace))),
+            ],
+        )
+        .prepared_by(("prepare-sim", |workspace| sim::build_optimised(workspace).map(drop))),
         stage(
             Release,
             "walkthroughs",

@@ -147,8 +147,9 @@ impl Run<'_> {
         println!("== stage {name}: {} in {} s", format!("{:?}", entry.outcome).to_lowercase(), entry.seconds);
         if job.is_whole {
             self.record.end(name, entry.clone())?;
+            return Ok((name, entry));
         }
-        Ok((name, entry))
+        Ok((name, Entry { note: format!("(only a part of the stage) {}", entry.note), ..entry }))
     }
 
     /// Runs steps in a new process. A background process writes to a log, which is shown only if a step fails.
