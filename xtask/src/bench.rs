@@ -47,7 +47,7 @@ pub fn example(workspace: &Workspace, package: &str, example: &str) -> Command {
 
 #[derive(Args)]
 pub struct BenchArgs {
-    /// Run only these groups; `timing`, which takes half an hour, runs only when it is named
+    /// Run only these groups; `timing`, which compares times with targets, runs only when it is named
     #[arg(value_parser = PossibleValuesParser::new(groups()))]
     groups: Vec<String>,
 }
