@@ -61,7 +61,14 @@ struct Progress {
     /// All trials below this number have ended.
     next: u64,
     /// Each run repeats these first, so a failure stays until it is fixed.
-    failed: BTreeMap<u64, String>,
+    failed: BTreeMap<u64, Failure>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Failure {
+    error: String,
+    /// The time that the trial was given. A shorter repeat could miss the fault.
+    time: Duration,
 }
 
 pub fn command(workspace: &Workspace, SearchArgs { names, minutes }: &SearchArgs) -> Result<()> {
@@ -95,17 +102,18 @@ fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration
     let saved = std::fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let mut progress: Progress = saved.unwrap_or_default();
     let first = progress.next;
-    let repeated: Vec<u64> = progress.failed.keys().copied().filter(|number| *number < first).collect();
-    let trials = repeated.into_iter().chain(first..).map_while(|number| Some((number, time_left()?)));
+    let times: BTreeMap<u64, Duration> = progress.failed.iter().map(|(number, known)| (*number, known.time)).collect();
+    let numbers = times.keys().copied().filter(|number| *number < first).chain(first..);
+    let trials = numbers.map_while(|number| time_left().map(|left| (number, *times.get(&number).unwrap_or(&left))));
     let mut ended = BTreeSet::new();
     parallel::for_each(
         search.threads,
         trials,
-        |(number, time)| (number, (search.trial)(number, time)),
-        |(number, result)| {
+        |(number, time)| (number, time, (search.trial)(number, time)),
+        |(number, time, result)| {
             match result {
                 Ok(()) => progress.failed.remove(&number),
-                Err(error) => progress.failed.insert(number, format!("{error:#}")),
+                Err(error) => progress.failed.insert(number, Failure { error: format!("{error:#}"), time }),
             };
             ended.insert(number);
             while ended.remove(&progress.next) {
@@ -115,7 +123,7 @@ fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration
         },
     )?;
     println!("{} new trials, {} in all runs", progress.next - first, progress.next);
-    let failures: Vec<String> = progress.failed.into_values().collect();
+    let failures: Vec<String> = progress.failed.into_values().map(|failure| failure.error).collect();
     ensure!(failures.is_empty(), "{} trials fail:\n  {}", failures.len(), failures.join("\n  "));
     Ok(())
 }
@@ -169,5 +177,21 @@ mod tests {
         assert_eq!(search(&file, 3, Some(1)), (vec![1, 3, 4], false));
         assert_eq!(search(&file, 2, None), (vec![1, 5], true));
         assert_eq!(search(&file, 1, None), (vec![6], true));
+    }
+
+    #[test]
+    fn a_failure_is_repeated_at_its_own_length() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("progress.json");
+        let trial = |_, time| {
+            ensure!(time < Duration::from_secs(60), "a fault after a minute");
+            Ok(())
+        };
+        for seconds in [600, 1] {
+            let left = Mutex::new(Some(Duration::from_secs(seconds)));
+            assert!(
+                run(&Search { threads: 1, trial: Box::new(trial) }, &file, || left.lock().unwrap().take()).is_err()
+            );
+        }
     }
 }
