@@ -2,7 +2,7 @@
 //!
 //! # Layout
 //! - `stages`: the checks of `lint` and `test`, and their record. `search`: the searches, which have a time budget.
-//! - `suite`: builds and runs the workspace's tests. `checks`: formatting, lints, licences. `endurance`: three tests at length.
+//! - `suite`: builds and runs the workspace's tests. `checks`: formatting, lints, licences. `endurance`: four tests at length.
 //! - `languages`: builds the plugins in Go, TypeScript and Python. `go`: lints and tests all Go code.
 //!   `go_bindings`: generates the Go SDK's bindings. `demo_plugin`: keeps the demo's plugin built with the sources.
 //! - `docs`: writes and checks the documentation. `walkthroughs`: runs its commands.
@@ -98,7 +98,7 @@ enum Command {
     },
     /// Run benchmarks, and print one figure on each line
     Bench(bench::BenchArgs),
-    /// Run the long forms of three tests, for minutes
+    /// Run the long forms of four tests, for minutes
     Endurance(endurance::EnduranceArgs),
     /// Compare the ledger with that of the previous release, and run its nodes beside new ones
     Mixed,

@@ -135,7 +135,11 @@ const STAGES: &[Stage] = {
             &[Tests, Node, Go],
             &[
                 ("long-tests", |workspace| run_group(workspace, Group::Long)),
-                ("extra-long", |workspace| run_group(workspace, Group::ExtraLong)),
+                ("extra-long", |workspace| {
+                    // Each keeps two cores busy. Side by side, their plugins starve.
+                    let options = Options { serial: true, ..Options::default() };
+                    Suite::build(workspace)?.run_group(Group::ExtraLong, |_| true, &options)
+                }),
             ],
         ),
         stage(Release, "geth", &[Tests, Go], &[("geth-faults", geth::stage)]),

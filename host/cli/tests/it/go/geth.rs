@@ -81,7 +81,7 @@ fn configure(workspace: &Workspace, operator: usize) {
 ///
 /// The host never keeps an instance that has sent an HTTP request, so garbage does not accumulate over tasks. Instead, each observation
 /// allocates until the collector has run, and reports the runtime's count of collections to the service.
-pub async fn answer(program: &Path, count: u32) {
+async fn answer(program: &Path, count: u32) {
     let fixture = root().join("testing/go/geth");
     let component = eigenshift_build::go::build(&fixture).unwrap();
     let manifest = std::fs::read_to_string(fixture.join("avs.toml")).unwrap();
@@ -125,11 +125,6 @@ pub async fn answer(program: &Path, count: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Go: run `cargo xtask test go`"]
 async fn questions_are_answered_from_a_web_service_while_garbage_is_collected() {
-    answer(Path::new(PROGRAM), 20).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Go, and is long-running: `cargo xtask test extra-long`"]
-async fn extra_long_a_thousand_questions_are_answered_while_garbage_is_collected() {
-    answer(Path::new(PROGRAM), 1_000).await;
+    let count = std::env::var("EIGENSHIFT_QUESTIONS").map_or(20, |text| text.parse().unwrap());
+    answer(Path::new(PROGRAM), count).await;
 }
