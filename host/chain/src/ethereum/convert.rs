@@ -21,14 +21,16 @@ pub(super) fn request_error(error: TransportError) -> Error {
     match error {
         RpcError::ErrorResp(payload) => refused(&payload),
         RpcError::Transport(kind) => exchange_error(kind),
-        // Leave out the body, which may be long.
-        RpcError::DeserError { err, .. } => {
-            tracing::debug!("cannot parse a reply: {err}");
-            Error::malformed("it is not valid JSON-RPC, so the URL or its access key may be wrong")
-        }
+        RpcError::DeserError { err, .. } => not_json_rpc(&err),
         RpcError::NullResp => Error::malformed("the result is null"),
         other => Error::malformed(other),
     }
+}
+
+/// Leaves out the body, which may be long.
+pub(super) fn not_json_rpc(error: &serde_json::Error) -> Error {
+    tracing::debug!("cannot parse a reply: {error}");
+    Error::malformed("it is not valid JSON-RPC, so the URL or its access key may be wrong")
 }
 
 /// Converts the error of a simulated call. The error is a revert if it has the JSON-RPC code for reverts, or revert data.

@@ -22,6 +22,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
+use super::convert::not_json_rpc;
 use super::replies::{
     AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of, is_pruned, quality, refusal,
     result_of,
@@ -309,7 +310,8 @@ impl Failover {
         let body = target.url.redact(String::from_utf8(response.into_body().into()).unwrap_or_default());
         match serde_json::from_str(&body) {
             Ok(reply) => Ok(reply),
-            Err(err) if status.is_success() => Err(RpcError::DeserError { err, text: String::new() }),
+            // The endpoint's status shows this error, so it must name the remedy.
+            Err(err) if status.is_success() => Err(custom(not_json_rpc(&err))),
             Err(_) => {
                 let message = "the code is the HTTP status; check the URL and its access key";
                 Err(custom(Error::refused(status.as_u16().into(), message)))

@@ -150,6 +150,15 @@ async fn a_reply_above_the_size_limit_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_status_of_an_endpoint_that_serves_a_web_page_names_the_remedy() {
+    let page = || Reply::Status(200, "<html>".into());
+    let chain = chain(idle(), move |method, _| (method == "eth_getTransactionCount").then(page)).await;
+    chain.transaction_count(Address::ZERO).await.unwrap_err();
+    let trouble = chain.endpoints()[0].trouble().unwrap();
+    assert!(trouble.contains("the URL or its access key may be wrong"), "{trouble}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_retryable_errors_are_transient() {
     type Case = (&'static str, fn() -> Reply, fn(&Error) -> bool);
     let cases: [Case; 8] = [
