@@ -81,7 +81,7 @@ fn configure(workspace: &Workspace, operator: usize) {
 ///
 /// The host never keeps an instance that has sent an HTTP request, so garbage does not accumulate over tasks. Instead, each observation
 /// allocates until the collector has run, and reports the runtime's count of collections to the service.
-async fn answer(program: &Path, count: u32) {
+pub async fn answer(program: &Path, count: u32) {
     let fixture = root().join("testing/go/geth");
     let component = eigenshift_build::go::build(&fixture).unwrap();
     let manifest = std::fs::read_to_string(fixture.join("avs.toml")).unwrap();
