@@ -34,7 +34,8 @@ pub async fn deploy_squares(workspace: &Workspace) -> Address {
 pub async fn ask_squares(workspace: &Workspace, contract: Address, count: usize) {
     let selector = hex::encode(&keccak256("ask(uint256)")[..4]);
     let from = development_wallet().unwrap().address();
-    // Anvil can choose a used nonce while it mines a block.
+    // Anvil can choose a used nonce while it mines a block, so the whole burst is sent between two blocks.
+    workspace.set_mining(false);
     let next_nonce = workspace.chain.pending_count(from).await.unwrap();
     for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
         let many = PER_TRANSACTION.min(count - first);
@@ -49,6 +50,7 @@ pub async fn ask_squares(workspace: &Workspace, contract: Address, count: usize)
             .await
             .unwrap();
     }
+    workspace.set_mining(true);
 }
 
 /// Returns the commands in a section of the page *Troubleshoot*.
