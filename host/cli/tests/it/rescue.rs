@@ -280,8 +280,9 @@ async fn long_a_version_adds_a_second_instance_of_the_contract_and_both_get_thei
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes: `cargo xtask test extra-long`"]
-async fn extra_long_3000_questions_that_arrive_while_a_web_service_is_down_are_all_answered() {
-    const QUESTIONS: usize = 3_000;
+async fn extra_long_1100_questions_that_arrive_while_a_web_service_is_down_are_all_answered() {
+    /// The simulator has larger backlogs. Here, each question takes a second of CPU time.
+    const QUESTIONS: usize = 1_100;
     /// Ledger version 4 evicts the questions beyond this number.
     const FORMER_LIMIT: usize = 1_024;
     /// Twice the longest backoff of a question.
