@@ -130,9 +130,10 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
         && !options.slow;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
-    // If there is an adversary, 1 of 4 operators is malicious, or 2 of 7 in every fifth seed.
+    // If there is an adversary, 1 of 5 operators is malicious, or 2 of 7 or 8 in every fifth seed. Each size has learners.
     let default_nodes = match (has_adversary, has_outages) {
-        (true, _) => 4 + 3 * u64::from(seed % 5 == 4),
+        (true, _) if seed % 5 == 4 => 7 + seed / 20 % 2,
+        (true, _) => 5,
         (_, true) => 4,
         _ if options.source_chain => 4,
         _ => nodes(seed),

@@ -44,6 +44,8 @@ mod transport;
 #[doc(hidden)]
 pub use error::HandOverError;
 pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
+#[cfg(any(test, feature = "byzantine"))]
+pub use group::byzantine;
 pub use group::{Applied, AskHandler, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
 pub use machine::{CommittedEntry, EntryPayload, MachineError, StateMachine};
 pub use peers::{Peer, PeerBook};

@@ -422,9 +422,6 @@ impl Checker {
                 && task.spec.request == question.request.abi_encode()
                 && !is_of_another(question)
         };
-        // From version 5, the voters may let a stalled attempt expire early.
-        let is_early =
-            is_early && !(state.rules().has_durable_questions() && task.phase == Phase::Closed(Outcome::Expired));
         let must_be_answered = is_early || self.cluster.attack.is_some_and(|attack| attack.has_honest_leader);
         // The voters may end an attempt whose operator set is fabricated.
         let is_invented = |known: &Complaints| {
@@ -435,17 +432,6 @@ impl Checker {
         {
             fail("no member ends a task alone", format_args!("task {} is {:?}", task.spec.index, task.phase));
         }
-    }
-
-    /// Waits until all operators run and vote. The checker's time bounds only hold while fewer than a third of the voters are malicious.
-    pub async fn until_all_vote(&self) {
-        let all = self.cluster.operators.len();
-        until("everybody recovers", ANSWER_TIMEOUT, || {
-            let runs = self.cluster.operators.iter().all(|operator| operator.handle().is_some());
-            let voters = self.read(|state| state.voters.len()).unwrap_or_default();
-            (!runs || voters < all).then(|| format!("{voters} vote; {:?}", self.cluster.problem()))
-        })
-        .await;
     }
 
     /// Waits for `length`, and until the cluster has recovered from the attack. Returns the time until the first answer to a question that
@@ -526,9 +512,11 @@ impl Checker {
                 }
             }
             let bill = operator.endpoint.bill().await;
+            let useless = bill.useless;
             // An operator that cannot get its answer mined hands the task over, and must cancel its transaction.
-            let useless = bill.useless - if self.cluster.fees.has_faults { bill.cancellations } else { 0 };
-            if useless > usize::from(self.is_attacked()) * record.questions.len() + MAX_EXTRA_TRANSACTIONS {
+            let cancelled = if self.cluster.fees.has_faults { bill.cancellations } else { 0 };
+            let excused = record.questions.len().min(if self.is_attacked() { useless } else { cancelled });
+            if useless > excused + MAX_EXTRA_TRANSACTIONS {
                 let what = format_args!("operator {} has paid for {useless} useless transactions", operator.number);
                 fail("honest operators pay for few useless transactions", what);
             }

@@ -258,6 +258,7 @@ async fn attack(options: &Options) -> String {
     let seed = options.seed;
     let nodes = match options.script {
         Some(outages::LEADER_WITHOUT_STAKE) => 7,
+        Some(name) if name.starts_with(scripts::RAFT_PREFIX) => options.nodes.max(5),
         _ if has_outages || case.is_some() || fee_case.is_some() => 4,
         _ => options.nodes.max(4),
     };
@@ -282,7 +283,7 @@ async fn attack(options: &Options) -> String {
         Some(attack) => attack,
         None if fee_case.is_some() => fee_scenarios::CLUSTER,
         None if has_only_faults => source_faults::cluster(options.script.is_some(), &dice),
-        None => Attack::draw(&dice),
+        None => Attack::draw(&dice, nodes),
     };
     let attack = style.map_or(attack, |style| Attack { style, version: attack.version.max(4), ..attack });
     let features =

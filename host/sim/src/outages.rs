@@ -139,7 +139,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
     cluster.source.iter().for_each(|source| source.limit_logs(MAX_LOGS));
     let checker = Checker::start(cluster, &[], dice).await;
     source_faults::keep_failing(cluster, &checker);
-    checker.until_all_vote().await;
+    cluster.until_seats_are_taken().await;
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     for outage in outages {
         tracing::info!("{outage:?}");
@@ -354,5 +354,5 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
         sleep(Duration::from_secs(40)).await;
         isolate(cluster, late, 0, false);
     }
-    checker.until_all_vote().await;
+    cluster.until_seats_are_taken().await;
 }

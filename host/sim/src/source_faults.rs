@@ -58,7 +58,7 @@ pub fn keep_failing(cluster: &Arc<Cluster>, checker: &Arc<Checker>) {
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, scenario: Option<&str>) -> String {
     let Some(source) = &cluster.source else { untested("the run has a source chain") };
     let checker = Checker::start(cluster, &[], dice).await;
-    checker.until_all_vote().await;
+    cluster.until_seats_are_taken().await;
     match scenario {
         Some(HALTED) => stand_still(source, &checker, Source::halt, LONG_HALT).await,
         Some(DOWN) => stand_still(source, &checker, |source| source.set_all(Health::Dead), LONG_HALT).await,

@@ -1,5 +1,7 @@
 //! One AVS's Raft group on this host.
 
+#[cfg(any(test, feature = "byzantine"))]
+pub mod byzantine;
 mod election_check;
 mod endpoint;
 mod failover;

@@ -1,4 +1,4 @@
-//! Byzantine members, driven by the seed: one of four operators, or two colluding operators of seven.
+//! Byzantine members, driven by the seed: one of up to six operators, or two colluding ones of seven or more.
 //!
 //! They hold real keys and run the real Raft. A run has a few attacks. For each, the seed draws a [`Tactic`]: some kinds of commands, and
 //! how the members treat messages and links. An attack lasts until the cluster has answered a new question despite it.
@@ -8,6 +8,7 @@
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 //! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
 //! - `requests`: a forged body for each kind of request. `delegation`: joins that another account signs for an operator.
+//! - `raft`: forged Raft messages, entries and replies.
 
 pub mod batches;
 mod commands;
@@ -15,6 +16,7 @@ pub mod delegation;
 mod ecdsa;
 mod loot;
 mod messages;
+mod raft;
 mod requests;
 pub mod scripts;
 
@@ -24,12 +26,13 @@ use std::time::Duration;
 
 use eigenshift_bls::Scheme;
 use eigenshift_chain::{Chain, TransactionRequest};
+use eigenshift_consensus::byzantine::Forgery;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::Bytes;
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -39,7 +42,7 @@ use crate::draw::seconds;
 use crate::endpoint::Health;
 use crate::fees::faults;
 use crate::source_faults;
-use crate::storm::isolate;
+use crate::storm::{isolate, leader};
 use commands::{GENERATORS, View};
 use loot::Loot;
 
@@ -82,6 +85,8 @@ pub enum Trick {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
     Crash,
+    /// The leader crashes, if it is honest. The adversary can then campaign.
+    LeaderCrash,
     Restart,
     Pause,
     NewUrls,
@@ -99,6 +104,10 @@ pub struct Tactic {
     /// Names from [`GENERATORS`].
     pub commands: Vec<&'static str>,
     pub tricks: Vec<Trick>,
+    /// The Raft messages that they forge.
+    pub forgeries: Vec<Forgery>,
+    /// If set, they forge one in this many replies to Raft messages.
+    pub forged_replies: Option<u64>,
     pub mishap: Option<Mishap>,
     /// Maximum delay between two actions.
     pub pace: Duration,
@@ -115,16 +124,21 @@ impl Tactic {
         let generators = GENERATORS.iter().filter(|(name, ..)| has_batches || *name != "Intents");
         let commands = generators.filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
         let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
-        let mishaps = [Crash, Restart, Pause, NewUrls, NewUrls, EndpointBehind, Reorganisation];
+        let mishaps =
+            [Crash, LeaderCrash, LeaderCrash, Restart, Pause, NewUrls, NewUrls, EndpointBehind, Reorganisation];
         // Check the scheme first: an extra draw would change the runs of BLS seeds.
         let malleates = scheme == Scheme::Ecdsa && dice.once_in(2);
         let requests_batches = has_batches && !dice.once_in(3);
         let optional = malleates.then_some(Malleate).into_iter().chain(requests_batches.then_some(RequestBatch));
+        // Followers soon leave a leader that forges entries, so half of the attacks stay above Raft.
+        let attacks_raft = dice.once_in(2);
         Self {
             leads: dice.once_in(2),
             withholds: !dice.once_in(5),
             commands: commands.collect(),
             tricks: tricks.into_iter().filter(|_| dice.once_in(5)).chain(optional).collect(),
+            forgeries: Forgery::ALL.into_iter().filter(|_| attacks_raft && dice.once_in(3)).collect(),
+            forged_replies: pick(dice, [1, 2, 10]).filter(|_| attacks_raft && dice.once_in(2)),
             mishap: pick(dice, mishaps).filter(|_| dice.once_in(2)),
             pace: dice.between(Duration::from_millis(100), Duration::from_secs(2)),
             length: dice.between(Duration::from_secs(15), Duration::from_secs(35)),
@@ -143,15 +157,29 @@ struct Adversary {
     accepted: Mutex<BTreeMap<&'static str, u32>>,
 }
 
-/// Runs the attacks of `script`, or draws them from the seed. Returns a summary.
-pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>>) -> String {
+/// Chooses fewer than a third of the operators, and of the voters. The voters come first.
+async fn choose_members(cluster: &Cluster, dice: &Dice, script: Option<&[Tactic]>) -> Vec<u64> {
+    cluster.until_seats_are_taken().await;
+    let votes = |operator: &&Operator| {
+        let avs = operator.avs();
+        avs.read(|state| state.voters.contains(&avs.identity().node))
+    };
+    let (voters, learners): (Vec<_>, Vec<_>) = cluster.operators.iter().partition(votes);
     let count = (cluster.operators.len() - 1) / 3;
-    let mut members: Vec<u64> = Vec::new();
-    while members.len() < count.max(1) {
-        let others =
-            cluster.operators.iter().map(|operator| operator.number).filter(|number| !members.contains(number));
+    let prefers_learners = script.map_or_else(|| dice.once_in(4), |script| script.iter().all(|tactic| !tactic.leads));
+    let seats = if prefers_learners { count.saturating_sub(learners.len()) } else { (voters.len() - 1) / 3 };
+    let mut members = Vec::new();
+    for at in 0..count {
+        let candidates = if at < seats { &voters } else { &learners };
+        let others = candidates.iter().map(|operator| operator.number).filter(|number| !members.contains(number));
         members.extend(pick(dice, others));
     }
+    members
+}
+
+/// Runs the attacks of `script`, or draws them from the seed. Returns a summary.
+pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>>) -> String {
+    let members = choose_members(cluster, dice, script.as_deref()).await;
     let checker = Checker::start(cluster, &members, dice).await;
     source_faults::keep_failing(cluster, &checker);
     let adversary = Adversary::new(cluster, &checker, dice, members);
@@ -187,6 +215,8 @@ pub async fn withhold(cluster: &Arc<Cluster>, dice: &Dice, member: u64, end: imp
         withholds: true,
         commands: Vec::new(),
         tricks: Vec::new(),
+        forgeries: Vec::new(),
+        forged_replies: None,
         mishap: None,
         pace: SLOW_INTERVAL,
         length: Duration::ZERO,
@@ -218,7 +248,7 @@ impl Adversary {
     async fn attack(self: &Arc<Self>, tactic: &Tactic, end: impl Future<Output = Duration>) -> Duration {
         let world = &self.cluster.world;
         let allies = self.allies();
-        self.checker.until_all_vote().await;
+        self.cluster.until_seats_are_taken().await;
         for avs in allies.iter().filter_map(|ally| ally.handle()).filter(|_| tactic.withholds) {
             avs.stop();
             avs.group().on_ask(self.handler(&avs, self.dice.below(u64::MAX)));
@@ -233,8 +263,8 @@ impl Adversary {
         if let Some(victim) = self.victim().filter(|_| tactic.tricks.contains(&Trick::Starve)) {
             allies.iter().for_each(|ally| world.cut(ally.number, victim.number, true));
         }
-        let acting = join_all(allies.iter().map(|ally| self.act(ally, tactic)));
-        let checking = futures::future::join(end, self.mishap(tactic.mishap));
+        let acting = join_all(allies.iter().map(|ally| join(self.act(ally, tactic), self.attack_raft(ally, tactic))));
+        let checking = join(end, self.mishap(tactic.mishap));
         let held_up = tokio::select! {
             biased;
             (held_up, _) = checking => held_up,
@@ -257,6 +287,10 @@ impl Adversary {
         tracing::info!("operator {}: {mishap:?}", victim.number);
         match mishap? {
             Mishap::Crash => victim.order(Order::Crash),
+            Mishap::LeaderCrash => {
+                let number = leader(cluster).filter(|number| !self.members.contains(number))?;
+                cluster.operators.iter().find(|operator| operator.number == number)?.order(Order::Crash);
+            }
             Mishap::Restart => victim.order(Order::Restart),
             Mishap::NewUrls => self.change_urls(victim).await?,
             Mishap::Pause => {

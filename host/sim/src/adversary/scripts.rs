@@ -3,13 +3,17 @@
 
 use std::time::Duration;
 
+use eigenshift_consensus::byzantine::Forgery as Raft;
 use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
 
 use super::{Mishap, Tactic, Trick};
 use crate::cluster::{Attack, Forgery};
 use crate::questions::Style;
 
-pub const NAMES: [&str; 23] = [
+/// The scripts with this prefix have four voters, and at least one learner.
+pub const RAFT_PREFIX: &str = "raft-";
+
+pub const NAMES: [&str; 30] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -33,6 +37,13 @@ pub const NAMES: [&str; 23] = [
     "batch-of-a-byzantine-aggregator",
     "source-events-moved",
     "requests-forged",
+    "requests-forged-by-the-leader",
+    "raft-extra-voter-set",
+    "raft-learners-promoted",
+    "raft-learner-campaigns",
+    "raft-voter-campaigns",
+    "raft-replies-forged",
+    "raft-everything-forged",
 ];
 
 /// Returns the cluster and the attacks of a script.
@@ -56,11 +67,15 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         withholds: true,
         commands: commands.to_vec(),
         tricks: Vec::new(),
+        forgeries: Vec::new(),
+        forged_replies: None,
         mishap: None,
         pace: Duration::from_millis(300),
         length: Duration::from_secs(45),
     };
     let leader = |commands| Tactic { leads: true, ..follower(commands) };
+    let with_learners = Attack { max_voters: 4, ..cluster };
+    let forging = |forgeries: &[Raft]| Tactic { forgeries: forgeries.to_vec(), ..leader(&[]) };
     let (cluster, tactic) = match name {
         "invented-requests" => (cluster, leader(&["CreateTask"])),
         "events-twice" => (Attack { style: Style::ClusterNumbered, version: 3, ..cluster }, leader(&["CreateTask"])),
@@ -86,6 +101,17 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "requests-forged" => {
             (cluster, Tactic { tricks: vec![Trick::ForgeRequests], pace: Duration::from_secs(10), ..follower(&[]) })
         }
+        "requests-forged-by-the-leader" => {
+            (cluster, Tactic { tricks: vec![Trick::ForgeRequests], pace: Duration::from_secs(10), ..leader(&[]) })
+        }
+        "raft-extra-voter-set" => (with_learners, forging(&[Raft::ExtraVoterSet])),
+        "raft-learners-promoted" => (with_learners, forging(&[Raft::Promotion])),
+        "raft-learner-campaigns" => {
+            (with_learners, Tactic { leads: false, mishap: Some(Mishap::LeaderCrash), ..forging(&[Raft::Campaign]) })
+        }
+        "raft-voter-campaigns" => (with_learners, Tactic { forged_replies: Some(1), ..forging(&[Raft::Campaign]) }),
+        "raft-replies-forged" => (with_learners, Tactic { forged_replies: Some(2), ..follower(&[]) }),
+        "raft-everything-forged" => (with_learners, Tactic { forged_replies: Some(2), ..forging(&Raft::ALL) }),
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

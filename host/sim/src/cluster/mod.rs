@@ -80,7 +80,7 @@ pub enum Kind {
     Shared,
     /// The contract of [`Kind::Drawn`] with the settings of [`Kind::Steady`]. All but the first three operators are outbound-only.
     OutboundOnly(Mode),
-    /// All operators vote. Some are malicious, or there are outages. The AVS is that of `questions`.
+    /// Some operators are malicious, or there are outages. The AVS is that of `questions`.
     Attacked(Attack),
 }
 
@@ -141,14 +141,15 @@ pub struct Attack {
     pub waits_for_finality: bool,
     /// Whether the registry has operator tables. Only for ECDSA.
     pub has_tables: bool,
+    pub max_voters: u32,
 }
 
 impl Attack {
-    /// Half of the seeds get the newest ledger version.
-    pub fn draw(dice: &Dice) -> Self {
+    /// Half of the seeds get the newest ledger version. With more than four operators, some are learners.
+    pub fn draw(dice: &Dice, operators: u64) -> Self {
         let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
         let version = [2, 3, 4, 4].get(dice.below(8) as usize).copied().unwrap_or(LEDGER_VERSION);
-        Self { version, is_honest: false, ..Self::honest(style) }
+        Self { version, is_honest: false, max_voters: if operators > 7 { 7 } else { 4 }, ..Self::honest(style) }
     }
 
     pub const fn honest(style: Style) -> Self {
@@ -170,6 +171,7 @@ impl Attack {
             capacity: 8,
             waits_for_finality: false,
             has_tables: false,
+            max_voters: 7,
         }
     }
 
@@ -187,7 +189,7 @@ impl Attack {
             ledger_version: self.version,
             rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
             max_open_tasks: if mode == Mode::Assignment { self.capacity } else { 1 },
-            max_voters: 7,
+            max_voters: self.max_voters,
             retention: self.retention,
             expiry: match self.manifest {
                 Some(_) => Expiry::Ms(SHORT_EXPIRY.as_secs() * 1000),
@@ -560,6 +562,18 @@ impl Cluster {
         sleep(Duration::from_secs(2)).await;
         let Some(first) = self.operators.first_chunk::<3>() else { untested("three operators run") };
         first.each_ref()
+    }
+
+    /// Waits until all operators run, and as many vote as the settings allow. Time bounds under attack hold only while fewer than a third
+    /// of the voters are malicious.
+    pub async fn until_seats_are_taken(&self) {
+        let seats = self.operators.len().min(self.settings.max_voters as usize);
+        let count = |state: &State| state.voters.iter().filter(|voter| state.members.contains_key(voter)).count();
+        until("everybody recovers", Duration::from_secs(300), || {
+            let seen = self.operators.iter().map(|operator| operator.handle().map_or(0, |avs| avs.read(count)));
+            seen.min().filter(|voters| *voters < seats).map(|voters| format!("{voters} vote; {:?}", self.problem()))
+        })
+        .await;
     }
 
     /// Whether the cluster can afford to lose one disk: all operators are healthy, and at least three vote. No cluster survives the loss of

@@ -298,7 +298,8 @@ impl Cluster {
             if let Some(why) = node.list().into_iter().find_map(|entry| entry.failure) {
                 operator.running.lock().take();
                 observing.abort_all();
-                if why.code == "halted" {
+                let is_attacked = self.attack.is_some_and(|attack| !attack.is_honest);
+                if why.code == "halted" || (is_attacked && why.code == "group-stopped") {
                     fail("no node halts", format_args!("operator {}: {}", operator.number, why.message));
                 }
                 *operator.problem.lock() = why.message;
