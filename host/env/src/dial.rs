@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rustix::io::Errno;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
@@ -48,7 +49,9 @@ pub async fn race<T, F: Future<Output = io::Result<T>>>(
             ended = attempts.next() => match ended {
                 Some((_, Ok(connection))) => return Ok(connection),
                 Some((address, Err(error))) => {
-                    kind = error.kind();
+                    if failures.is_empty() || !is_unroutable(&error) {
+                        kind = error.kind();
+                    }
                     failures.push(format!("{address}: {error}"));
                 }
                 None if failures.is_empty() => return Err(io::Error::new(kind, "the host has no address")),
@@ -57,6 +60,13 @@ pub async fn race<T, F: Future<Output = io::Result<T>>>(
             () = clock.sleep(ATTEMPT_DELAY), if !untried.is_empty() => {}
         }
     }
+}
+
+/// Whether this machine has no route to the address, as to any IPv6 address in a default Docker container. That says nothing about the
+/// other host, and must not hide that it refuses connections.
+fn is_unroutable(error: &io::Error) -> bool {
+    let local = [Errno::NETUNREACH, Errno::HOSTUNREACH, Errno::ADDRNOTAVAIL, Errno::AFNOSUPPORT];
+    Errno::from_io_error(error).is_some_and(|errno| local.contains(&errno))
 }
 
 /// Alternates between the address families, and otherwise keeps the resolver's order.
@@ -84,12 +94,14 @@ mod tests {
     use super::*;
     use crate::real::SystemClock;
 
-    /// Port 1 accepts, port 2 refuses, and all others drop packets.
+    /// Port 1 accepts, port 2 refuses, ports 4 and 5 have no route, and all others drop packets.
     async fn connect(addresses: &[&str]) -> (io::Result<SocketAddr>, Duration) {
         let dial = |address: SocketAddr| async move {
             match address.port() {
                 1 => Ok(address),
                 2 => Err(io::ErrorKind::ConnectionRefused.into()),
+                4 => Err(Errno::NETUNREACH.into()),
+                5 => Err(Errno::ADDRNOTAVAIL.into()),
                 _ => std::future::pending().await,
             }
         };
@@ -107,6 +119,18 @@ mod tests {
         ] {
             let (connected, elapsed) = connect(addresses).await;
             assert_eq!((connected.unwrap().port(), elapsed), (1, delay), "{addresses:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unroutable_address_does_not_hide_a_refusal() {
+        for (addresses, kind) in [
+            (&["192.0.2.1:2", "[2001:db8::1]:4"][..], io::ErrorKind::ConnectionRefused),
+            (&["[2001:db8::1]:4", "192.0.2.1:2", "[2001:db8::2]:5"], io::ErrorKind::ConnectionRefused),
+            (&["192.0.2.1:2", "[2001:db8::1]:3"], io::ErrorKind::TimedOut),
+            (&["[2001:db8::1]:4"], io::ErrorKind::NetworkUnreachable),
+        ] {
+            assert_eq!(connect(addresses).await.0.unwrap_err().kind(), kind, "{addresses:?}");
         }
     }
 
