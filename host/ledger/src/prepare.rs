@@ -1,21 +1,22 @@
 //! Does the curve arithmetic for a batch of entries before they are applied.
 //!
 //! The results only fill the cache: `apply` computes whatever is missing. Any member can get an entry into the log, so a
-//! command is skipped if the state already shows that it will be refused for its author or version.
+//! command is skipped if the state already shows that it will be refused for its author, id or version.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use eigenshift_aggregation::{Operators, check_certificate};
 use eigenshift_bls::any;
-use eigenshift_types::{TaskIndex, TaskSpec};
+use eigenshift_types::{Certificate, TaskIndex, TaskSpec};
 
 use crate::cache::{Cache, certificate_id};
 use crate::command::{Command, CreateTask, SignedCommand};
 use crate::entry::{LedgerEntry, Payload};
 use crate::group::MAX_GROUP_COMMANDS;
-use crate::state::State;
+use crate::state::{State, Task};
+use crate::window::Seen;
 
 /// The command of an entry, or those of its group.
 struct Proposal {
@@ -32,6 +33,9 @@ impl Proposal {
     fn decode(state: &State, entry: &LedgerEntry) -> Option<Self> {
         let Payload::Command(bytes) = &entry.payload else { return None };
         let signed = SignedCommand::decode(bytes).ok()?;
+        if state.members.get(&signed.author).is_some_and(|author| author.commands.seen(signed.id) != Seen::New) {
+            return None;
+        }
         let command = signed.command().ok()?;
         let is_known = state.rules().includes(command.since());
         let commands = match command {
@@ -66,6 +70,15 @@ const fn changes_roles(command: &Command) -> bool {
     )
 }
 
+/// Whether `apply` would get as far as the signature of the aggregator's certificate.
+fn needs_verification(state: &State, task: &Task, certificate: &Certificate) -> bool {
+    state.settings.as_ref().is_some_and(|settings| {
+        let has_capacity = task.certificates.len() < settings.keys_per_task as usize;
+        task.certificates.get(&certificate.key).map_or(has_capacity, |known| known.digest != certificate.digest)
+            && certificate.payload.len() <= settings.max_response_bytes as usize
+    })
+}
+
 /// A task that the batch creates. Its aggregator is not known yet, so its first certificates are prepared, from any member.
 struct NewTask<'a> {
     spec: &'a TaskSpec,
@@ -78,7 +91,9 @@ pub(crate) fn batch(state: &State, cache: &Cache, entries: &[LedgerEntry]) -> Ca
     let mut prepared = Cache::default();
     let mut ids = Vec::new();
     let mut checks = Vec::new();
-    let proposals: Vec<Proposal> = entries.iter().filter_map(|entry| Proposal::decode(state, entry)).collect();
+    let mut proposals: Vec<Proposal> = entries.iter().filter_map(|entry| Proposal::decode(state, entry)).collect();
+    let mut used_ids = BTreeSet::new();
+    proposals.retain(|proposal| used_ids.insert((proposal.signed.author, proposal.signed.id.0)));
     // A wrong guess about a task is harmless: the cached id covers everything that the verdict depends on.
     let mut new_tasks: BTreeMap<TaskIndex, NewTask<'_>> = BTreeMap::new();
     // Once set, the state cannot judge the rest of the batch, so nothing is skipped.
@@ -87,9 +102,14 @@ pub(crate) fn batch(state: &State, cache: &Cache, entries: &[LedgerEntry]) -> Ca
     {
         let may_apply = move |proposal: &Proposal| is_stale || (proposal.is_known && proposal.is_authentic(state));
         match command {
-            Command::Certificate { certificate, .. } => {
+            Command::Certificate { certificate, assignment_epoch } => {
                 let live = state.live_task(certificate.task);
-                let live = live.filter(|task| is_stale || task.aggregator == proposal.signed.author);
+                let assignment = (proposal.signed.author, *assignment_epoch);
+                let live = live.filter(|task| {
+                    is_stale
+                        || ((task.aggregator, task.assignment_epoch) == assignment
+                            && needs_verification(state, task, certificate))
+                });
                 let spec = live.map(|task| &task.spec).or_else(|| {
                     let task = new_tasks.get_mut(&certificate.task)?;
                     task.certificates += 1;

@@ -4,6 +4,8 @@ use alloy_primitives::Uint;
 use eigenshift_types::CommandId;
 use serde::{Deserialize, Serialize};
 
+use crate::reply::{Refusal, Reply};
+
 const WORDS: usize = 16;
 const WIDTH: u64 = WORDS as u64 * 64;
 
@@ -15,6 +17,19 @@ pub enum Seen {
     Refused,
     /// The id is 1,024 or more below the highest used one. The window does not know whether it was used.
     TooOld,
+}
+
+impl Seen {
+    /// The reply to a command with this id, unless the id is new.
+    #[must_use]
+    pub fn reply(self, id: CommandId) -> Option<Reply> {
+        match self {
+            Self::New => None,
+            Self::Before => Some(Reply::NoOp),
+            Self::Refused => Some(Refusal::RefusedBefore.into()),
+            Self::TooOld => Some(Refusal::StaleId { id }.into()),
+        }
+    }
 }
 
 /// The used command ids of one author: the highest id, and a sliding window with two bits (used, refused) for each of the last 1,024 ids.
@@ -32,6 +47,12 @@ impl Window {
     #[must_use]
     pub const fn highest(&self) -> CommandId {
         CommandId(self.highest)
+    }
+
+    /// Like [`Self::take`], without marking the id.
+    #[must_use]
+    pub fn seen(&self, id: CommandId) -> Seen {
+        self.clone().take(id)
     }
 
     /// Marks an id as used, and returns whether it was used before.

@@ -31,7 +31,6 @@ use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation;
 use crate::settings::{Mode, Order, Settings};
 use crate::state::{Cluster, State};
-use crate::window::Seen;
 use bundles::Report;
 
 /// The reply to an accepted command that creates neither a member nor a task.
@@ -134,18 +133,14 @@ fn signed_command(
     // The ledger version determines which commands exist, so even a node whose software knows this command must refuse it.
     let command = signed.command().ok().filter(|command| rules.includes(command.since()));
     let Some(command) = command else { return Ok(Refusal::UnknownCommand.into()) };
-    match author.commands.take(signed.id) {
-        Seen::New => {
-            let result = apply(state, cache, context, command, signed.body.len())?;
-            if let Some(author) = state.members.get_mut(&signed.author).filter(|_| result.is_err()) {
-                author.commands.refuse(signed.id);
-            }
-            Ok(to_reply(result))
-        }
-        Seen::Before => Ok(Reply::NoOp),
-        Seen::Refused => Ok(Refusal::RefusedBefore.into()),
-        Seen::TooOld => Ok(Refusal::StaleId { id: signed.id }.into()),
+    if let Some(reply) = author.commands.take(signed.id).reply(signed.id) {
+        return Ok(reply);
     }
+    let result = apply(state, cache, context, command, signed.body.len())?;
+    if let Some(author) = state.members.get_mut(&signed.author).filter(|_| result.is_err()) {
+        author.commands.refuse(signed.id);
+    }
+    Ok(to_reply(result))
 }
 
 /// Applies the commands of a group in order.

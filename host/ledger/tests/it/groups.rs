@@ -260,6 +260,18 @@ fn the_certificate_of_an_aggregator_that_the_leader_assigns_in_the_same_batch_is
     }
 }
 
+#[test]
+fn a_replayed_command_of_the_leader_gets_no_certificate_prepared() {
+    let mut sim = rotating();
+    sim.log_as(0, &sim.create(0, false));
+    let certificate = sim.signed(1, &valid_certificate(&sim, 0));
+    let assign = Command::Assign { task: 9, aggregator: certificate.author, assignment_epoch: 1, idle: false };
+    let batch = [sim.signed(0, &assign), certificate];
+    assert!(is_prepared(&sim, &batch));
+    sim.append(Payload::Command(batch[0].encode().into()));
+    assert!(!is_prepared(&sim, &batch));
+}
+
 fn is_prepared(sim: &Sim, batch: &[SignedCommand]) -> bool {
     let entry = |(signed, index): (&SignedCommand, u64)| {
         let payload = Payload::Command(signed.encode().into());
