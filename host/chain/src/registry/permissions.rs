@@ -8,7 +8,7 @@ use alloy_sol_types::{SolCall, sol};
 use eigenshift_types::Registry;
 
 use super::operator_set::allocationManagerCall;
-use super::read;
+use super::{decode, read};
 use crate::{Chain, Error, TransactionRequest};
 
 mod abi {
@@ -98,7 +98,7 @@ impl<'a> Controller<'a> {
 }
 
 /// Whether `signer` may sign joins for `operator` at the head of `source`, the chain where operators register. An error
-/// is no verdict: the chain could not be read.
+/// is no verdict: the chain could not be read. Without a controller, only the operator itself may.
 #[eigenshift_env::boxed]
 pub async fn may_sign_joins(
     source: &dyn Chain,
@@ -107,9 +107,21 @@ pub async fn may_sign_joins(
     operator: Address,
     signer: Address,
 ) -> Result<bool, Error> {
+    if !registry.has_permission_controller() {
+        return Ok(signer == operator);
+    }
     let head = source.head().await?.block.hash;
-    let Some(controller) = Controller::find(source, registry, head).await? else { return Ok(false) };
-    controller.allows(operator, signer, Permission::join(service_manager)).await
+    let manager = match source.call(registry.address(), allocationManagerCall {}.abi_encode().into(), head).await {
+        // Middleware from before EigenLayer's slashing release has no controller.
+        Err(Error::Reverted(reason)) if reason.is_empty() && registry.tables().is_none() => {
+            return Ok(signer == operator);
+        }
+        output => decode::<allocationManagerCall>(registry.address(), &output?)?,
+    };
+    Controller::of_manager(source, manager, head)
+        .await?
+        .allows(operator, signer, Permission::join(service_manager))
+        .await
 }
 
 /// Lists the accounts for which [`may_sign_joins`] holds.

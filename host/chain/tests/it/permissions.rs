@@ -49,14 +49,17 @@ async fn admins_and_current_appointees_sign_joins_and_slash() {
     let adding = addPendingAdminCall { account, admin: admin.address() };
     by_operator.send(source.core.permissions, adding.abi_encode()).await.unwrap();
     assert!(!may_sign(admin.address()).await, "the admin is only pending");
+    assert!(may_sign(account).await);
     by_admin.send(source.core.permissions, acceptAdminCall { account }.abi_encode()).await.unwrap();
     assert!(may_sign(admin.address()).await);
+    assert!(!may_sign(account).await, "the first admin retires the operator's own key");
     assert_eq!(join_signers(chain, registry, MANAGER, account).await.unwrap(), [admin.address(), APPOINTEE]);
 
     by_admin.run(&controller.revoke(account, APPOINTEE, permission)).await.unwrap();
     assert!(!may_sign(APPOINTEE).await);
     let without_controller = Registry::OperatorRegistry(set.registry);
     assert_eq!(may_sign_joins(chain, without_controller, MANAGER, account, admin.address()).await, Ok(false));
+    assert_eq!(may_sign_joins(chain, without_controller, MANAGER, account, account).await, Ok(true));
 
     let slashing = async || Slashing::read(chain, set, world.head().await.hash).await.unwrap();
     assert_eq!(slashing().await, Slashing { slashers: Slashers::Permitted(vec![set.avs]), recipient: None });
