@@ -22,9 +22,9 @@ pub enum ClusterCommand {
     Rotate(AvsArgs),
     /// Remove a member whose operator has left the AVS, or has revoked the signer of its join. A majority of the voters must confirm that.
     Remove(RemoveArgs),
-    /// Replace the cluster with a new one (its successor) after more than half of its voters have permanently lost their disks. One
-    /// surviving member runs this with --bootstrap, then the others run it with --join. Operators that lost their data join last, as
-    /// new members.
+    /// Replace the cluster with a new one (its successor) after more than half of its voters have permanently lost their disks, or when its
+    /// log is halted. One surviving member runs this with --bootstrap, then the others run it with --join. Operators that lost their data
+    /// join last, as new members.
     Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),

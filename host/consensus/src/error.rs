@@ -99,7 +99,9 @@ pub enum MembershipError {
     AlreadyLearner(NodeId),
     #[error("node {0} is the only voter; promote another member first")]
     LastVoter(NodeId),
-    /// The peer's URL is empty or too long, or Raft does not allow the change.
+    #[error("node {0} keeps its vote, because the voters have recently reached it")]
+    NotAbsent(NodeId),
+    /// The peer's URL is empty or too long, or the followers would refuse the change.
     #[error("the membership change is not valid: {0}")]
     Invalid(String),
     /// The change timed out, but may still be committed.
@@ -150,7 +152,7 @@ pub enum AskError {
     NoAnswer { node: NodeId, why: String },
     /// The member's transport or request handler refused the request. `code` is one of the transport's codes
     /// (`wrong-cluster`, `wrong-epoch`, `wrong-receiver`, `wrong-sender`, `stranger`, `removed`, `malformed`, `stopped`,
-    /// `not-elected`) or one of the handler's.
+    /// `not-elected`, `not-now`) or one of the handler's.
     #[error("node {node} refuses the request ({code}): {message}")]
     Refused { node: NodeId, code: String, message: String },
     #[error("the request has {bytes} bytes; at most 4 MiB are allowed")]

@@ -22,14 +22,17 @@
 //! - A single Byzantine member cannot take over the group. A node follows only a leader that the voters elected. It refuses log entries
 //!   that contradict committed ones, and memberships and snapshots that the members have not approved ([`StateMachine::approved_members`],
 //!   [`StateMachine::approved_digest`]). Nodes stop following a leader that sends any of these.
+//! - Only voters are elected. Voters change one at a time, within the approved limit, and only an absent one loses its seat.
+//! - Each call is checked against the role of its [`Sender`], and [charged](Charge) to that member's budget, before it is served.
+//! - A node notices when its log [stalls](Group::stall) or has [reverted](Group::reverted).
 //! - A node serves a request only if the peer's TLS key belongs to the member named as the sender, and the cluster, epoch and group match.
 //! - A member without a listener never becomes a voter. Other hosts keep only its newest reversed connection.
 //! - All input from other hosts has a size limit, which is checked before decoding.
 //!
 //! # Not here
 //! The meaning of commands (`eigenshift-ledger`) and the rules for joining (`eigenshift-api`, `eigenshift-node`). A Byzantine majority of
-//! voters can rewrite the log. A Byzantine leader can show different entries to different followers until they compare their states. With
-//! two voters, each must trust the other.
+//! voters can rewrite the log. A Byzantine voter can split it: as leader, by showing different entries or commits to different followers,
+//! and in an election, by lying about its own log. With two voters, each must trust the other.
 
 mod applier;
 pub mod error;
@@ -46,8 +49,11 @@ pub use error::HandOverError;
 pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
 #[cfg(any(test, feature = "byzantine"))]
 pub use group::byzantine;
-pub use group::{Applied, AskHandler, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
-pub use machine::{CommittedEntry, EntryPayload, MachineError, StateMachine};
+pub use group::{
+    Applied, AskHandler, Charge, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Screen, Sender, Stall,
+    Timing,
+};
+pub use machine::{ApprovedMembers, CommittedEntry, EntryPayload, MachineError, StateMachine};
 pub use peers::{Peer, PeerBook};
 pub use store::{MAX_SNAPSHOT_BYTES, Store};
 pub use transport::rpc::Refusal;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
@@ -45,7 +46,7 @@ pub trait StateMachine: Send + 'static {
 
     /// Returns the membership that the members have approved. If this returns `None`, the leader may change the membership without
     /// approval.
-    fn approved_members(&self) -> Option<Vec<Peer>>;
+    fn approved_members(&self) -> Option<ApprovedMembers>;
 
     /// Returns a digest of everything that requires the members' approval, and that a leader cannot change alone.
     fn approved_digest(&self) -> B256;
@@ -54,6 +55,14 @@ pub trait StateMachine: Send + 'static {
     fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError>
     where
         Self: Sized;
+}
+
+/// What the members have agreed about the membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApprovedMembers {
+    pub members: Vec<Peer>,
+    /// The limit of voters. Just after it has changed, the range spans both values, because a leader may have acted on either.
+    pub max_voters: RangeInclusive<usize>,
 }
 
 /// A function of a [`StateMachine`] that reads a command or a snapshot, and needs no state.
@@ -142,7 +151,7 @@ impl Machine {
         self.run(|machine| machine.snapshot()).await
     }
 
-    pub(crate) async fn approved_members(&self) -> io::Result<Option<Vec<Peer>>> {
+    pub(crate) async fn approved_members(&self) -> io::Result<Option<ApprovedMembers>> {
         self.run(|machine| machine.approved_members()).await
     }
 
@@ -200,7 +209,7 @@ mod tests {
             Some(self.0)
         }
 
-        fn approved_members(&self) -> Option<Vec<Peer>> {
+        fn approved_members(&self) -> Option<ApprovedMembers> {
             None
         }
 

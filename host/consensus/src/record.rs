@@ -58,14 +58,19 @@ pub(crate) struct VoteRecord {
     pub(crate) committed: bool,
 }
 
-/// How far a vote's term may be above this node's own. At one election every ten seconds, that many terms take five years. Without this
-/// limit, a single vote for the maximum term would prevent all further elections.
-const MAX_TERM_STEP: u64 = 1 << 24;
+/// Any clock allows this term.
+const MIN_TERM_LIMIT: u64 = 1 << 32;
 
 impl VoteRecord {
-    /// Whether this vote's term is close enough to `own_term` to be the result of real elections.
-    pub(crate) const fn is_plausible(self, own_term: u64) -> bool {
-        self.term <= own_term.saturating_add(MAX_TERM_STEP)
+    /// Whether the term is at most the Unix time in microseconds. Without a limit, one vote for the maximum term would prevent all further
+    /// elections. The limit is the same for all nodes: with one relative to each node's term, a member could drive them apart for good.
+    pub(crate) fn is_plausible(self, unix_ms: u64) -> bool {
+        self.term <= unix_ms.saturating_mul(1000).max(MIN_TERM_LIMIT)
+    }
+
+    /// Leaders are ordered by term, and then by node id.
+    pub(crate) const fn leader(self) -> (u64, u64) {
+        (self.term, self.node)
     }
 }
 

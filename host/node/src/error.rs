@@ -205,7 +205,7 @@ pub enum NodeError {
         "outbound-only needs a cluster with ledger version 4; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
     )]
     OutboundOnlyUnsupported,
-    /// Recovery into a successor cluster is allowed only when the cluster has permanently lost its majority. The node has changed nothing.
+    /// A successor is allowed only for a cluster that has permanently lost its majority, or is halted. The node has changed nothing.
     #[error("no recovery: {0}")]
     NoRecovery(String),
     /// A cluster is bootstrapped only once. A node that lost its disk must rejoin its cluster.
@@ -238,6 +238,17 @@ pub enum NodeError {
     /// The Raft group of the AVS ended with an error.
     #[error("the Raft group stopped on this node: {0}")]
     GroupStopped(String),
+    /// Another member holds this node's own signature over a log entry that its data directory lacks. The directory was restored from a
+    /// backup, its machine was rolled back, or a copy runs elsewhere. The node could vote or sign twice.
+    #[error(
+        "node {node} runs on an old copy of its data directory, and has forgotten what it signed since; `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` rejoins under a new node id"
+    )]
+    Reverted {
+        /// The node's id.
+        node: NodeId,
+        /// The AVS.
+        avs: AvsId,
+    },
 }
 
 impl NodeError {
@@ -249,6 +260,7 @@ impl NodeError {
             Self::Directory { .. } => "data-directory",
             Self::Removed { .. } => "removed",
             Self::LogLost { .. } => "log-lost",
+            Self::Reverted { .. } => "log-reverted",
             Self::OtherRecord => "other-record",
             Self::Listen { .. } => "listen",
             Self::AdminOffLoopback(_) => "admin-off-loopback",
@@ -322,6 +334,7 @@ impl NodeError {
             Self::InUse(_)
             | Self::Removed { .. }
             | Self::LogLost { .. }
+            | Self::Reverted { .. }
             | Self::OtherRecord
             | Self::Listen { .. }
             | Self::AdminOffLoopback(_)
@@ -377,6 +390,7 @@ impl NodeError {
             | Self::Directory { .. }
             | Self::Removed { .. }
             | Self::LogLost { .. }
+            | Self::Reverted { .. }
             | Self::OtherRecord
             | Self::Listen { .. }
             | Self::AdminOffLoopback(_)

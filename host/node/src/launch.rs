@@ -29,6 +29,7 @@ use crate::identity::{self, Predecessor, Record};
 use crate::membership::{Applicant, StartOfLedger};
 use crate::node::{AvsOptions, Entrance, Inner, Logic};
 use crate::recovery::{self, RecoveryPlan, Role};
+use crate::reversion;
 use crate::rewards::Earner;
 use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
@@ -41,6 +42,9 @@ const PAUSED_FILE: &str = "paused";
 const GENESIS_HASH_FILE: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
+
+/// A node lets the leader replace a voter that it has not reached for half of its own `replace-after`, or for this long.
+const LONG_ABSENCE: Duration = Duration::from_secs(300);
 
 /// Timeout for reading the chain's genesis block.
 const GENESIS_READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -255,6 +259,7 @@ impl Start {
         group.peers().redirect(&raft_urls);
         resources.group = Some(group.clone());
         resources.replica = Some(replica.clone());
+        node.check_reversion(&record, &group).await?;
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
             let (queue, publication, threshold) = match plan.map(|plan| plan.role) {
@@ -500,6 +505,7 @@ impl Inner {
     }
 
     pub async fn start_group(&self, record: &Record, replica: &Replica) -> Result<Group, NodeError> {
+        self.check_known_reversion(record).await?;
         let peers = PeerBook::default();
         let own = Peer { node: record.node, raft_url: self.urls.raft.clone(), key: self.key.public() };
         if !record.founder {
@@ -510,7 +516,9 @@ impl Inner {
             cluster: record.cluster,
             epoch: record.epoch,
             node: record.node,
+            key: Arc::clone(&self.key),
             has_voted: record.guarded,
+            min_absence: (self.options.timeouts.replace_after / 2).min(LONG_ABSENCE),
             timing: self.options.timing,
             snapshot_every: self.options.snapshots.every,
             keep_logs: self.options.snapshots.keep_logs,
@@ -572,6 +580,7 @@ impl Inner {
             return;
         };
         let mut removed = group.removed();
+        let mut reverted = group.reverted();
         let mut halted = replica.halted();
         let mut stopped = group.stopped();
         let group = group.clone();
@@ -586,6 +595,7 @@ impl Inner {
                 // Record a removal even when the node stops at the same moment.
                 biased;
                 changed = removed.wait_for(|removed| *removed) => if changed.is_err() { return } else { true },
+                Ok(_) = reverted.wait_for(|reverted| *reverted == Some(true)) => false,
                 changed = halted.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 changed = stopped.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 why = disk_failure => {
@@ -597,16 +607,19 @@ impl Inner {
             };
             handle.stop();
             group.kill();
+            drop((handle, group));
+            let Some(node) = node.upgrade() else { return };
+            let is_reverted = *reverted.borrow() == Some(true);
             let why = if was_removed {
                 NodeError::Removed { node: record.node }
+            } else if is_reverted {
+                node.record_reversion(&record).await
             } else if let Some(halt) = halted.borrow().as_ref() {
                 NodeError::Halted(halt.to_string())
             } else {
                 NodeError::GroupStopped(stopped.borrow().clone().unwrap_or_default())
             };
-            drop((handle, group));
             tracing::error!(code = why.code(), "{why}");
-            let Some(node) = node.upgrade() else { return };
             if was_removed && let Err(error) = node.write_record(&slot.avs, &Record { removed: true, ..record }).await {
                 tracing::error!("cannot persist the removal: {error}");
             }
@@ -623,7 +636,7 @@ impl Inner {
         self.disk(move |env| {
             let failed = |error: std::io::Error| directory_error(&directory, &error);
             let mut files = env.disk.list(&directory.join(BUNDLES)).map_err(failed)?;
-            files.extend([KEYVALUE, PAUSED_FILE, recovery::FILE].map(|name| directory.join(name)));
+            files.extend([KEYVALUE, PAUSED_FILE, recovery::FILE, reversion::FILE].map(|name| directory.join(name)));
             files.iter().try_for_each(|file| env.disk.remove(file)).map_err(failed)?;
             match record {
                 Some(record) => identity::write(env, &directory, &Record { removed: true, erased: true, ..record }),

@@ -74,6 +74,8 @@ impl Inner {
         ledger: &LedgerClient,
         blocker: &mut String,
     ) -> Result<bool, Option<NodeError>> {
+        // An outdated guard must not be sealed.
+        self.check_reversion(record, group).await?;
         let mut removed = group.removed();
         let mut is_removal_requested = false;
         let mut is_accepted = false;

@@ -119,6 +119,7 @@ pub mod plugins;
 mod recovery;
 #[cfg(feature = "wasm")]
 mod requests;
+mod reversion;
 mod rewards;
 mod setup;
 pub mod statement;

@@ -157,7 +157,7 @@ pub struct NodeConfig {
     /// Default: `3s`.
     /// Example: `down-after = "10s"`
     pub down_after: Option<Span>,
-    /// How long a voter may be down before a learner is promoted to replace it.
+    /// How long a voter may be down before a learner is promoted to replace it. Use the same value on all voters.
     /// Default: `10m`.
     /// Example: `replace-after = "1h"`
     pub replace_after: Option<Span>,

@@ -69,6 +69,7 @@ fn has_failed(start_results: &Result<AvsHandle, NodeError>) -> bool {
                 | NodeError::Left
                 | NodeError::Removed { .. }
                 | NodeError::LogLost { .. }
+                | NodeError::Reverted { .. }
                 | NodeError::Stopping)
     )
 }

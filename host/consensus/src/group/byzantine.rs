@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eigenshift_env::sim::Dice;
-use eigenshift_types::{AvsId, B256, NodeId, NodePublicKey};
+use eigenshift_types::{AvsId, B256, NodeId, NodePublicKey, frame};
 use futures::future::{BoxFuture, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 
-use super::failover::SUSPECTS_LEADER;
-use super::{Endpoint, Group, REACHES_VOTERS, YES};
+use super::query::{Query, answer};
+use super::watermark::Watermark;
+use super::{Endpoint, Group};
 use crate::peers::{Peer, PeerBook};
 use crate::raft::{Command, Member};
 use crate::record::{EntryRecord, LogIdRecord, MembershipRecord, PayloadRecord, StoredMembershipRecord, VoteRecord};
@@ -24,9 +25,6 @@ use crate::transport::rpc::{
     VoteCall, code,
 };
 use crate::transport::{Handler, Lane};
-
-/// The requests that this crate serves itself.
-const REQUESTS: [&str; 2] = [REACHES_VOTERS, SUSPECTS_LEADER];
 
 /// A kind of forged request. A member that does not lead also forges its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +115,13 @@ pub async fn accept_extra_voter_set(follower: &Group) -> Option<()> {
     follower.0.raft.append_entries(request).await.ok()?.ok().map(drop)
 }
 
+/// Makes a leader send no more entries or heartbeats, and refuse all others as leaders and candidates. It still serves requests.
+pub fn stop_raft(group: &Group) {
+    group.0.stop.send_replace(true);
+    let others = group.peers().select(|peer| Some((peer.node, std::time::Duration::MAX)));
+    group.0.endpoint.elections.shunned.lock().extend(others);
+}
+
 pub struct Attacker {
     pub group: Group,
     pub dice: Dice,
@@ -188,7 +193,7 @@ impl Attacker {
             Forgery::Query => {
                 let number = pick(dice, self.victims.iter().map(|victim| victim.0).chain([own, current.term]))?;
                 let body = Bytes::copy_from_slice(&number.to_be_bytes());
-                let asks = REQUESTS.map(|kind| Call::Ask { kind: kind.to_owned(), body: body.clone() });
+                let asks = Query::ALL.map(|query| query.about(number));
                 let others = [Call::Propose(body), Call::Probe, Call::Goodbye, Call::LastVote, Call::Approved];
                 pick(dice, asks.into_iter().chain(others))?
             }
@@ -276,7 +281,13 @@ impl ForgedReplies {
             Call::Transfer { .. } => CallReply::Transfer(TransferReply::VoteChanged { expected: vote, actual: vote }),
             Call::Snapshot(_) => CallReply::Snapshot(VoteRecord { term: term.max(1 << 30), ..vote }),
             Call::Propose(_) => CallReply::Propose(ProposeReply::NotLeader { leader: Some(NodeId(vote.node)) }),
-            Call::Ask { .. } => CallReply::Ask(Bytes::from_static(YES)),
+            Call::Ask { body, .. } => {
+                // A watermark is returned as it is, or with a higher index.
+                let echo =
+                    |mark: Watermark| Watermark { index: pick(dice, mark.index.into_iter().chain([u64::MAX])), ..mark };
+                let echo = frame::from_canonical(body).map(|mark| CallReply::Ask(frame::canonical(&echo(mark)).into()));
+                echo.unwrap_or_else(|_| answer(dice.once_in(2)))
+            }
             Call::Probe => {
                 let peer = self.book().get(own)?;
                 let former = (0..64).map(|_| Peer { node: NodeId(dice.below(500)), ..peer.clone() }).collect();

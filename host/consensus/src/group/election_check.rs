@@ -25,10 +25,26 @@ use crate::applier::Raft;
 use crate::peers::Peer;
 use crate::raft::Member;
 use crate::record::VoteRecord;
-use crate::transport::Lane;
-use crate::transport::rpc::{Call, CallReply};
+use crate::transport::rpc::{Call, CallReply, code};
+use crate::transport::{CallError, Lane};
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Asks the voters about a member's claim.
+pub(super) struct Poll {
+    /// Counts as one confirmation if it votes, and is not asked.
+    pub(super) claimant: NodeId,
+    pub(super) request: Call,
+    pub(super) timeout: Duration,
+    /// Further confirmations that are counted in advance, or objections if negative.
+    pub(super) head_start: isize,
+}
+
+impl Poll {
+    pub(super) const fn new(claimant: NodeId, request: Call) -> Self {
+        Self { claimant, request, timeout: REPLY_TIMEOUT, head_start: 0 }
+    }
+}
 
 pub(crate) struct ElectionCheck {
     pub(crate) client: Arc<GroupClient>,
@@ -46,6 +62,11 @@ impl ElectionCheck {
     /// This node's last vote.
     pub(crate) fn vote(&self) -> VoteRecord {
         self.raft.server_metrics().borrow_watched().vote.into()
+    }
+
+    /// How long a misbehaving leader or candidate is refused. The other voters elect a leader in less time.
+    pub(super) fn ban(&self) -> Duration {
+        self.client.timing.election_max * 4
     }
 
     /// Whether this node is the leader, or has recently accepted a message from a leader.
@@ -78,7 +99,7 @@ impl ElectionCheck {
         let now = self.client.env.clock.monotonic();
         let mut shunned = self.shunned.lock();
         shunned.retain(|_, until| now < *until);
-        shunned.insert(leader, now + self.client.timing.election_max * 4);
+        shunned.insert(leader, now + self.ban());
     }
 
     /// Stops shunning the target of a leadership transfer. Otherwise this node would follow no leader, and block the next election.
@@ -93,18 +114,17 @@ impl ElectionCheck {
 
     pub(crate) async fn is_elected(&self, claim: VoteRecord) -> bool {
         let own = self.vote();
-        let leader = (claim.term, claim.node);
-        // The Raft group itself refuses a leader of an earlier term.
-        if claim.term < own.term || leader == (own.term, own.node) || *self.confirmed.lock() == Some(leader) {
+        let leader = claim.leader();
+        // The caller tells an earlier leader about the later vote.
+        if leader <= own.leader() || *self.confirmed.lock() == Some(leader) {
             return true;
         }
-        let has_voted_for = |reply| match reply {
-            CallReply::LastVote(vote) if (vote.term, vote.node) == leader => Some(true),
-            // Only a member that follows another leader contradicts the claim. A member without a leader may have just joined.
-            CallReply::LastVote(vote) if vote.committed => Some(false),
+        let has_voted_for = |_, reply| match reply {
+            // A member that has never voted or followed may have just joined.
+            Ok(CallReply::LastVote(vote)) if vote.term > 0 => Some(vote.leader() == leader),
             _ => None,
         };
-        let is_elected = self.voters_confirm(NodeId(claim.node), &Call::LastVote, has_voted_for).await;
+        let is_elected = self.voters_confirm(Poll::new(NodeId(claim.node), Call::LastVote), has_voted_for).await;
         if is_elected {
             *self.confirmed.lock() = Some(leader);
         } else {
@@ -136,45 +156,42 @@ impl ElectionCheck {
         true
     }
 
-    /// Asks the voters to confirm a leader's claim. `classify` returns `Some(true)` if a reply confirms the claim, `Some(false)` if it
-    /// contradicts the claim, and `None` otherwise. The leader counts as one confirmation.
-    pub(crate) async fn voters_confirm(
+    /// Whether more voters confirm a claim than object to it. `classify` returns `Some(true)` for a confirmation, and `Some(false)` for an
+    /// objection. The poll ends as soon as the missing replies cannot change its outcome.
+    ///
+    /// A majority is not required, because silent voters may have left the cluster. This node could then never follow the leader, and
+    /// learn of their removal.
+    pub(super) async fn voters_confirm(
         &self,
-        leader: NodeId,
-        request: &Call,
-        classify: impl Fn(CallReply) -> Option<bool>,
+        poll: Poll,
+        classify: impl Fn(NodeId, Result<CallReply, CallError>) -> Option<bool>,
     ) -> bool {
+        let Poll { claimant, ref request, timeout, head_start } = poll;
         let own = self.client.identity.node;
         let voters = self.voters.borrow().clone();
         let members = self.client.book.members();
         // A new node does not know the voters, and after a long absence a node may know none of the current ones.
         let knows_voters = members.iter().any(|peer| voters.contains(&peer.node));
         let may_vote = |peer: &Peer| if knows_voters { voters.contains(&peer.node) } else { !peer.is_outbound_only() };
-        let electorate: Vec<Peer> = members.into_iter().filter(may_vote).collect();
-        let electorate_size = electorate.len();
         let lane = if knows_voters { Lane::Control } else { Lane::Discovery };
-        let mut votes = usize::from(!knows_voters || voters.contains(&leader));
-        let others = electorate.into_iter().filter(|peer| peer.node != leader && peer.node != own);
-        let mut requests: FuturesUnordered<_> =
-            others
-                .map(|peer| async move {
-                    self.client.call(peer.node, &peer.into(), lane, request.clone(), REPLY_TIMEOUT).await
-                })
-                .collect();
-        let mut against = 0;
-        while votes * 2 <= electorate_size {
-            match requests.next().await {
-                Some(Ok(reply)) => match classify(reply) {
-                    Some(true) => votes += 1,
-                    Some(false) => against += 1,
-                    None => {}
-                },
-                Some(Err(_)) => {}
-                // Voters that do not reply may have left the cluster. If this node required their replies, it could never follow the leader
-                // and learn of their removal.
-                None => return votes > against,
+        let others = members.into_iter().filter(|peer| may_vote(peer) && peer.node != claimant && peer.node != own);
+        let mut replies: FuturesUnordered<_> = others
+            .map(|peer| async move {
+                (peer.node, self.client.call(peer.node, &peer.into(), lane, request.clone(), timeout).await)
+            })
+            .collect();
+        let mut lead = head_start + isize::from(!knows_voters || voters.contains(&claimant));
+        loop {
+            let missing = replies.len().cast_signed();
+            if lead > missing || lead + missing <= 0 {
+                return lead > 0;
             }
+            let verdict = match replies.next().await {
+                // Otherwise a claimant could silence the voters by making this node exhaust its budget with them.
+                Some((_, Err(CallError::Refused(refusal)))) if refusal.code == code::NOT_NOW => Some(false),
+                reply => reply.and_then(|(voter, reply)| classify(voter, reply)),
+            };
+            lead += verdict.map_or(0, |confirms| if confirms { 1 } else { -1 });
         }
-        true
     }
 }

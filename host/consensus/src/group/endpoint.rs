@@ -7,14 +7,16 @@ use bytes::Bytes;
 use eigenshift_types::{AvsId, NodeId, NodePublicKey};
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use super::failover::SUSPECTS_LEADER;
-use super::{ElectionCheck, LogCheck, NO, Proposer, REACHES_VOTERS, YES};
+use super::ballot::Ballot;
+use super::gate::{Charge, Sender};
+use super::membership_rule::is_well_formed;
+use super::query::{CHECKS, QUERIES, Query, answer};
+use super::watermark::Witness;
+use super::{Applied, ElectionCheck, LogCheck, Proposer};
 use crate::applier::Raft;
 use crate::error::ProposeError;
 use crate::peers::PeerBook;
@@ -24,20 +26,26 @@ use crate::store::{Identity, MAX_SNAPSHOT_BYTES};
 use crate::transport::Handler;
 use crate::transport::rpc::{
     AppendCall, AppendReply, CHUNK_BYTES, Call, CallReply, CallResult, ProposeReply, Refusal, SnapshotChunk,
-    TransferReply, VoteCall, code,
+    TransferReply, code,
 };
 
 /// Handles the requests of [`crate::Group::ask`]. The arguments are the authenticated sender, and the request's kind and body.
 pub type AskHandler = Arc<dyn Fn(NodeId, String, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> + Send + Sync>;
 
-/// When the target of a leadership transfer requests a vote, this node waits this long for the old leader's transfer message.
-const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How long a granted [`Call::PreVote`] stays valid. During this time, this node votes for that candidate despite the leader's lease.
-const PRE_VOTE_TTL: Duration = Duration::from_millis(500);
+/// For votes, and for the messages of a leader that this node does not follow yet. A false claim makes this node poll the voters.
+const ELECTIONS: Charge = Charge::per_second("elections", 1000).failing(50);
+/// For the application's calls, until it has set a [`Screen`](super::Screen).
+const UNSCREENED: Charge = Charge::per_second("requests", 2000);
+/// For each KiB of a forwarded command.
+const PROPOSED_KIB: Charge = Charge::per_second("bytes of commands", 16 << 10);
+/// A reply to [`Call::Probe`] costs as much as one query for this many members.
+const MEMBERS_PER_QUERY: usize = 32;
 
 /// How long an append that arrived out of order waits for the preceding append.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// No log reaches this index. openraft adds to indices without checking for overflow.
+const MAX_INDEX: u64 = 1 << 62;
 
 /// A partially received snapshot.
 struct PartialSnapshot {
@@ -57,39 +65,30 @@ pub(crate) struct Endpoint {
     raft: Raft,
     proposer: Proposer,
     pub(crate) elections: ElectionCheck,
-    log: LogCheck,
+    pub(super) log: LogCheck,
     pub(crate) ask_handler: RwLock<Option<AskHandler>>,
     incoming_snapshot: Mutex<Option<PartialSnapshot>>,
     /// Each append holds a clone while it runs, so that the reference count shows whether any append is in progress.
     appends_in_progress: Arc<()>,
-    /// The last member that was granted a pre-vote, and when (monotonic).
-    last_pre_vote: Mutex<Option<(NodeId, Duration)>>,
+    ballot: Ballot,
+    witness: Witness,
 }
 
 fn malformed(why: &str) -> Refusal {
     Refusal::new(code::MALFORMED, why)
 }
 
-fn stopped(fatal: impl std::fmt::Display) -> Refusal {
+pub(super) fn stopped(fatal: impl std::fmt::Display) -> Refusal {
     Refusal::new(code::STOPPED, fatal.to_string())
-}
-
-fn vote_request(call: VoteCall) -> VoteRequest<Types> {
-    VoteRequest::new(call.vote.into(), call.last.map(Into::into))
-}
-
-fn vote_reply(response: VoteResponse<Types>) -> CallReply {
-    CallReply::Vote {
-        vote: response.vote.into(),
-        granted: response.vote_granted,
-        last: response.last_log_id.map(Into::into),
-    }
 }
 
 /// Checks that an honest leader could have sent these entries.
 fn check_entries(call: &AppendCall) -> Result<(), Refusal> {
-    let leader = (call.vote.term, call.vote.node);
+    let leader = call.vote.leader();
     let mut last = call.prev;
+    if last.is_some_and(|prev| (prev.term, prev.node) > leader || prev.index > MAX_INDEX) {
+        return Err(malformed("the preceding entry's term is above its leader's, or its index is too high"));
+    }
     for EntryRecord { id, payload } in &call.entries {
         if id.index != last.map_or(0, |last| last.index.saturating_add(1)) {
             return Err(malformed("the entries are not consecutive"));
@@ -162,37 +161,84 @@ impl Endpoint {
             ask_handler: RwLock::default(),
             incoming_snapshot: Mutex::default(),
             appends_in_progress: Arc::default(),
-            last_pre_vote: Mutex::default(),
+            ballot: Ballot::default(),
+            witness: Witness::default(),
         }
     }
 
+    /// The gate: checks the sender's role and charges its budget, before the call is dispatched.
     async fn serve(&self, from: NodeId, call: Call) -> CallResult {
+        let client = &self.elections.client;
+        let gate = &client.gate;
+        let screen = gate.screen.get();
+        let is_leader = self.elections.vote().node == from.0;
+        let mut outcome = None;
+        let (sender, charge) = match &call {
+            // Replication is as fast as this node can follow. The voters replace a leader that abuses it.
+            Call::Append(AppendCall { vote, .. }) | Call::Snapshot(SnapshotChunk { vote, .. })
+                if is_leader && vote.leader() == self.elections.vote().leader() =>
+            {
+                return self.dispatch(from, call).await;
+            }
+            // This node may not know the sender's role yet, so the handlers ask the voters.
+            Call::Append(_) | Call::Snapshot(_) | Call::Transfer { .. } | Call::Vote(_) | Call::PreVote(_) => {
+                (Sender::Member, ELECTIONS)
+            }
+            Call::LastVote | Call::Goodbye => (Sender::Member, QUERIES),
+            Call::Probe => {
+                let queries = u32::try_from(1 + self.book.len() / MEMBERS_PER_QUERY).unwrap_or(u32::MAX);
+                (Sender::Member, Charge { cost: QUERIES.cost * queries, ..QUERIES })
+            }
+            Call::Approved => (Sender::Member, CHECKS),
+            Call::Ask { kind, body } => match Query::from_name(kind).map(Query::declaration) {
+                Some((_, sender, charge)) => (sender, charge),
+                None => screen.map_or((Sender::Member, UNSCREENED), |screen| screen.request(kind, body)),
+            },
+            Call::Propose(command) => {
+                // The screen decodes the command, so its bytes are paid for first.
+                let blocks = u32::try_from(command.len() >> 10).unwrap_or(u32::MAX);
+                gate.admit(from, Charge { cost: PROPOSED_KIB.cost * blocks, ..PROPOSED_KIB }).await?;
+                let is_current = self.proposer.has_applied_own_entry();
+                let (charge, known) = screen.map_or((UNSCREENED, None), |screen| screen.proposal(from, command));
+                outcome = known.filter(|_| is_current);
+                (Sender::Member, charge)
+            }
+        };
+        let missing_role = match sender {
+            Sender::Member => None,
+            Sender::Voter => (!client.is_voter(from)).then_some("a voter"),
+            Sender::Leader => (!is_leader).then_some("this node's leader"),
+        };
+        if let Some(role) = missing_role {
+            gate.admit(from, Charge::REFUSED).await?;
+            return Err(Refusal::new(code::NOT_NOW, format!("only {role} may send this request; try again")));
+        }
+        gate.admit(from, charge).await?;
+        let reply = match outcome {
+            Some(Applied { index, reply }) => CallReply::Propose(ProposeReply::Applied { index, reply }),
+            None => self.dispatch(from, call).await?,
+        };
+        let is_waste = match &reply {
+            CallReply::Propose(ProposeReply::Applied { reply, .. }) => screen.is_some_and(|it| !it.is_accepted(reply)),
+            CallReply::Propose(other) => !matches!(other, ProposeReply::NotLeader { .. }),
+            _ => false,
+        };
+        if !is_waste {
+            gate.refund(from, charge);
+        }
+        Ok(reply)
+    }
+
+    async fn dispatch(&self, from: NodeId, call: Call) -> CallResult {
         match call {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
                 self.check_vote(from, call.vote)?;
-                let bypasses_lease = self.has_pre_voted_for(from)
-                    || self.elections.failover.has_abandoned_leader()
-                    || (call.transfer && self.is_transfer_target(from).await);
-                let mut request = vote_request(call);
-                if bypasses_lease {
-                    // openraft waives the lease only if the request names this node's current vote.
-                    let current = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
-                    request.leadership_transfer_from = Some(current);
-                }
-                self.raft.vote(request).await.map(vote_reply).map_err(stopped)
+                self.ballot.vote(&self.elections, from, call).await
             }
             Call::PreVote(call) => {
                 self.check_vote(from, call.vote)?;
-                let mut response = self.raft.pre_vote(vote_request(call.clone())).await.map_err(stopped)?;
-                if !response.vote_granted {
-                    response.vote_granted =
-                        self.elections.failover.supports(&call, response.last_log_id.map(Into::into));
-                }
-                if response.vote_granted {
-                    *self.last_pre_vote.lock() = Some((from, self.proposer.env.clock.monotonic()));
-                }
-                Ok(vote_reply(response))
+                self.ballot.pre_vote(&self.elections, from, call).await
             }
             Call::Transfer { from: vote, to, last } => self.transfer(from, vote, to, last).await,
             Call::Snapshot(chunk) => self.snapshot(from, chunk).await,
@@ -204,15 +250,10 @@ impl Endpoint {
                 Err(ProposeError::Invalid { why }) => ProposeReply::Invalid { why },
                 Err(ProposeError::Stopped | ProposeError::Unreachable { .. }) => ProposeReply::Stopped,
             })),
-            Call::Ask { kind, .. } if kind == REACHES_VOTERS => {
-                let reply = if self.elections.reaches_voters().await { YES } else { NO };
-                Ok(CallReply::Ask(Bytes::from_static(reply)))
-            }
-            Call::Ask { kind, body } if kind == SUSPECTS_LEADER => {
-                let reply = if self.elections.failover.suspects_leader_of(&body).await { YES } else { NO };
-                Ok(CallReply::Ask(Bytes::from_static(reply)))
-            }
-            Call::Ask { kind, body } => self.ask(from, kind, body).await,
+            Call::Ask { kind, body } => match Query::from_name(&kind) {
+                Some(query) => self.query(from, query, &body).await.ok_or_else(|| malformed("the query is malformed")),
+                None => self.ask(from, kind, body).await,
+            },
             Call::Probe => {
                 let (as_of, members) = self.book.view();
                 Ok(CallReply::Probe { as_of, members, former: self.book.former() })
@@ -227,6 +268,23 @@ impl Endpoint {
         }
     }
 
+    async fn query(&self, from: NodeId, query: Query, body: &[u8]) -> Option<CallReply> {
+        let number = body.try_into().ok().map(u64::from_be_bytes);
+        Some(answer(match query {
+            Query::ReachesVoters => self.elections.reaches_voters().await,
+            Query::SuspectsLeader => self.elections.failover.suspects_leader_of(number?).await,
+            Query::IsVoter => self.elections.client.is_voter(NodeId(number?)),
+            Query::IsAbsent => self.log.absences.is_absent(&self.elections, NodeId(number?)).await,
+            Query::IsHalted => self.is_halted(),
+            Query::Watermark => return self.witness.exchange(&self.book, from, body).map(CallReply::Ask),
+        }))
+    }
+
+    pub(super) fn is_halted(&self) -> bool {
+        let voters = self.raft.metrics().borrow_watched().membership_config.get_joint_config().clone();
+        self.elections.heartbeater.is_stuck() || !(voters.is_empty() || is_well_formed(&voters))
+    }
+
     /// Refuses a vote that names a node other than its sender, comes from a leader that this node has stopped following, or has an
     /// implausibly high term.
     fn check_vote(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
@@ -236,33 +294,23 @@ impl Endpoint {
         if self.elections.is_shunned(from) {
             return Err(Refusal::new(code::NOT_ELECTED, "this node temporarily refuses you as its leader"));
         }
-        let own_term = self.raft.metrics().borrow_watched().current_term;
-        if vote.is_plausible(own_term) { Ok(()) } else { Err(malformed("the term is far above that of this node")) }
-    }
-
-    /// Refuses a node that claims to be leader but was not elected.
-    async fn check_leader(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
-        self.check_vote(from, vote)?;
-        if self.elections.is_elected(vote).await {
-            Ok(())
-        } else {
-            Err(Refusal::new(code::NOT_ELECTED, "a majority of voters did not confirm your election in this term"))
+        if !vote.is_plausible(self.proposer.env.clock.unix_ms()) {
+            return Err(malformed("the term is implausibly high, or this node's clock is behind"));
         }
+        Ok(())
     }
 
-    /// Whether the leader has transferred leadership to `to`. Only then may `to` be elected while the leader is alive. The leader's message
-    /// may arrive slightly after the vote request.
-    async fn is_transfer_target(&self, to: NodeId) -> bool {
-        let mut transfer_target = self.elections.client.transfer_target.subscribe();
-        let named = transfer_target.wait_for(|last| *last == Some(to.0));
-        matches!(self.proposer.env.timeout(TRANSFER_NOTICE_TIMEOUT, named).await, Some(Ok(_)))
-    }
-
-    /// Whether this node has just granted `to` a pre-vote. If so, `to` has already started a new term, and this node must vote even if its
-    /// old leader's heartbeat was merely late. Otherwise `to` would be unable to follow any leader for a while.
-    fn has_pre_voted_for(&self, to: NodeId) -> bool {
-        let now = self.proposer.env.clock.monotonic();
-        self.last_pre_vote.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < PRE_VOTE_TTL)
+    /// Refuses a node that claims to be leader but was not elected. Returns this node's vote if that is later: the sender has then proved
+    /// nothing, and only learns that it is deposed.
+    async fn check_leader(&self, from: NodeId, vote: VoteRecord) -> Result<Option<VoteRecord>, Refusal> {
+        self.check_vote(from, vote)?;
+        if !vote.committed || !self.elections.is_elected(vote).await {
+            return Err(Refusal::new(
+                code::NOT_ELECTED,
+                "a majority of voters did not confirm your election in this term",
+            ));
+        }
+        Ok(Some(self.elections.vote()).filter(|own| own.leader() > vote.leader()))
     }
 
     async fn ask(&self, from: NodeId, kind: String, body: Bytes) -> CallResult {
@@ -296,18 +344,12 @@ impl Endpoint {
     }
 
     async fn append(&self, from: NodeId, call: AppendCall) -> CallResult {
-        self.check_leader(from, call.vote).await?;
+        if let Some(later) = self.check_leader(from, call.vote).await? {
+            return Ok(CallReply::Append(AppendReply::HigherVote(later)));
+        }
         check_entries(&call)?;
         self.wait_for_preceding_entry(call.prev).await;
         let _in_progress = Arc::clone(&self.appends_in_progress);
-        // A deposed leader may have uncommitted entries. It must learn that another leader was elected.
-        let own = self.elections.vote();
-        if (call.vote.term, call.vote.node) < (own.term, own.node) {
-            return Ok(CallReply::Append(AppendReply::HigherVote(own)));
-        }
-        let claimed = call.prev.into_iter().chain(call.entries.iter().map(|entry| entry.id));
-        self.log.check_committed(claimed).await.map_err(|refusal| self.stop_following_if_faulty(from, refusal))?;
-
         // A membership change can be checked only once all earlier entries are in the log. So split the entries into parts, with each
         // change at the start of a part.
         let AppendCall { vote, mut prev, entries, commit } = call;
@@ -319,7 +361,8 @@ impl Endpoint {
             let mut part: Vec<EntryRecord> = entries.next().into_iter().collect();
             part.extend(std::iter::from_fn(|| entries.next_if(|entry| !is_change(entry))));
             let last = part.last().map_or(prev, |entry| Some(entry.id));
-            let reply = self.append_part(from, AppendCall { vote, prev, entries: part, commit }).await?;
+            let appended = self.append_part(from, AppendCall { vote, prev, entries: part, commit }).await;
+            let reply = appended.map_err(|refusal| self.stop_following_if_faulty(from, refusal))?;
             if reply != AppendReply::Success || entries.peek().is_none() {
                 return Ok(CallReply::Append(reply));
             }
@@ -340,8 +383,7 @@ impl Endpoint {
             if reply != AppendReply::Success {
                 return Ok(reply);
             }
-            let checked = self.log.check_members(&self.elections, from, *id, members, call.commit).await;
-            checked.map_err(|refusal| self.stop_following_if_faulty(from, refusal))?;
+            self.log.check_members(&self.elections, from, *id, members, call.commit).await?;
         }
         self.append_to_log(call).await
     }
@@ -355,21 +397,8 @@ impl Endpoint {
         refusal
     }
 
-    /// Returns the id of the entry at the leader's commit index, capped at the last entry of this message. The id is looked up in the
-    /// message or in this node's log, because a Byzantine leader could report a committed id that never existed.
-    async fn committed(&self, call: &AppendCall) -> Result<Option<LogIdRecord>, Refusal> {
-        let Some(last) = call.entries.last().map(|entry| entry.id).or(call.prev) else { return Ok(None) };
-        let Some(index) = call.commit.map(|commit| commit.index.min(last.index)) else { return Ok(None) };
-        let mut sent = call.prev.into_iter().chain(call.entries.iter().map(|entry| entry.id));
-        match (sent.find(|id| id.index == index), call.prev) {
-            (Some(id), _) => Ok(Some(id)),
-            (None, Some(prev)) => self.log.entry_before(index, prev).await,
-            (None, None) => Ok(None),
-        }
-    }
-
     async fn append_to_log(&self, call: AppendCall) -> Result<AppendReply, Refusal> {
-        let commit = self.committed(&call).await?;
+        let commit = self.log.check_append(&call).await?;
         let entries: Result<_, Invalid> = call.entries.into_iter().map(EntryRecord::into_entry).collect();
         let request = AppendEntriesRequest::<Types> {
             vote: call.vote.into(),
@@ -383,15 +412,20 @@ impl Endpoint {
             Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
             Err(AppendError::HigherVote(vote)) => return Ok(AppendReply::HigherVote(vote.into())),
         };
-        self.elections.heartbeater.heard();
+        self.elections.heartbeater.heard(NodeId(call.vote.node), call.commit.map(|commit| commit.index));
         Ok(reply)
     }
 
     async fn transfer(&self, from: NodeId, vote: VoteRecord, to: u64, last: Option<LogIdRecord>) -> CallResult {
-        self.check_leader(from, vote).await?;
-        let leader = self.elections.vote();
-        if (vote.term, vote.node) == (leader.term, leader.node) {
-            self.elections.client.transfer_target.send_replace(Some(to));
+        if let Some(actual) = self.check_leader(from, vote).await? {
+            return Ok(CallReply::Transfer(TransferReply::VoteChanged { expected: vote, actual }));
+        }
+        // A leader transfers only once its membership is committed, so a majority knows the target.
+        if to == from.0 || !self.elections.client.is_voter(NodeId(to)) {
+            return Err(Refusal::new(code::NOT_APPROVED, format!("node {to} is not another voter")));
+        }
+        if vote.leader() == self.elections.vote().leader() {
+            self.elections.client.transfer.send_replace(Some((vote, to)));
             self.elections.stop_shunning(NodeId(to));
         }
         let request = TransferLeaderRequest::<Types>::new(vote.into(), to, last.map(Into::into));
@@ -408,12 +442,14 @@ impl Endpoint {
     }
 
     async fn snapshot(&self, from: NodeId, chunk: SnapshotChunk) -> CallResult {
-        self.check_leader(from, chunk.vote).await?;
+        if let Some(later) = self.check_leader(from, chunk.vote).await? {
+            return Ok(CallReply::Snapshot(later));
+        }
         let vote = chunk.vote;
         let last = chunk.last;
         let membership = chunk.membership.clone();
         let is_later = |at: LogIdRecord| last.is_none_or(|last| at > last);
-        if last.is_none_or(|last| (last.term, last.node) > (vote.term, vote.node))
+        if last.is_none_or(|last| (last.term, last.node) > vote.leader() || last.index > MAX_INDEX)
             || membership.at.is_some_and(is_later)
         {
             return Err(malformed(
@@ -423,7 +459,7 @@ impl Endpoint {
         let Some(snapshot) = self.assemble(from, chunk)? else { return Ok(CallReply::More) };
         let members = membership.clone();
         let last_membership = membership.try_into().map_err(|error: Invalid| malformed(&error.to_string()))?;
-        self.log.check_snapshot(&self.elections, from, last, &members, snapshot.clone()).await?;
+        self.log.check_snapshot(&self.elections, vote, last, &members, snapshot.clone()).await?;
         let meta = SnapshotMeta { last_log_id: last.map(Into::into), last_membership };
         let response =
             self.raft.install_full_snapshot(vote.into(), Snapshot { meta, snapshot }).await.map_err(stopped)?;

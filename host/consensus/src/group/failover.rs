@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use eigenshift_types::{NodeId, NodePublicKey};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -18,18 +17,15 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use super::Heartbeater;
 use super::network::GroupClient;
+use super::query::{Query, answer};
 use super::refusals::REDIAL_INTERVAL;
-use super::{Heartbeater, YES};
 use crate::applier::Raft;
 use crate::raft::Member;
 use crate::record::{LogIdRecord, VoteRecord};
 use crate::transport::rpc::{Call, CallReply, VoteCall};
 use crate::transport::{CallError, Lane};
-
-/// The [`Call::Ask`] kind that asks whether a voter suspects the leader of a term. The body is the term, as 8 big-endian bytes. Releases
-/// up to 0.3 refuse it, which counts as no.
-pub(super) const SUSPECTS_LEADER: &str = "suspects-leader";
 
 /// The kernel closes the sockets of a killed process one by one, so the first dials may still succeed or break.
 const MAX_DIALS: usize = 6;
@@ -89,11 +85,11 @@ impl Failover {
         self.current_suspicion().is_some_and(|suspicion| suspicion.is_shared)
     }
 
-    /// Answers a [`SUSPECTS_LEADER`] request.
-    pub(super) async fn suspects_leader_of(&self, term: &[u8]) -> bool {
+    /// Answers [`Query::SuspectsLeader`].
+    pub(super) async fn suspects_leader_of(&self, term: u64) -> bool {
         let mut changes = self.suspicion.subscribe();
         let suspects = async {
-            while self.current_suspicion().is_none_or(|known| known.leader.term.to_be_bytes().as_slice() != term) {
+            while self.current_suspicion().is_none_or(|known| known.leader.term != term) {
                 if changes.changed().await.is_err() {
                     return false;
                 }
@@ -113,21 +109,14 @@ impl Failover {
         supports
     }
 
-    pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        let watching = async {
-            loop {
-                self.connection_closed.notified().await;
-                // Boxed, because this task is idle nearly all the time.
-                let check = Box::pin(self.check_leader());
-                // After this time, the lease has expired and openraft's own timer takes over.
-                self.client.env.timeout(self.client.timing.election_max, check).await;
-                self.client.env.clock.sleep(REDIAL_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => {}
-            () = watching => {}
+    pub(super) async fn run(self: Arc<Self>) {
+        loop {
+            self.connection_closed.notified().await;
+            // Boxed, because this task is idle nearly all the time.
+            let check = Box::pin(self.check_leader());
+            // After this time, the lease has expired and openraft's own timer takes over.
+            self.client.env.timeout(self.client.timing.election_max, check).await;
+            self.client.env.clock.sleep(REDIAL_INTERVAL).await;
         }
     }
 
@@ -142,9 +131,8 @@ impl Failover {
         }
         let since = self.now();
         self.suspicion.send_replace(Some(Suspicion { leader, since, is_shared: false }));
-        let body = Bytes::copy_from_slice(&leader.term.to_be_bytes());
-        let question = Call::Ask { kind: SUSPECTS_LEADER.to_owned(), body };
-        let agrees = |reply: CallReply| matches!(reply, CallReply::Ask(reply) if reply.as_ref() == YES);
+        let question = Query::SuspectsLeader.about(leader.term);
+        let agrees = |reply| reply == answer(true);
         if !self.majority_agrees(&voters, leader, &question, agrees).await {
             return;
         }

@@ -1,4 +1,5 @@
-//! Sends the leader's heartbeats, and suspends openraft's election timer while this node is the leader.
+//! Sends the leader's heartbeats, and suspends openraft's election timer while this node is the leader. On followers, it records the
+//! leader's messages, and whether the log advances.
 //!
 //! openraft's heartbeat timer is disabled: it fires at a different time in each group, which prevents batching.
 
@@ -6,51 +7,85 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Env;
+use eigenshift_types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
+use super::Timing;
+use super::progress::{Progress, Stall};
 use crate::applier::Raft;
+
+/// The last message that this node has accepted from a leader.
+#[derive(Clone, Copy)]
+struct Heard {
+    /// Monotonic.
+    at: Duration,
+    leader: NodeId,
+    /// The commit index that the leader claims.
+    commit: Option<u64>,
+}
 
 pub(crate) struct Heartbeater {
     raft: Raft,
     env: Env,
-    /// Time between two heartbeats.
-    interval: Duration,
-    /// When this node last accepted a message from its leader (monotonic).
-    heard: Mutex<Option<Duration>>,
+    timing: Timing,
+    heard: Mutex<Option<Heard>>,
+    progress: Mutex<Progress>,
 }
 
 impl Heartbeater {
-    pub(super) fn new(raft: Raft, env: Env, interval: Duration) -> Self {
-        Self { raft, env, interval, heard: Mutex::default() }
+    pub(super) fn new(raft: Raft, env: Env, timing: Timing) -> Self {
+        Self { raft, env, timing, heard: Mutex::default(), progress: Mutex::default() }
     }
 
     /// Records that this node has just accepted a message from its leader.
-    pub(crate) fn heard(&self) {
-        *self.heard.lock() = Some(self.env.clock.monotonic());
+    pub(crate) fn heard(&self, leader: NodeId, commit: Option<u64>) {
+        *self.heard.lock() = Some(Heard { at: self.env.clock.monotonic(), leader, commit });
     }
 
     pub(super) fn has_heard_within(&self, span: Duration) -> bool {
-        self.heard.lock().is_some_and(|heard| self.env.clock.monotonic() < heard + span)
+        self.leader_within(span).is_some()
     }
 
     pub(super) fn has_heard_since(&self, time: Duration) -> bool {
-        self.heard.lock().is_some_and(|heard| heard > time)
+        self.heard.lock().is_some_and(|heard| heard.at > time)
     }
 
-    pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
-        tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => {}
-            () = self.send_heartbeats() => {}
-        }
+    /// The last leader, if this node has heard it within `span`.
+    pub(super) fn leader_within(&self, span: Duration) -> Option<NodeId> {
+        self.heard.lock().filter(|heard| self.env.clock.monotonic() < heard.at + span).map(|heard| heard.leader)
+    }
+
+    pub(super) fn stall(&self) -> Option<Stall> {
+        self.progress.lock().stall(self.timing, self.env.clock.monotonic())
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        self.progress.lock().is_stuck(self.timing, self.env.clock.monotonic())
+    }
+
+    fn observe_progress(&self, is_leader: bool) {
+        let (applied, last) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.last_applied.map(|id| id.index), metrics.last_log_index)
+        };
+        let waits_for = if !is_leader && !self.has_heard_within(self.timing.election_max) {
+            Some(Stall::NoLeader)
+        } else if !is_leader && self.heard.lock().is_some_and(|heard| heard.commit > applied) {
+            Some(Stall::Behind)
+        } else {
+            (last > applied).then_some(Stall::NoCommit)
+        };
+        self.progress.lock().observe(applied, waits_for, self.env.clock.monotonic());
     }
 
     /// Returns once openraft has stopped.
-    async fn send_heartbeats(&self) {
+    pub(super) async fn run(self: Arc<Self>) {
         loop {
-            self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.interval)).await;
+            self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.timing.heartbeat)).await;
             let is_leader = self.raft.metrics().borrow_watched().state.is_leader();
+            self.observe_progress(is_leader);
             // openraft would campaign during a slow transfer, before `Group::transfer_leadership` reports the timeout.
             // Each write of the switch wakes openraft, so write only changes.
             let may_campaign = !is_leader;

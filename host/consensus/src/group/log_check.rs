@@ -5,34 +5,35 @@
 //! entries against its own committed entries, and membership changes against the approved members. It accepts a snapshot only if the other
 //! voters have the same approved state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_types::{B256, NodeId};
-use futures::future::join_all;
+use futures::future::{Either, select};
+use openraft::RaftState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
-use super::ElectionCheck;
+use super::absence::Absences;
+use super::election_check::{ElectionCheck, Poll};
+use super::membership_rule::{self, Violation};
 use crate::applier::Raft;
-use crate::machine::{Machine, MachineError};
-use crate::raft::{LogId, Member, Types};
-use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord};
-use crate::transport::Lane;
-use crate::transport::rpc::{Call, CallReply, CallResult, Refusal, code};
+use crate::machine::{ApprovedMembers, Machine, MachineError};
+use crate::raft::{LogId, Types};
+use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord, VoteRecord};
+use crate::transport::rpc::{AppendCall, Call, CallReply, CallResult, Refusal, code};
 
 /// How long this node waits for committed entries to be applied before it checks a membership change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a voter has to reply to a liveness probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct LogCheck {
     pub(super) raft: Raft,
     pub(super) machine: Machine,
     pub(super) applied: watch::Receiver<Option<u64>>,
     pub(super) env: Env,
+    pub(super) absences: Absences,
     /// [`StateMachine::approved_digest_in`](crate::StateMachine::approved_digest_in) of the group's state machine.
     pub(super) approved_digest_in: fn(&[u8]) -> Result<B256, MachineError>,
 }
@@ -41,86 +42,60 @@ fn stopped(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(code::STOPPED, error.to_string())
 }
 
-/// Why a leader may not make a membership change on its own.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum UnapprovedChange {
-    #[error("it skips joint consensus with the old voters")]
-    SkipsJointConsensus,
-    #[error("nobody approved node {0} with this address and key")]
-    Addition(u64),
-    #[error("nobody approved the removal of node {0}")]
-    Removal(u64),
-    #[error("node {0} is outbound-only, and would get a vote")]
-    OutboundOnlyVoter(u64),
-    #[error("node {0} is alive, and would lose its vote")]
-    DemotesLiveVoter(u64),
-}
-
-/// Fails if the change from `before` to `next` contains something that the members have not approved. Otherwise returns the demoted voters
-/// that still belong to the group and are not outbound-only. The caller must check that these voters are down, because a leader may not
-/// demote a live voter.
-fn demoted_voters(
-    before: &MembershipRecord,
-    next: &MembershipRecord,
-    approved: &BTreeMap<u64, Member>,
-) -> Result<BTreeSet<u64>, UnapprovedChange> {
-    let Some(voters) = before.configs.last() else { return Ok(BTreeSet::new()) };
-    let later = next.configs.last().ok_or(UnapprovedChange::SkipsJointConsensus)?;
-    // In joint consensus, the first entry lists both the old and the new voters, and the second entry only the new ones.
-    if next.configs.first() != Some(voters) {
-        return Err(UnapprovedChange::SkipsJointConsensus);
+/// Refuses log ids that contradict what this node's log cannot lose: committed entries, and those that `leader` itself has written.
+fn check_ids(state: &RaftState<Types>, leader: VoteRecord, claimed: &[LogIdRecord]) -> Result<(), Refusal> {
+    let own_entry =
+        state.log_ids.last().filter(|last| (last.leader_id.term, last.leader_id.node_id) == leader.leader());
+    // openraft takes a membership for committed once another one follows it.
+    let membership = state.membership_state.committed().log_id().as_ref();
+    let Some(firm) = state.local_committed().max(membership).max(own_entry) else { return Ok(()) };
+    let firm = LogIdRecord::from(*firm);
+    for id in claimed {
+        let known = state.log_ids.get(id.index).map(LogIdRecord::from).filter(|_| id.index <= firm.index);
+        // Terms rise with the index. This check works even if this node has purged the entry.
+        if id.cmp(&firm) != id.index.cmp(&firm.index) || known.is_some_and(|known| known != *id) {
+            let why = format!("entry {id} contradicts entry {}", known.unwrap_or(firm));
+            return Err(Refusal::new(code::CONTRADICTION, why));
+        }
     }
-    let is_new = |(node, member): &(&u64, &Member)| before.nodes.get(node) != Some(member);
-    if let Some((node, _)) = next.nodes.iter().filter(is_new).find(|(node, member)| approved.get(node) != Some(member))
-    {
-        return Err(UnapprovedChange::Addition(*node));
-    }
-    if let Some(node) = before.nodes.keys().find(|node| !next.nodes.contains_key(node) && approved.contains_key(node)) {
-        return Err(UnapprovedChange::Removal(*node));
-    }
-    let is_outbound_only = |node: u64| next.nodes.get(&node).is_some_and(Member::is_outbound_only);
-    if let Some(node) = later.difference(voters).copied().find(|node| is_outbound_only(*node)) {
-        return Err(UnapprovedChange::OutboundOnlyVoter(node));
-    }
-    Ok(voters
-        .difference(later)
-        .copied()
-        .filter(|node| approved.contains_key(node) && !is_outbound_only(*node))
-        .collect())
+    Ok(())
 }
 
 impl LogCheck {
-    /// Returns this node's entry at `index`, provided that its log also contains `shared`, a later entry of the leader's log. Both logs
-    /// then match up to that point. Otherwise this node's entry may never have been committed.
-    pub(crate) async fn entry_before(&self, index: u64, shared: LogIdRecord) -> Result<Option<LogIdRecord>, Refusal> {
-        let entry = move |state: &openraft::RaftState<Types>| {
+    /// Checks the log ids of an append. Returns the id of the entry at the leader's commit index, capped at the append's last entry. The
+    /// id is looked up in the append or in the log, because a Byzantine leader could name one that never existed.
+    pub(crate) async fn check_append(&self, call: &AppendCall) -> Result<Option<LogIdRecord>, Refusal> {
+        let AppendCall { vote, prev, commit, .. } = *call;
+        let claimed: Vec<LogIdRecord> = prev.into_iter().chain(call.entries.iter().map(|entry| entry.id)).collect();
+        let check = move |state: &RaftState<Types>| {
+            // A deposed leader may have uncommitted entries. openraft tells it about the later vote.
+            if vote.leader() < VoteRecord::from(*state.vote_ref()).leader() {
+                return Ok(None);
+            }
+            check_ids(state, vote, &claimed)?;
             let known = |index| state.log_ids.get(index).map(LogIdRecord::from);
-            known(index).filter(|_| known(shared.index) == Some(shared))
+            let committed = state.local_committed().map(|id| id.index);
+            // openraft would take the commit index even from an append that conflicts with the log.
+            let fits = prev.is_none_or(|prev| Some(prev.index) <= committed || known(prev.index) == Some(prev));
+            let index = commit.zip(claimed.last()).filter(|_| fits).map(|(commit, last)| commit.index.min(last.index));
+            Ok(index.and_then(|index| claimed.iter().copied().find(|id| id.index == index).or_else(|| known(index))))
         };
-        self.raft.with_raft_state(entry).await.map_err(stopped)
+        self.raft.with_raft_state(check).await.map_err(stopped)?
     }
 
-    /// Refuses the entries if one of them contradicts a committed entry in this node's log.
-    pub(crate) async fn check_committed(&self, claimed: impl Iterator<Item = LogIdRecord>) -> Result<(), Refusal> {
-        let committed = self.raft.metrics().borrow_watched().local_committed.map(LogIdRecord::from);
-        let Some(committed) = committed else { return Ok(()) };
-        let claimed: Vec<LogIdRecord> = claimed.filter(|id| id.index <= committed.index && *id != committed).collect();
-        if claimed.is_empty() {
-            return Ok(());
-        }
-        let contradiction = move |state: &openraft::RaftState<Types>| {
-            let known = |id: &LogIdRecord| state.log_ids.get(id.index).map(LogIdRecord::from);
-            // An entry at or before the commit index cannot come from a later leader than the last committed entry does. This check works
-            // even if this node has purged the entry.
-            let contradicts = |id: &LogIdRecord| *id > committed || known(id).is_some_and(|known| known != *id);
-            claimed.into_iter().find(contradicts).map(|id| (id, known(&id).unwrap_or(committed)))
-        };
-        match self.raft.with_raft_state(contradiction).await.map_err(stopped)? {
-            Some((claimed, known)) => {
-                let why = format!("entry {claimed} contradicts the committed entry {known}");
-                Err(Refusal::new(code::CONTRADICTION, why))
+    /// Decides whether `leader`, which may be this node, may replace the membership `before` with `next`.
+    pub(super) async fn judge_change(
+        &self,
+        elections: &ElectionCheck,
+        leader: NodeId,
+        (before, next): (&MembershipRecord, &MembershipRecord),
+        approved: Option<&ApprovedMembers>,
+    ) -> Result<(), Violation> {
+        match membership_rule::check(before, next, approved)? {
+            Some(voter) if !self.absences.is_agreed(elections, leader, NodeId(voter)).await => {
+                Err(Violation::NotAbsent(voter))
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
@@ -155,24 +130,24 @@ impl LogCheck {
         ) {
             return Err(Refusal::new(code::BEHIND, "this node has not applied the log up to the membership change"));
         }
-        let Some(approved) = self.machine.approved_members().await.map_err(stopped)? else { return Ok(()) };
-        let approved = approved.into_iter().map(|peer| (peer.node.0, Member::from(peer))).collect();
-        let problem = match demoted_voters(&before.membership, next, &approved) {
-            Ok(demoted) => match self.find_alive(elections, &demoted, next).await {
-                Some(node) => UnapprovedChange::DemotesLiveVoter(node),
-                None => return Ok(()),
-            },
-            Err(problem) => problem,
-        };
+        let approved = self.machine.approved_members().await.map_err(stopped)?;
+        let judged = self.judge_change(elections, leader, (&before.membership, next), approved.as_ref());
         // This node may be catching up on an old change. Accept the change if the voters have already applied it.
-        let has_applied = |reply| match reply {
-            CallReply::Probe { as_of, .. } => Some(as_of >= Some(index)),
-            _ => None,
+        let has_applied = |voter, reply| match reply {
+            Ok(CallReply::Probe { as_of, .. }) => Some(as_of >= Some(index)),
+            // The leader's word must not suffice whenever another voter restarts.
+            _ => elections.client.has_recently_reached(voter).then_some(false),
         };
-        if elections.voters_confirm(leader, &Call::Probe, has_applied).await {
-            return Ok(());
-        }
-        Err(Refusal::new(code::NOT_APPROVED, format!("the membership change is not approved: {problem}")))
+        let is_past = elections.voters_confirm(Poll::new(leader, Call::Probe), has_applied);
+        // If both wait for silent voters in turn, the leader's append times out. A verdict without I/O comes first.
+        let (judged, is_past) = match select(pin!(judged), pin!(is_past)).await {
+            Either::Left((Err(violation), is_past)) if !violation.is_certain() => (Err(violation), is_past.await),
+            Either::Left((judged, _)) => (judged, false),
+            Either::Right((true, _)) => return Ok(()),
+            Either::Right((false, judged)) => (judged.await, false),
+        };
+        let Some(violation) = judged.err().filter(|_| !is_past) else { return Ok(()) };
+        Err(Refusal::new(code::NOT_APPROVED, format!("the membership change is not approved: {violation}")))
     }
 
     /// Reports this node's view of the approved state.
@@ -189,109 +164,35 @@ impl LogCheck {
     pub(crate) async fn check_snapshot(
         &self,
         elections: &ElectionCheck,
-        leader: NodeId,
+        leader: VoteRecord,
         last: Option<LogIdRecord>,
         claimed_members: &StoredMembershipRecord,
         snapshot: Bytes,
     ) -> Result<(), Refusal> {
-        self.check_committed(last.into_iter()).await?;
-        // openraft would take such an id for a committed one, and try to apply the log up to its index.
-        let committed = self.raft.metrics().borrow_watched().local_committed.map(LogIdRecord::from);
-        if last.zip(committed).is_some_and(|(last, committed)| last < committed && last.index > committed.index) {
-            return Err(Refusal::new(code::CONTRADICTION, "the snapshot's term is below that of a committed entry"));
+        self.raft.with_raft_state(move |state| check_ids(state, leader, last.as_slice())).await.map_err(stopped)??;
+        if !membership_rule::is_well_formed(&claimed_members.membership.configs) {
+            return Err(Refusal::new(code::NOT_APPROVED, Violation::NotOneStep.to_string()));
         }
         let digest_in = self.approved_digest_in;
         let claimed = self.machine.compute(move || digest_in(&snapshot)).await.map_err(stopped)?;
         let claimed = claimed.map_err(|error| Refusal::new(code::MALFORMED, error.to_string()))?;
-        let is_same = |reply| match reply {
-            CallReply::Approved { applied: Some(applied), digest, members } => {
+        let own_members = MembershipRecord::from(self.raft.metrics().borrow_watched().membership_config.membership());
+        let own_digest = self.machine.approved_digest().await.map_err(stopped)?;
+        // A new member has nothing to compare the snapshot with.
+        let is_change =
+            !own_members.configs.is_empty() && (own_members != claimed_members.membership || own_digest != claimed);
+        let is_same = |voter, reply| match reply {
+            Ok(CallReply::Approved { applied: Some(applied), digest, members }) => {
                 let is_caught_up = last.is_none_or(|last| applied >= last.index);
                 Some(is_caught_up && digest == claimed && members == *claimed_members)
             }
+            Err(_) => (is_change && elections.client.has_recently_reached(voter)).then_some(false),
             // A member that has applied nothing yet can neither confirm nor contradict the snapshot.
             _ => None,
         };
-        if elections.voters_confirm(leader, &Call::Approved, is_same).await {
+        if elections.voters_confirm(Poll::new(NodeId(leader.node), Call::Approved), is_same).await {
             return Ok(());
         }
         Err(Refusal::new(code::NOT_APPROVED, "the voters do not confirm the snapshot's members and settings"))
-    }
-
-    /// Returns one of `nodes` that is alive, if any.
-    async fn find_alive(
-        &self,
-        elections: &ElectionCheck,
-        nodes: &BTreeSet<u64>,
-        members: &MembershipRecord,
-    ) -> Option<u64> {
-        let client = &elections.client;
-        let own = client.identity.node.0;
-        if nodes.contains(&own) {
-            return Some(own);
-        }
-        let probes =
-            nodes.iter().filter_map(|node| Some((*node, members.nodes.get(node)?))).map(|(node, member)| async move {
-                let reply = client.call(NodeId(node), member, Lane::Control, Call::Probe, PROBE_TIMEOUT).await;
-                // A node that refuses the probe counts as down: it has stopped the group, or does not belong to it.
-                reply.is_ok().then_some(node)
-            });
-        join_all(probes).await.into_iter().flatten().next()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use eigenshift_types::NodeKey;
-    use eigenshift_types::join::OUTBOUND_RAFT_URL;
-
-    use super::*;
-
-    fn member(node: u64) -> Member {
-        let key = NodeKey::from_seed(&[u8::try_from(node).unwrap(); 32]).public();
-        Member { url: format!("https://node-{node}").into(), key }
-    }
-
-    fn members(configs: &[&[u64]], nodes: &[u64]) -> MembershipRecord {
-        MembershipRecord {
-            configs: configs.iter().map(|voters| voters.iter().copied().collect()).collect(),
-            nodes: nodes.iter().map(|node| (*node, member(*node))).collect(),
-        }
-    }
-
-    #[test]
-    fn an_outbound_only_member_gets_no_vote_and_may_lose_one_while_it_lives() {
-        let with_voters = |configs: &[&[u64]]| {
-            let mut record = members(configs, &[1, 2, 3]);
-            record.nodes.insert(3, Member { url: OUTBOUND_RAFT_URL.into(), ..member(3) });
-            record
-        };
-        let learner = with_voters(&[&[1, 2]]);
-        let voter = with_voters(&[&[1, 2, 3]]);
-        assert!(demoted_voters(&learner, &with_voters(&[&[1, 2], &[1, 2, 3]]), &learner.nodes).is_err());
-        assert_eq!(demoted_voters(&voter, &with_voters(&[&[1, 2, 3], &[1, 2]]), &voter.nodes), Ok(BTreeSet::new()));
-    }
-
-    #[test]
-    fn only_approved_members_come_and_go() {
-        let all = members(&[&[1, 2, 3]], &[1, 2, 3, 4]);
-        let approved = |nodes: &[u64]| nodes.iter().map(|node| (*node, member(*node))).collect::<BTreeMap<_, _>>();
-        let demoted =
-            |next: MembershipRecord, nodes: &[u64]| demoted_voters(&all, &next, &approved(nodes)).map(Vec::from_iter);
-        let everybody = [1, 2, 3, 4, 5];
-        assert_eq!(demoted(members(&[&[1, 2, 3]], &everybody), &everybody), Ok(vec![]));
-        assert!(demoted(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "an unapproved node joins");
-        assert_eq!(demoted(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3]), Ok(vec![]));
-        assert!(
-            demoted(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(),
-            "a member is removed without approval"
-        );
-        assert_eq!(demoted(members(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![]));
-        assert_eq!(demoted(members(&[&[1, 2, 3], &[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![2, 3]));
-        assert_eq!(demoted(members(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 4]), &[1, 2, 4]), Ok(vec![]), "node 3 has left");
-        assert!(demoted(members(&[&[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]).is_err(), "the old voters are not asked");
-        assert!(demoted(members(&[], &[1]), &[1, 2, 3, 4]).is_err(), "no voters remain");
-        let mut moved = all.clone();
-        moved.nodes.insert(2, Member { url: "https://elsewhere".into(), ..member(2) });
-        assert!(demoted(moved, &[1, 2, 3, 4]).is_err(), "a member gets another address");
     }
 }

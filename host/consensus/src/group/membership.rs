@@ -13,10 +13,11 @@ use openraft::raft::{ClientWriteResponse, Precondition};
 use openraft::{ChangeMembers, Instant};
 use tokio::sync::MutexGuard;
 
-use super::Group;
+use super::membership_rule::Violation;
+use super::{Endpoint, Group};
 use crate::error::MembershipError;
 use crate::peers::{MAX_URL_BYTES, Peer};
-use crate::raft::{LogPayload, Member, Metrics, Types};
+use crate::raft::{LogPayload, Member, Membership, Metrics, Types};
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply};
 
@@ -85,7 +86,7 @@ impl Group {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Demotes a voter to learner.
+    /// Demotes a voter to learner. It must be outbound-only, or absent while a learner needs its seat.
     #[eigenshift_env::boxed]
     pub async fn demote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
@@ -175,6 +176,17 @@ impl Group {
         Ok((change_guard, metrics))
     }
 
+    /// Checks a step as the followers will. They would stop following this leader for one that they refuse.
+    async fn check_step(&self, before: &Membership, next: &Membership) -> Result<(), MembershipError> {
+        let Endpoint { log, elections, .. } = &*self.0.endpoint;
+        let approved = log.machine.approved_members().await.map_err(|_| MembershipError::Stopped)?;
+        let judged = log.judge_change(elections, self.0.node, (&before.into(), &next.into()), approved.as_ref()).await;
+        judged.map_err(|violation| match violation {
+            Violation::NotAbsent(node) => MembershipError::NotAbsent(NodeId(node)),
+            violation => MembershipError::Invalid(violation.to_string()),
+        })
+    }
+
     /// Proposes a membership change, on condition that the membership is still the one in `metrics`.
     async fn change(
         &self,
@@ -189,6 +201,10 @@ impl Group {
         // openraft would add or remove a single voter in one step, but followers require joint consensus.
         let changes_voters = target.get_joint_config().last() != current.get_joint_config().last();
         let joint = changes_voters.then(|| current.joint_with(&target));
+        if let Some(joint) = &joint {
+            Box::pin(self.check_step(current, joint)).await?;
+        }
+        Box::pin(self.check_step(joint.as_ref().unwrap_or(current), &target)).await?;
         // Boxed, because each AVS has three async tasks that can change the membership but rarely do.
         let change = Box::pin(async move {
             // Another leader may have changed the members after `metrics` was read.

@@ -17,7 +17,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 
 use super::network::GroupClient;
-use crate::peers::{Peer, PeerBook};
+use crate::peers::{MAX_URL_BYTES, Peer, PeerBook};
 use crate::transport::rpc::{Call, CallReply, code};
 use crate::transport::{CallError, Lane};
 
@@ -50,14 +50,7 @@ struct Poll {
 }
 
 impl MembershipCheck {
-    pub(super) async fn run(self, mut stop: watch::Receiver<bool>) {
-        tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => {}
-            () = self.check_when_asked() => {}
-        }
-    }
-
-    async fn check_when_asked(&self) {
+    pub(super) async fn run(self) {
         loop {
             self.client.recheck_members.notified().await;
             for _ in 0..MAX_ROUNDS {
@@ -89,7 +82,10 @@ impl MembershipCheck {
             match reply {
                 Ok(CallReply::Probe { as_of: Some(as_of), members, former }) => {
                     *poll.members.entry((as_of, members)).or_default() += 1;
-                    poll.former.extend(former);
+                    // A node with a higher id may be about to join, and must not be told that it was removed.
+                    let newest = self.book.select(|peer| Some(peer.node)).pop();
+                    let is_possible = |peer: &Peer| Some(peer.node) < newest && peer.raft_url.len() <= MAX_URL_BYTES;
+                    poll.former.extend(former.into_iter().filter(is_possible));
                 }
                 // That member no longer exists: its operator has rejoined under another node id.
                 Err(CallError::Refused(refusal)) if refusal.code == code::WRONG_RECEIVER => poll.asked -= 1,

@@ -1,22 +1,31 @@
 //! One AVS's Raft group on this host.
 
+mod absence;
+mod ballot;
 #[cfg(any(test, feature = "byzantine"))]
 pub mod byzantine;
+#[cfg(test)]
+mod capture_tests;
 mod election_check;
 mod endpoint;
 mod failover;
+mod gate;
 mod health;
 mod heartbeater;
 mod leadership;
 mod log_check;
 mod membership;
 mod membership_check;
+mod membership_rule;
 mod network;
+mod progress;
 mod propose;
+mod query;
 mod refusals;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
+mod watermark;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +34,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
-use eigenshift_types::{AvsId, B256, ClusterId, Epoch, NodeId};
+use eigenshift_types::{AvsId, B256, ClusterId, Epoch, NodeId, NodeKey};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Notify, watch};
@@ -42,6 +51,8 @@ pub(crate) use election_check::ElectionCheck;
 pub use endpoint::AskHandler;
 use endpoint::Endpoint;
 use failover::Failover;
+use gate::Gate;
+pub use gate::{Charge, Screen, Sender};
 pub use health::{Health, PeerHealth, Role};
 pub(crate) use heartbeater::Heartbeater;
 pub use leadership::Leadership;
@@ -49,8 +60,9 @@ use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
 use membership_check::MembershipCheck;
 use network::{GroupClient, INSTALL_TIMEOUT, Network};
+pub use progress::Stall;
 pub(crate) use propose::Proposer;
-pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
+use watermark::ReversionCheck;
 
 /// Maximum number of entries per append. The effective limit is lower if [`GroupOptions::keep_logs`] is small.
 const MAX_APPEND_ENTRIES: u64 = 256;
@@ -86,9 +98,13 @@ pub struct GroupOptions {
     pub epoch: Epoch,
     /// This node's id.
     pub node: NodeId,
+    /// Signs what this node has stored. See [`Group::reverted`].
+    pub key: Arc<NodeKey>,
     /// Whether the node may have voted before. If true, the group refuses to start when its log is missing.
     pub has_voted: bool,
     pub timing: Timing,
+    /// This node objects to the demotion of a voter that has replied to it within this time.
+    pub min_absence: Duration,
     /// The group takes a snapshot after this many entries.
     pub snapshot_every: u64,
     /// How many entries before a snapshot stay in the log, for members that lag slightly.
@@ -129,6 +145,7 @@ struct GroupInner {
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<Option<u64>>,
     removed: watch::Receiver<bool>,
+    reverted: watch::Receiver<Option<bool>>,
     stopped: watch::Receiver<Option<String>>,
     stop: watch::Sender<bool>,
 }
@@ -173,6 +190,8 @@ fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         // Otherwise a restarted leader would campaign immediately, without a pre-vote.
         enable_leader_restore: Some(false),
+        // Otherwise a member that denies an entry which it has acknowledged gets no further entries. It checks its own log.
+        allow_log_reversion: Some(true),
         max_payload_entries: max_entries,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),
@@ -187,16 +206,35 @@ fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
 
 /// Takes a new snapshot when a member refuses the last one. The new snapshot includes all changes that the members have approved in the
 /// meantime.
-async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>, mut stop: watch::Receiver<bool>) {
+async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>) {
     loop {
-        tokio::select! {
-            _ = stop.wait_for(|stop| *stop) => return,
-            () = client.snapshot_refused.notified() => {}
-        }
+        client.snapshot_refused.notified().await;
         if raft.trigger().snapshot().await.is_err() {
             return;
         }
         client.env.clock.sleep(client.timing.election_max).await;
+    }
+}
+
+/// Campaigns as soon as a member's higher term has ended this node's leadership. Its followers vote for no other candidate until their
+/// leases expire, so that member causes no outage, and gets no chance to lead.
+async fn regain_leadership(raft: Raft, client: Arc<GroupClient>) {
+    loop {
+        client.outbid.notified().await;
+        let wait = raft.wait(Some(client.timing.heartbeat));
+        let has_adopted = wait.metrics(|metrics| metrics.vote.leader_id.node_id == 0, "the term is adopted");
+        if Box::pin(has_adopted).await.is_ok() && raft.trigger().elect(false).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Runs a background task until the group stops.
+async fn until_stopped(mut stop: watch::Receiver<bool>, task: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|stop| *stop) => {}
+        () = task => {}
     }
 }
 
@@ -226,7 +264,7 @@ impl Group {
         env: &Env,
     ) -> Result<Self, Error> {
         let config = Arc::new(raft_config(&options)?);
-        let GroupOptions { avs, cluster, epoch, node, has_voted, timing, peers: book, .. } = options;
+        let GroupOptions { avs, cluster, epoch, node, key, has_voted, timing, min_absence, peers: book, .. } = options;
         let identity = Identity { cluster, epoch, node };
         let group_store = store.open_group(&avs, &identity, has_voted).await?;
         book.remember_former(group_store.former_members());
@@ -258,20 +296,27 @@ impl Group {
             timing,
             book: book.clone(),
             committed,
-            transfer_target: watch::Sender::new(None),
+            transfer: watch::Sender::new(None),
             recheck_members: Arc::clone(&recheck_members),
             snapshot_refused: Notify::new(),
             claims: parking_lot::Mutex::default(),
+            outbid: Notify::new(),
             refusals: parking_lot::Mutex::default(),
+            replies: parking_lot::Mutex::default(),
+            min_absence,
+            gate: Gate::new(env.clone()),
             metrics: std::sync::OnceLock::new(),
             stop: stop_receiver.clone(),
             env: env.clone(),
         });
-        let raft = Raft::new(node.0, config, Network(Arc::clone(&client)), group_store, applier)
+        let raft = Raft::new(node.0, config, Network(Arc::clone(&client)), group_store.clone(), applier)
             .await
             .map_err(|fatal| Error::Stopped(fatal.to_string()))?;
         // This cannot fail, because nothing else sets the cell.
         let _ = client.metrics.set(raft.metrics());
+        // Read before a leader can add to the log.
+        let found = raft.with_raft_state(|state| state.log_ids.last().map(|id| id.index)).await;
+        let found = found.map_err(|fatal| Error::Stopped(fatal.to_string()))?;
 
         let timeout = (timing.election_max * 4).max(Duration::from_secs(2));
         let (paused, paused_receiver) = watch::channel(false);
@@ -283,7 +328,7 @@ impl Group {
             check,
             machine: machine.clone(),
         };
-        let heartbeater = Arc::new(Heartbeater::new(raft.clone(), env.clone(), timing.heartbeat));
+        let heartbeater = Arc::new(Heartbeater::new(raft.clone(), env.clone(), timing));
         let failover =
             Arc::new(Failover::new(Arc::clone(&client), raft.clone(), Arc::clone(&heartbeater), voters.clone()));
         let elections = ElectionCheck {
@@ -295,8 +340,14 @@ impl Group {
             confirmed: parking_lot::Mutex::default(),
             shunned: parking_lot::Mutex::default(),
         };
-        let log =
-            LogCheck { raft: raft.clone(), machine, applied: applied.clone(), env: env.clone(), approved_digest_in };
+        let log = LogCheck {
+            raft: raft.clone(),
+            machine,
+            applied: applied.clone(),
+            env: env.clone(),
+            absences: absence::Absences::default(),
+            approved_digest_in,
+        };
         let endpoint = Endpoint::new(avs, identity, book.clone(), recheck_members, proposer.clone(), elections, log);
         let endpoint = Arc::new(endpoint);
         if let Err(error) = transport.register(Arc::<Endpoint>::clone(&endpoint)) {
@@ -326,10 +377,21 @@ impl Group {
             removed: removed_sender,
             poll_interval: timing.election_max,
         };
-        env.spawn(check.run(stop_receiver.clone()));
-        env.spawn(failover.run(stop_receiver.clone()));
-        env.spawn(heartbeater.run(stop_receiver.clone()));
-        env.spawn(renew_snapshots(raft.clone(), Arc::clone(&client), stop_receiver));
+        let (reverted_sender, reverted) = watch::channel(None);
+        let reversion = ReversionCheck {
+            client: Arc::clone(&client),
+            store: group_store,
+            applied: applied.clone(),
+            key,
+            found,
+            reverted: reverted_sender,
+        };
+        env.spawn(until_stopped(stop_receiver.clone(), check.run()));
+        env.spawn(until_stopped(stop_receiver.clone(), failover.run()));
+        env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run()));
+        env.spawn(until_stopped(stop_receiver.clone(), reversion.run()));
+        env.spawn(until_stopped(stop_receiver.clone(), regain_leadership(raft.clone(), Arc::clone(&client))));
+        env.spawn(until_stopped(stop_receiver, renew_snapshots(raft.clone(), Arc::clone(&client))));
         Ok(Self(Arc::new(GroupInner {
             node,
             timing,
@@ -345,6 +407,7 @@ impl Group {
             leadership,
             applied,
             removed,
+            reverted,
             stopped,
             stop,
         })))
@@ -515,6 +578,14 @@ impl Group {
     #[must_use]
     pub fn hears_leader(&self) -> bool {
         self.0.endpoint.elections.hears_leader()
+    }
+
+    /// The current leader or, during an election, the one that this node has just followed. A Byzantine leader cannot hide from blame by
+    /// campaigning all the time.
+    #[must_use]
+    pub fn recent_leader(&self) -> Option<NodeId> {
+        let elections = &self.0.endpoint.elections;
+        self.0.leadership.borrow().leader.or_else(|| elections.heartbeater.leader_within(elections.ban()))
     }
 
     /// Refuses to follow or vote for a node for four times `election_max`. If a majority of voters does the same, they elect another

@@ -26,10 +26,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::Timing;
+use super::gate::{Charge, Gate};
 use super::refusals::Refusals;
 use crate::peers::PeerBook;
 use crate::raft::{LogId, LogPayload, Member, MetricsWatch, Snapshot, Types, Vote};
-use crate::record::{EntryRecord, StoredMembershipRecord, VoteRecord};
+use crate::record::{EntryRecord, LogIdRecord, StoredMembershipRecord, VoteRecord};
 use crate::store::Identity;
 use crate::transport::rpc::{
     AppendCall, AppendReply, CHUNK_BYTES, Call, CallReply, Request, SnapshotChunk, TransferReply, VoteCall, code,
@@ -57,6 +58,12 @@ const TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(60);
 /// disrupts one election round.
 const ISOLATED_TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Bounds how often a member can make the leader send its log again, or a snapshot.
+const RESENDING: Charge = Charge::per_second("resent entries", 1);
+const SNAPSHOT_BYTES_PER_SECOND: usize = 4 << 20;
+/// Bounds how often the leader repeats a broken call without a backoff.
+const RETRIES: Charge = Charge::per_second("retries", 10);
+
 /// Calls other members on behalf of one group.
 pub(crate) struct GroupClient {
     pub(crate) transport: Transport,
@@ -67,15 +74,22 @@ pub(crate) struct GroupClient {
     pub(crate) book: PeerBook,
     /// The newest entry that this node knows to be committed.
     pub(crate) committed: watch::Receiver<Option<LogId>>,
-    /// The target of the last leadership transfer by this node or its leader.
-    pub(crate) transfer_target: watch::Sender<Option<u64>>,
+    /// The leader and the target of the last leadership transfer by this node or its leader.
+    pub(crate) transfer: watch::Sender<Option<(VoteRecord, u64)>>,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
     /// Notified when a member refuses this node's snapshot, because the snapshot predates a change that the members have approved.
     pub(crate) snapshot_refused: Notify,
     /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
+    /// Notified when this node adopts a member's term although a majority follows it.
+    pub(crate) outbid: Notify,
     pub(crate) refusals: Mutex<Refusals>,
+    /// When each member last replied (monotonic).
+    pub(crate) replies: Mutex<BTreeMap<NodeId, Duration>>,
+    /// See [`crate::GroupOptions::min_absence`].
+    pub(crate) min_absence: Duration,
+    pub(crate) gate: Gate,
     /// Set once openraft has started.
     pub(crate) metrics: OnceLock<MetricsWatch>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -88,6 +102,19 @@ impl GroupClient {
         self.refusals.lock().stopped(self.env.clock.monotonic())
     }
 
+    pub(super) fn has_recently_reached(&self, node: NodeId) -> bool {
+        self.replies.lock().get(&node).is_some_and(|at| self.env.clock.monotonic() < *at + self.min_absence)
+    }
+
+    /// Whether a node votes in the newest membership of this node's log, or in the committed one. Either lets it campaign.
+    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            let memberships = [&metrics.membership_config, &metrics.committed_membership_config];
+            memberships.iter().flat_map(|known| known.get_joint_config()).any(|voters| voters.contains(&node.0))
+        })
+    }
+
     /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote in that term for node 0, which does not exist,
     /// or `None` if the rate limit applies.
     ///
@@ -98,8 +125,11 @@ impl GroupClient {
     fn adopt_higher_term(&self, from: NodeId, term: u64) -> Option<VoteRecord> {
         let now = self.env.clock.monotonic();
         let is_followed = self.metrics.get().is_some_and(|metrics| {
-            let acked = metrics.borrow_watched().last_quorum_acked;
-            acked.is_some_and(|acked| acked.elapsed() < self.timing.election_max)
+            let metrics = metrics.borrow_watched();
+            // A new leader has a majority's votes, but no acknowledgement yet.
+            metrics
+                .last_quorum_acked
+                .map_or(metrics.state.is_leader(), |acked| acked.elapsed() < self.timing.election_max)
         });
         let mut claims = self.claims.lock();
         claims.retain(|_, since| now.saturating_sub(*since) < 2 * TERM_ADOPTION_INTERVAL);
@@ -112,6 +142,9 @@ impl GroupClient {
         };
         if should_adopt || !claims.contains_key(&from) {
             claims.insert(from, now);
+        }
+        if should_adopt && is_followed {
+            self.outbid.notify_one();
         }
         // No node has the id 0.
         should_adopt.then_some(VoteRecord { term, node: 0, committed: false })
@@ -137,7 +170,10 @@ impl GroupClient {
         let redirected = self.book.redirected(to).map(|url| Member { url, key: member.key });
         let reply = self.transport.call(redirected.as_ref().unwrap_or(member), lane, &request, timeout).await;
         match &reply {
-            Ok(_) => self.refusals.lock().replied(to),
+            Ok(_) => {
+                self.refusals.lock().replied(to);
+                self.replies.lock().insert(to, self.env.clock.monotonic());
+            }
             // A refusal on another lane proves less: heartbeats may still pass over an older connection.
             Err(CallError::NotListening(_)) if lane == Lane::Control => {
                 self.refusals.lock().refused(to, self.env.clock.monotonic());
@@ -216,12 +252,19 @@ fn wrong_reply() -> RPCError<Types> {
     Unreachable::from_string("the reply does not belong to the call").into()
 }
 
+fn over_budget() -> RPCError<Types> {
+    Unreachable::from_string("the member causes too many retransmissions").into()
+}
+
 impl MemberLink {
     async fn call(&self, lane: Lane, call: Call, timeout: Duration) -> RpcResult<CallReply> {
         // The book may know a member's new URL before this node's log does.
         let moved = self.client.book.get(self.target).map(Member::from);
         let member = moved.as_ref().unwrap_or(&self.member);
-        self.client.call(self.target, member, lane, call, timeout).await.map_err(|error| rpc_error(&error))
+        self.client.call(self.target, member, lane, call, timeout).await.map_err(|error| match error {
+            CallError::Broken(_) if !self.client.gate.take(self.target, RETRIES) => over_budget(),
+            error => rpc_error(&error),
+        })
     }
 
     /// Returns the vote in a reply to a request that carried the vote `own`. A higher vote counts only if its term is plausible.
@@ -231,8 +274,11 @@ impl MemberLink {
         }
         // Within a term, votes are ordered by node id. A vote for the nonexistent node 0 is therefore above `own` only in a later term.
         let term = reply.term.max(own.term.saturating_add(1));
-        let adopted =
-            if reply.is_plausible(own.term) { self.client.adopt_higher_term(self.target, term) } else { None };
+        let adopted = if reply.is_plausible(self.client.env.clock.unix_ms()) {
+            self.client.adopt_higher_term(self.target, term)
+        } else {
+            None
+        };
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
@@ -243,14 +289,14 @@ impl MemberLink {
         if granted || reply.term < own.term {
             return Ok(VoteRecord { term: 0, node: 0, committed: false }.into());
         }
-        let term = reply.is_plausible(own.term).then_some(reply.term);
+        let term = reply.is_plausible(self.client.env.clock.unix_ms()).then_some(reply.term);
         let adopted = term.and_then(|term| self.client.adopt_higher_term(self.target, term));
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
     async fn request_vote(&self, call: Call, own: VoteRecord, option: &RPCOption) -> RpcResult<VoteResponse<Types>> {
         let is_election = matches!(call, Call::Vote(_));
-        let CallReply::Vote { vote, granted, last } = self.call(Lane::Control, call, option.soft_ttl()).await? else {
+        let CallReply::Vote { vote, granted, .. } = self.call(Lane::Control, call, option.soft_ttl()).await? else {
             return Err(wrong_reply());
         };
         if is_election && vote.term == own.term && vote.node > own.node {
@@ -258,7 +304,8 @@ impl MemberLink {
             return Err(wrong_reply());
         }
         let vote = if is_election { self.vote_in_reply(vote, own)? } else { self.term_in_reply(vote, own, granted)? };
-        Ok(VoteResponse::new(vote, last.map(Into::into), granted))
+        // A claim of a longer log would delay all later campaigns of this node. With pre-votes, a hopeless campaign does no harm.
+        Ok(VoteResponse::new(vote, None, granted))
     }
 
     async fn send_snapshot(
@@ -266,6 +313,9 @@ impl MemberLink {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        if !self.client.gate.take(self.target, Charge { cost: Duration::ZERO, ..RESENDING }) {
+            return Err(over_budget().into());
+        }
         let body = snapshot.snapshot;
         let total = body.len() as u64;
         let checksum = crc32fast::hash(&body);
@@ -283,6 +333,8 @@ impl MemberLink {
                 bytes: body.slice(offset..end),
             };
             let timeout = if is_last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
+            let cost = RESENDING.cost.mul_f64((end - offset) as f64 / SNAPSHOT_BYTES_PER_SECOND as f64);
+            self.client.gate.fine(self.target, RESENDING.account, cost);
             match self.call(Lane::Snapshot, Call::Snapshot(chunk), timeout).await? {
                 CallReply::Snapshot(reply) if is_last => {
                     return Ok(SnapshotResponse::new(self.vote_in_reply(reply, vote.into())?));
@@ -314,7 +366,9 @@ impl MemberLink {
     async fn append_call(&self, call: AppendCall, option: &RPCOption) -> RpcResult<AppendResult<Types>> {
         let vote = call.vote;
         let prev = call.prev;
-        let last = call.entries.last().map(|entry| entry.id).or(prev);
+        let sent: Vec<LogIdRecord> = call.entries.iter().map(|entry| entry.id).collect();
+        let last = sent.last().copied().or(prev);
+        let matched = self.matched();
         let timeout = match self.lane {
             Lane::Control => option.hard_ttl(),
             // openraft allows only one heartbeat interval. The follower's fsync alone can take that long.
@@ -331,21 +385,25 @@ impl MemberLink {
         match reply {
             AppendReply::Success => Ok(Ok(last.map(Into::into))),
             // openraft does not check these replies. An impossible one would stop the group.
-            AppendReply::Partial(upto) if upto >= prev && upto <= last => Ok(Ok(upto.map(Into::into))),
-            AppendReply::Partial(_) => Err(wrong_reply()),
+            AppendReply::Partial(Some(upto)) if sent.contains(&upto) => Ok(Ok(Some(upto.into()))),
             AppendReply::Conflict => {
                 let log_id = LogId::from(prev.ok_or_else(wrong_reply)?);
+                // The member has lost entries that it had acknowledged, or says so.
+                if Some(log_id) <= matched && !self.client.gate.take(self.target, RESENDING) {
+                    return Err(over_budget());
+                }
                 Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            AppendReply::HigherVote(higher) => Ok(Err(AppendError::HigherVote(self.vote_in_reply(higher, vote)?))),
+            AppendReply::HigherVote(higher) if higher.leader() > vote.leader() => {
+                Ok(Err(AppendError::HigherVote(self.vote_in_reply(higher, vote)?)))
+            }
+            AppendReply::Partial(_) | AppendReply::HigherVote(_) => Err(wrong_reply()),
         }
     }
 
-    fn is_voter(&self) -> bool {
-        let is_voter = |metrics: &MetricsWatch| {
-            metrics.borrow_watched().membership_config.voter_ids().any(|voter| voter == self.target.0)
-        };
-        self.client.metrics.get().is_none_or(is_voter)
+    /// The last entry that the member has acknowledged to this leader.
+    fn matched(&self) -> Option<LogId> {
+        *self.client.metrics.get()?.borrow_watched().replication.as_ref()?.get(&self.target.0)?
     }
 
     /// Holds back new entries for a learner until they are committed, for at most one heartbeat interval. One message then carries both the
@@ -354,7 +412,7 @@ impl MemberLink {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return };
         // A membership change may make the learner a voter, and the commit would then need its acknowledgement.
         let changes_members = rpc.entries.iter().any(|entry| matches!(entry.payload, LogPayload::Membership(_)));
-        if rpc.leader_commit >= Some(last) || changes_members || self.is_voter() {
+        if rpc.leader_commit >= Some(last) || changes_members || self.client.is_voter(self.target) {
             return;
         }
         // A committed entry from another leader does not prove that this leader's entries are committed.
@@ -461,8 +519,8 @@ impl RaftNetworkV2<Types> for MemberLink {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<Types>> {
-        self.client.transfer_target.send_replace(Some(*req.to_node_id()));
         let from = (*req.from_leader()).into();
+        self.client.transfer.send_replace(Some((from, *req.to_node_id())));
         let call = Call::Transfer { from, to: *req.to_node_id(), last: req.last_log_id().copied().map(Into::into) };
         let CallReply::Transfer(reply) = self.call(Lane::Control, call, option.soft_ttl()).await? else {
             return Err(wrong_reply());

@@ -28,6 +28,13 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
+    /// Whether this node leads, and its state includes everything that earlier leaders have accepted.
+    pub(super) fn has_applied_own_entry(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.state.is_leader() && metrics.last_applied.is_some_and(|id| id.leader_id == metrics.vote.leader_id)
+    }
+
     /// Proposes a command that another member has sent.
     pub(crate) async fn propose_forwarded(&self, command: Bytes) -> Result<Applied, ProposeError> {
         // Under load the state machine handles many entries at once, which is cheaper.

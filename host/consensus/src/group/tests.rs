@@ -21,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::network::Network;
 use super::{Group, GroupOptions, Leadership, Timing};
-use crate::machine::{CommittedEntry, MachineError, StateMachine};
+use crate::machine::{ApprovedMembers, CommittedEntry, MachineError, StateMachine};
 use crate::peers::{Peer, PeerBook};
 use crate::raft::Member;
 use crate::record::{EntryRecord, LogIdRecord, MembershipRecord, PayloadRecord, StoredMembershipRecord, VoteRecord};
@@ -34,19 +34,31 @@ pub(super) const TIMING: Timing = Timing {
     election_min: Duration::from_millis(800),
     election_max: Duration::from_millis(1600),
 };
+pub(super) const MIN_ABSENCE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message or a thread's work takes. With zero, a retry loop could stop the paused clock.
 pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 struct Approved {
-    members: Option<Vec<Peer>>,
+    members: Option<ApprovedMembers>,
     digest: B256,
 }
 
 /// A state whose approvals the test chooses. All members share them.
 #[derive(Clone, Default)]
-pub(crate) struct Told(Arc<Mutex<Approved>>);
+pub(crate) struct Told(Arc<Mutex<Approved>>, bool);
+
+impl Told {
+    pub(super) fn approve(&self, members: Vec<Peer>, max_voters: usize) {
+        self.0.lock().members = Some(ApprovedMembers { members, max_voters: max_voters..=max_voters });
+    }
+
+    /// For a leader that ignores which members are approved.
+    pub(super) fn unchecked(&self) -> Self {
+        Self(Arc::clone(&self.0), true)
+    }
+}
 
 impl StateMachine for Told {
     fn check(_: &[u8]) -> Result<(), MachineError> {
@@ -65,8 +77,8 @@ impl StateMachine for Told {
         Ok(())
     }
 
-    fn approved_members(&self) -> Option<Vec<Peer>> {
-        self.0.lock().members.clone()
+    fn approved_members(&self) -> Option<ApprovedMembers> {
+        self.0.lock().members.clone().filter(|_| !self.1)
     }
 
     fn approved_digest(&self) -> B256 {
@@ -83,7 +95,7 @@ fn machine(world: &World, node: u8) -> Env {
     Env::simulated(world, node.into())
 }
 
-async fn start(node: u8, world: &World, told: &Told) -> (Group, Peer) {
+pub(super) async fn start(node: u8, world: &World, told: &Told) -> (Group, Peer) {
     let [group] = start_groups(["oracle"], node, &machine(world, node), Path::new("/raft"), TIMING, told).await;
     group
 }
@@ -107,7 +119,9 @@ async fn start_groups<const N: usize>(
         cluster: ClusterId(B256::repeat_byte(1)),
         epoch: Epoch(0),
         node: peer.node,
+        key: Arc::new(NodeKey::from_seed(&[node; 32])),
         has_voted: false,
+        min_absence: MIN_ABSENCE,
         timing,
         snapshot_every: 1000,
         keep_logs: 1000,
@@ -119,7 +133,7 @@ async fn start_groups<const N: usize>(
 
 /// Three voters whose members are approved. The first leads.
 pub(super) async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
-    let nodes = [start(1, world, told).await, start(2, world, told).await, start(3, world, told).await];
+    let nodes = [start(1, world, &told.unchecked()).await, start(2, world, told).await, start(3, world, told).await];
     let peers: Vec<Peer> = nodes.iter().map(|(_, peer)| peer.clone()).collect();
     let [(leader, first), (second, _), (third, _)] = &nodes;
     leader.bootstrap(first.clone()).await.unwrap();
@@ -133,7 +147,7 @@ pub(super) async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-    told.0.lock().members = Some(peers);
+    told.approve(peers, 3);
     let whole = *leader.applied_index().borrow();
     for group in [second, third] {
         group.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
@@ -148,7 +162,7 @@ pub(super) async fn another_leads(group: &Group) -> Leadership {
     *tokio::time::timeout(TIMEOUT * 2, group.leadership().wait_for(others)).await.expect("node 1 still leads").unwrap()
 }
 
-async fn refusal(from: &Group, to: &Peer, lane: Lane, call: Call) -> String {
+pub(super) async fn refusal(from: &Group, to: &Peer, lane: Lane, call: Call) -> String {
     match from.0.client.call(to.node, &to.clone().into(), lane, call, TIMEOUT).await {
         Err(CallError::Refused(refusal)) => refusal.code,
         other => panic!("not refused: {other:?}"),
@@ -238,7 +252,7 @@ async fn removing_one_voter_takes_both_steps_of_joint_consensus() {
     let world = World::steady(LATENCY);
     let told = Told::default();
     let [(leader, first), (_follower, second), _third] = three(&world, &told).await;
-    told.0.lock().members = Some(vec![first, second]);
+    told.approve(vec![first, second], 3);
     let before = leader.applied_index().borrow().unwrap();
     leader.remove(NodeId(3)).await.unwrap();
     assert_eq!(*leader.applied_index().borrow(), Some(before + 2));

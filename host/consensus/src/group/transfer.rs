@@ -13,8 +13,10 @@ use tokio::sync::watch;
 use super::Group;
 use super::leadership::step_down;
 use super::membership::progress;
+use super::query::{Query, verdict};
 use crate::error::{MembershipError, TransferError};
 use crate::raft::Metrics;
+use crate::transport::Lane;
 
 /// Resumes proposals on drop, including when the caller cancels the transfer.
 struct ResumeProposals<'a>(&'a watch::Sender<bool>);
@@ -24,11 +26,6 @@ impl Drop for ResumeProposals<'_> {
         self.0.send_replace(false);
     }
 }
-
-/// The [`Group::ask`] request kind that [`Group::can_win`] uses. `YES` and `NO` are its replies.
-pub(crate) const REACHES_VOTERS: &str = "reaches-voters";
-pub(crate) const YES: &[u8] = b"true";
-pub(crate) const NO: &[u8] = b"false";
 
 impl Group {
     /// Transfers leadership to another voter, which must be alive and have the whole log. Proposals are paused meanwhile.
@@ -74,8 +71,9 @@ impl Group {
     #[eigenshift_env::boxed]
     pub async fn can_win(&self, to: NodeId) -> bool {
         let timeout = self.0.timing.election_max * 2;
-        let reply = self.ask(to, REACHES_VOTERS, Bytes::new(), timeout).await;
-        !reply.is_ok_and(|reply| reply.as_ref() == NO)
+        let Some(member) = self.member(to) else { return true };
+        let call = Query::ReachesVoters.with(Bytes::new());
+        verdict(&self.0.client.call(to, &member, Lane::Application, call, timeout).await) != Some(false)
     }
 
     /// Returns the candidates for a leadership transfer: the other voters that recently replied to this leader, most recent first.

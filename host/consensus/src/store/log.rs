@@ -165,6 +165,11 @@ impl GroupStore {
         self.store.enqueue(&self.name, change, on_written).await
     }
 
+    /// Waits until all earlier changes are durable, including the commit index.
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        self.write(Change::Barrier).await
+    }
+
     async fn write(&self, change: Change) -> io::Result<()> {
         self.store.write(&self.name, change).await
     }

@@ -382,7 +382,9 @@ async fn a_group_continues_without_disk_space_for_a_snapshot_and_takes_one_later
         cluster,
         epoch,
         node,
+        key: eigenshift_types::NodeKey::from_seed(&[1; 32]).into(),
         has_voted: false,
+        min_absence: Duration::ZERO,
         timing: Timing {
             heartbeat: Duration::from_millis(100),
             election_min: Duration::from_millis(800),

@@ -35,6 +35,8 @@ pub(crate) mod code {
     pub(crate) const BEHIND: &str = "behind";
     /// A change of members, or a snapshot, that the members have not approved.
     pub(crate) const NOT_APPROVED: &str = "not-approved";
+    /// The sender exceeds its budget, or lacks the role for the call. Every release treats this code as transient.
+    pub(crate) const NOT_NOW: &str = "not-now";
     pub(crate) const CONTRADICTION: &str = "contradiction";
 }
 

@@ -14,11 +14,12 @@ use futures::FutureExt;
 use futures::future::join_all;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 
 use super::error::ConnectionError;
@@ -31,6 +32,10 @@ const MAX_CONNECTIONS: usize = 1024;
 /// Maximum number of connections that have not finished the TLS handshake, beyond one for each member of the largest group.
 /// All members may connect to a task's aggregator at once.
 const SPARE_HANDSHAKES: usize = 128;
+/// What the requests of one host may hold in memory at once, over all its connections.
+const MAX_PENDING_BYTES: usize = 128 << 20;
+/// A request counts as at least this large. Requests of this size have an allowance of their own, so that heartbeats pass beside appends.
+const SMALL_REQUEST_BYTES: usize = 16 << 10;
 const MAX_HEADERS_BYTES: u32 = 16 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,6 +70,8 @@ enum InvalidRequest {
     BodyTimeout,
     #[error("at most {} bytes are allowed", MAX_BODY_BYTES)]
     TooLarge,
+    #[error("too many of your requests are pending; try again")]
+    TooMany,
     #[error("{0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
@@ -78,8 +85,29 @@ impl InvalidRequest {
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::TooMany => StatusCode::TOO_MANY_REQUESTS,
             Self::Body(_) | Self::Frame(_) => StatusCode::BAD_REQUEST,
         }
+    }
+}
+
+/// The memory that each host's requests may still take, for small and for large ones.
+#[derive(Default)]
+struct PendingBytes(Mutex<BTreeMap<Allowance, Arc<Semaphore>>>);
+
+/// A host, and whether the request is small.
+type Allowance = (Option<NodePublicKey>, bool);
+
+impl PendingBytes {
+    fn reserve(&self, key: Option<NodePublicKey>, declared: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        let bytes = declared.unwrap_or(u64::MAX).clamp(SMALL_REQUEST_BYTES as u64, MAX_BODY_BYTES as u64);
+        let mut hosts = self.0.lock();
+        if hosts.len() > 4 * MAX_CONNECTIONS {
+            hosts.retain(|_, allowance| Arc::strong_count(allowance) > 1);
+        }
+        let allowance = hosts.entry((key, bytes == SMALL_REQUEST_BYTES as u64));
+        let allowance = allowance.or_insert_with(|| Arc::new(Semaphore::new(MAX_PENDING_BYTES)));
+        Arc::clone(allowance).try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
 }
 
@@ -91,6 +119,7 @@ pub(super) struct Server {
     stop: watch::Receiver<bool>,
     /// The peers' connections, by node key. In insecure mode, the key is always `None`.
     hosts: Arc<ConnectionLimiter<Option<NodePublicKey>>>,
+    pending: PendingBytes,
     reversed_connections: Arc<ReversedConnections>,
 }
 
@@ -103,7 +132,7 @@ impl Server {
         reversed_connections: Arc<ReversedConnections>,
     ) -> Self {
         let hosts = ConnectionLimiter::new(&env, MAX_CONNECTIONS);
-        Self { env, routes, tls, stop, hosts, reversed_connections }
+        Self { env, routes, tls, stop, hosts, pending: PendingBytes::default(), reversed_connections }
     }
 
     /// Runs until the transport stops. Then it closes the listener and every connection.
@@ -206,6 +235,7 @@ impl Server {
         if request.method() != Method::POST {
             return Err(InvalidRequest::Method);
         }
+        let _reserved = self.pending.reserve(key, request.body().size_hint().upper()).ok_or(InvalidRequest::TooMany)?;
         let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect();
         let body = match self.env.timeout(BODY_TIMEOUT, body).await {
             None => return Err(InvalidRequest::BodyTimeout),
@@ -243,5 +273,21 @@ impl Server {
         })?;
         let result = self.env.timeout(HANDLER_TIMEOUT, endpoint.handle(request.from, request.call)).await;
         result.unwrap_or_else(|| Err(Refusal::new(code::STOPPED, "the group did not reply in time")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hosts_large_requests_block_neither_its_heartbeats_nor_other_hosts() {
+        let pending = PendingBytes::default();
+        let held: Vec<_> = std::iter::from_fn(|| pending.reserve(None, None)).take(1000).collect();
+        assert_eq!(held.len(), MAX_PENDING_BYTES / MAX_BODY_BYTES);
+        assert!(pending.reserve(None, Some(200)).is_some());
+        assert!(pending.reserve(Some(NodePublicKey::default()), None).is_some());
+        drop(held);
+        assert!(pending.reserve(None, None).is_some());
     }
 }

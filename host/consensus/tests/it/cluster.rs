@@ -103,7 +103,7 @@ impl StateMachine for Recorder {
         Ok(())
     }
 
-    fn approved_members(&self) -> Option<Vec<Peer>> {
+    fn approved_members(&self) -> Option<eigenshift_consensus::ApprovedMembers> {
         None
     }
 
@@ -229,7 +229,9 @@ impl Node {
             cluster: options.cluster,
             epoch: options.epoch,
             node: NodeId(id),
+            key: Arc::new(key_of(seed)),
             has_voted: false,
+            min_absence: Duration::ZERO,
             timing: options.timing,
             snapshot_every: options.snapshot_every,
             keep_logs: options.keep_logs,

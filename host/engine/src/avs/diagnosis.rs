@@ -167,7 +167,7 @@ impl<'a> Examiner<'a> {
         let knows_leader = avs.ctx.group.leadership().borrow().leader.is_some() || state.rotation.due.is_some();
         let circumstances = Circumstances {
             own,
-            has_leader: knows_leader && reached >= majority(state.voters.len()),
+            has_leader: knows_leader && avs.ctx.group.stall().is_none() && reached >= majority(state.voters.len()),
             senders: BTreeMap::new(),
             nobody_can_pay: nobody_can_pay(state),
             window_ms: state.settings.as_ref().map_or(0, |settings| settings.window_ms),

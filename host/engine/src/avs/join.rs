@@ -77,6 +77,12 @@ pub enum JoinError {
         "the join is signed by {signer}, which does not act for the operator {operator}; sign with one of its admins, or appoint a signer with `eigenshift operator register --join-signer ADDRESS`"
     )]
     UnauthorizedSigner { signer: Address, operator: Address },
+    /// The operator has admins in EigenLayer's `PermissionController`, and its own key is not among them. That is how an operator disarms
+    /// a leaked key.
+    #[error(
+        "the operator {0} has retired its own key on EigenLayer; one of its admins or join signers must sign the join instead"
+    )]
+    RetiredKey(Address),
     /// The chain endpoints of the operator and of the member are on different forks, or one of them is behind.
     #[error("block {0} is not among the newest blocks that this node sees; sign again with the current head")]
     StaleBlock(BlockRef),
@@ -152,6 +158,7 @@ impl JoinError {
             Self::UnknownChallenge => "unknown-challenge",
             Self::BadSignature => "bad-signature",
             Self::UnauthorizedSigner { .. } => "unauthorized-signer",
+            Self::RetiredKey(_) => "retired-key",
             Self::BadProof => "bad-proof",
             Self::OldStatement(_) => "old-statement",
             Self::OldMembers(_) => "members-too-old",
@@ -177,6 +184,7 @@ impl JoinError {
             Self::UnknownChallenge
             | Self::BadSignature
             | Self::UnauthorizedSigner { .. }
+            | Self::RetiredKey(_)
             | Self::BadProof
             | Self::NotRegistered => 403,
             Self::UnknownMember(_) => 404,
@@ -315,12 +323,16 @@ impl Joins {
         probe(&self.ctx.env, &self.http, &join.raft_url, &join.http_url).await
     }
 
-    /// Checks on chain that the signer of a delegated join acts for the operator.
+    /// Checks on chain that the signer of a join acts for the operator.
     async fn check_signer(&self, operator: Address, signer: Address) -> Result<(), JoinError> {
-        if signer == operator || self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
+        if self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
             return Ok(());
         }
-        Err(JoinError::UnauthorizedSigner { signer, operator })
+        Err(if signer == operator {
+            JoinError::RetiredKey(operator)
+        } else {
+            JoinError::UnauthorizedSigner { signer, operator }
+        })
     }
 
     /// Queries the AVS's own operator directory, or the registry contract if the AVS has none.
@@ -362,11 +374,14 @@ impl Joins {
         let member = member.ok_or(JoinError::UnknownMember(node))?;
         let head = self.ctx.chain.head().await.map_err(JoinError::not_now)?.block;
         let mut standing = self.check_registration(&member.join, head).await;
-        if let Some(delegate) = member.delegate().filter(|_| standing != Err(JoinError::NotRegistered)) {
-            standing = self.check_signer(member.join.operator, delegate).await.and(standing);
+        // A member stays when its operator retires the key, unless it blocks all later joins with a block that does not exist yet.
+        let blocks_joins = member.join.block.number > head.number.saturating_add(MAX_HEAD_DISTANCE);
+        let signer = member.delegate().or(blocks_joins.then_some(member.join.operator));
+        if let Some(signer) = signer.filter(|_| standing != Err(JoinError::NotRegistered)) {
+            standing = self.check_signer(member.join.operator, signer).await.and(standing);
         }
         match standing {
-            Err(JoinError::NotRegistered | JoinError::UnauthorizedSigner { .. }) => {}
+            Err(JoinError::NotRegistered | JoinError::UnauthorizedSigner { .. } | JoinError::RetiredKey(_)) => {}
             Err(error @ JoinError::NotNow(_)) => return Err(error),
             _ => return Err(JoinError::StillRegistered(node)),
         }

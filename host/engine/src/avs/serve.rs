@@ -1,4 +1,5 @@
-//! Handles the requests that other members send to this node.
+//! Handles the requests that other members send to this node. The gate has checked and charged their senders, as `peers::messages`
+//! declares.
 
 use std::sync::Arc;
 
@@ -62,10 +63,10 @@ impl AvsHandle {
             Incoming::ApproveMined(id, reply) => reply(&planned::approve_mined(&self.ctx, &id).await?),
             Incoming::ApproveAnswered(id, reply) => reply(&self.endings.approve_answered(from, id).await?),
             Incoming::ApproveEnd(id, reply) => reply(&self.endings.approve(from, id).await?),
-            Incoming::ApproveReplacement(id, reply) => reply(&self.endings.approve_replacement(from, id).await?),
+            Incoming::ApproveReplacement(id, reply) => reply(&self.endings.approve_replacement(id).await?),
             Incoming::ApproveQueue(update, reply) => reply(&self.queue.approve(from, &update).await?),
             Incoming::Rejects(id, reply) => reply(&self.queue.rejects(&id)),
-            Incoming::ApproveAttempt(attempt, reply) => reply(&self.creator.approve_attempt(from, &attempt).await?),
+            Incoming::ApproveAttempt(attempt, reply) => reply(&self.creator.approve_attempt(&attempt).await?),
             Incoming::TaskStanding(id, reply) => reply(&standing::own(&self.ctx, id).await?),
             Incoming::Retry(id, reply) => reply(&self.retry_locally(id)?),
             Incoming::Opposes(leader, reply) => reply(&self.health.opposes(from, leader)),

@@ -37,6 +37,7 @@ use crate::logic::versions::{BundleStore, LoadedVersions};
 use crate::logic::{Callbacks, Timer};
 use crate::outbox::spending::Spending;
 use crate::outbox::{Outbox, manager, reorgs};
+use crate::peers::screen::LedgerScreen;
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
@@ -284,6 +285,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         rotations: Arc::default(),
         span: Span::current(),
     };
+    ctx.group.screen_with(Arc::new(LedgerScreen(handle.replica.clone())));
     ctx.group.on_ask(handle.request_handler());
 
     let courier = ResponseSender {
@@ -374,7 +376,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         urls::publish(ctx, health, http, new)
     });
     ctx.spawn_supervised(handle.ballot.clone(), Ballot::run);
-    ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.delegations.watch().await });
+    ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.delegations.watch(ctx.identity.node).await });
     // Plugin versions. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));

@@ -16,6 +16,7 @@ use crate::Publication;
 use crate::chain::event_log::Pager;
 use crate::chain::source_events::is_of_chain;
 use crate::logic::{Callbacks, Numbering};
+use crate::peers::poll::enough_agree;
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event, first_open, is_answered};
@@ -109,8 +110,9 @@ fn rejected_questions(state: &State, queue: &Queue, now: u64) -> Vec<(QuestionId
 }
 
 impl AvsHandle {
-    /// Returns the applied index of each other survivor. Fails unless the cluster has lost its majority, as far as this node can tell.
-    async fn poll_survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
+    /// Fails unless the cluster has lost its majority or is halted, as far as this node can tell. Returns a member that has applied more
+    /// than this node, with its applied index.
+    async fn poll_survivors(&self) -> Result<Option<(NodeId, u64)>, RequestError> {
         let ctx = &self.ctx;
         let own = self.ctx.identity.node;
         let (members, voters) =
@@ -122,13 +124,26 @@ impl AvsHandle {
         let others: Vec<(NodeId, u64)> = join_all(applied_requests).await.into_iter().flatten().collect();
         let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
         let leader = ctx.group.leadership().borrow().leader;
-        if up >= majority(voters.len()) || leader.is_some_and(|leader| ctx.group.follows(leader)) {
-            return Err(recovery_error(format_args!(
-                "the cluster has not lost its majority: {up} of {} voters reply; `eigenshift status` says what is wrong with it",
-                voters.len()
-            )));
+        let applied = self.read(|state| state.applied);
+        let mut ahead = others.into_iter().filter(|(_, theirs)| *theirs > applied);
+        if up < majority(voters.len()) && !leader.is_some_and(|leader| ctx.group.follows(leader)) {
+            return Ok(ahead.next());
         }
-        Ok(others)
+        // The member that has halted the cluster still replies, so only what more than a third of the voters say counts.
+        let malicious = voters.len() / 3;
+        // Voters that have moved to the successor no longer reply.
+        let is_halted = |voter| ctx.group.is_halted(voter);
+        let gone = voters.len() - up;
+        if is_halted(own).await
+            && enough_agree(voters.clone(), is_halted, |halted| halted.len() + gone > malicious).await
+        {
+            return Ok(ahead.filter(|(node, _)| voters.contains(node)).nth(malicious));
+        }
+        Err(recovery_error(format_args!(
+            "the cluster has not lost its majority: {up} of {} voters reply, and too few of them have been stalled for a minute; \
+             `eigenshift status` says what is wrong with it",
+            voters.len()
+        )))
     }
 
     /// Checks that this node may leave its cluster for a successor with this epoch.
@@ -153,9 +168,7 @@ impl AvsHandle {
     pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
         let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
-        if let Some((node, peer_applied)) =
-            self.poll_survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied)
-        {
+        if let Some((node, peer_applied)) = self.poll_survivors().await? {
             return Err(recovery_error(format_args!(
                 "node {node} has applied {peer_applied} log entries, and this one {applied}: run this command there, or stop that node"
             )));

@@ -2,7 +2,8 @@
 //!
 //! The ledger admits a delegated join on the voters' word, and the operator can revoke its signer later. So whatever a
 //! node key says counts with the operator's stake only while this node sees the signer authorized on chain. A member
-//! whose operator signed its join needs no read. See `docs/internals/protocol.md`, "Delegated joins".
+//! whose operator signed its join always counts, and is only warned if that key is retired. See
+//! `docs/internals/protocol.md`, "Delegated joins".
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use crate::util::cache::Cache;
 
 /// Interval at which each delegated member is checked, with or without tasks.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval at which a node checks whether its operator has retired the key that signed its join.
+const OWN_KEY_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a verdict is used without another read. Longer than the interval, so that tasks rarely wait for a read.
 const VERDICT_LIFETIME: Duration = Duration::from_secs(90);
 /// How long a failed read is not repeated.
@@ -149,6 +152,10 @@ impl Delegations {
 
     /// Whether `signer` may sign the operator's joins now. Bypasses the cache, which joins must not be able to fill.
     pub async fn read(&self, operator: Address, signer: Address) -> Result<bool, Error> {
+        // Where nobody else can sign, a refusal would lock the operator out.
+        if signer == operator && !self.replica.read(|state| state.rules().allows_delegated_joins()) {
+            return Ok(true);
+        }
         let registry = self.registry()?;
         let read = permissions::may_sign_joins(self.source.as_ref(), registry, self.service_manager, operator, signer);
         let outcome = self.env.timeout(READ_TIMEOUT, read).await;
@@ -163,8 +170,11 @@ impl Delegations {
 
     /// `None` if the operator signed the join.
     fn delegation(&self, credential: Credential) -> Option<Arc<Delegation>> {
-        let Credential { operator, signer, .. } = credential;
-        (signer != operator).then(|| Arc::clone(self.known.lock().get_or_insert((operator, signer), Arc::default)))
+        (credential.signer != credential.operator).then(|| self.reads_of(credential))
+    }
+
+    fn reads_of(&self, Credential { operator, signer, .. }: Credential) -> Arc<Delegation> {
+        Arc::clone(self.known.lock().get_or_insert((operator, signer), Arc::default))
     }
 
     async fn verdict(
@@ -238,7 +248,12 @@ impl Delegations {
             let delegation = self.known.get(&(operator, signer))?;
             let reads = delegation.reads.lock();
             (reads.refused_at > reads.authorized_at).then(|| {
-                if node == own {
+                if signer == operator {
+                    format!(
+                        "the key of {operator}, which signed this node's join, is retired on EigenLayer. The node stays a \
+                         member, but its next join needs `eigenshift operator authorize`, signed by an admin or a join signer"
+                    )
+                } else if node == own {
                     format!(
                         "this node's observations do not count: {signer}, which signed its join, does not act for the \
                          operator; appoint it again with `eigenshift operator register --join-signer {signer}`, or \
@@ -256,15 +271,19 @@ impl Delegations {
     }
 
     /// Keeps the members' verdicts current, and checks a new member as soon as it has joined. Never returns.
-    pub async fn watch(&self) {
+    pub async fn watch(&self, own: NodeId) {
         // Node ids only grow.
         let newest_member = || self.replica.read(|state| state.members.keys().next_back().copied());
         let mut changes = self.replica.changes();
         loop {
             let checked = newest_member();
             for (node, credential) in self.members() {
-                let Some(delegation) = self.delegation(credential) else { continue };
-                if let Err(error) = self.verdict(credential, &delegation, FAILURE_LIFETIME).await {
+                let lifetime = match credential.signer == credential.operator {
+                    true if node == own => OWN_KEY_INTERVAL,
+                    true => continue,
+                    false => FAILURE_LIFETIME,
+                };
+                if let Err(error) = self.verdict(credential, &self.reads_of(credential), lifetime).await {
                     tracing::warn!("cannot check who signed the join of node {node}: {error}");
                 }
             }

@@ -81,10 +81,11 @@ impl Health {
     pub async fn majority_reads_source(&self, chain_id: u64, time: u64) -> bool {
         let ctx = &self.ctx;
         let voters = ctx.ledger.read(|state| state.voters.clone());
-        let replies = voters.iter().filter(|voter| **voter != ctx.identity.node).map(async |voter| {
-            peers::ask::<messages::ReadsSource>(&ctx.group, *voter, &(chain_id, time)).await.unwrap_or(false)
-        });
-        join_all(replies).await.into_iter().filter(|reads| *reads).count() >= majority(voters.len())
+        let reads = |voter| async move {
+            voter != ctx.identity.node
+                && peers::ask::<messages::ReadsSource>(&ctx.group, voter, &(chain_id, time)).await.unwrap_or(false)
+        };
+        peers::poll::majority_agrees(voters, reads).await
     }
 
     /// Whether this node's endpoint is too far behind the block `majority` to lead or aggregate. None if it does not

@@ -7,32 +7,38 @@ use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::state::Complaints;
-use eigenshift_ledger::{Command, State, majority};
+use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
-use futures::future::join_all;
 
 use super::Health;
 use super::standstill::Standstill;
-use crate::peers::{self, PeerError, messages};
+use crate::peers::charges::{FORGERY_FINE, RESULTS};
+use crate::peers::{self, PeerError, messages, poll};
 use crate::telemetry::counters::Counter;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
+/// A leader is left once this many of its own certificates or operator sets are invalid within one check. Races explain fewer.
+const MAX_FORGERIES: u32 = 8;
 
 pub(crate) async fn run(health: Arc<Health>) {
     let ctx = &health.ctx;
     ctx.catch_up().await;
+    // These are from the replayed log.
+    ctx.ledger.take_forgeries();
     let mut standstill = Standstill::default();
     // The leader and the term of the last complaint, and when that complaint is to be repeated.
     let mut next_complaint = (None, Duration::ZERO);
     loop {
-        let leadership = *ctx.group.leadership().borrow();
+        let term = ctx.group.leadership().borrow().term;
+        let leader = ctx.group.recent_leader();
+        fine_forgers(&health, leader);
         let voters = ctx.ledger.read(|state| state.voters.clone());
-        health.accusations.lock().record_leader(leadership.leader, voters.len(), ctx.now());
+        health.accusations.lock().record_leader(leader, voters.len(), ctx.now());
         standstill.check(&health);
-        let leader_and_term = Some((leadership.leader, leadership.term));
-        if let Some(leader) = leadership.leader.filter(|_| voters.contains(&ctx.identity.node))
+        let leader_and_term = Some((leader, term));
+        if let Some(leader) = leader.filter(|_| voters.contains(&ctx.identity.node))
             && (next_complaint.0 != leader_and_term || ctx.now() >= next_complaint.1)
             && let Some(why) = health.reason_against(leader)
         {
@@ -49,6 +55,18 @@ pub(crate) async fn run(health: Arc<Health>) {
         let shunned = health.accusations.lock().shunned(ctx.now());
         shunned.into_iter().for_each(|node| ctx.group.stop_following(node));
         ctx.env.clock.sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Fines the authors of invalid certificates and operator sets. A leader's own commands pass no gate, so this node leaves it instead.
+fn fine_forgers(health: &Health, leader: Option<NodeId>) {
+    let ctx = &health.ctx;
+    for (author, count) in ctx.ledger.take_forgeries() {
+        ctx.group.fine(author, RESULTS.account, FORGERY_FINE * count);
+        if Some(author) == leader && count >= MAX_FORGERIES {
+            health.accuse(author, "it commits invalid certificates or operator sets");
+            ctx.group.stop_following(author);
+        }
     }
 }
 
@@ -77,15 +95,16 @@ fn complain(health: &Health, leader: NodeId, evidence: String) {
 /// controls what enters the ledger.
 async fn majority_agrees(health: &Health, voters: &BTreeSet<NodeId>, leader: NodeId) -> bool {
     let ctx = &health.ctx;
-    let others = voters.iter().filter(|voter| ![ctx.identity.node, leader].contains(*voter));
-    let polls = others.map(async |voter| {
-        match peers::ask::<messages::Opposes>(&ctx.group, *voter, &leader).await {
+    let opposes = |voter| async move {
+        if [ctx.identity.node, leader].contains(&voter) {
+            return voter != leader;
+        }
+        match peers::ask::<messages::Opposes>(&ctx.group, voter, &leader).await {
             Ok(opposes) => opposes,
             Err(PeerError::InvalidReply(_)) => false,
             // A voter with a new URL is unreachable until the leader replicates the change, but its own requests still arrive.
-            Err(PeerError::Ask(_)) => health.accusations.lock().has_opposed(*voter, leader),
+            Err(PeerError::Ask(_)) => health.accusations.lock().has_opposed(voter, leader),
         }
-    });
-    let opposing_voters = join_all(polls).await.into_iter().filter(|opposes| *opposes).count() + 1;
-    opposing_voters >= majority(voters.len())
+    };
+    poll::majority_agrees(voters.clone(), opposes).await
 }

@@ -1,9 +1,10 @@
 //! Detects when the leader's messages do not arrive. A node in that state does not learn of new tasks, and so does not sign them, although
-//! its outbound calls work.
+//! its outbound calls work. Also reports when they arrive, but the log does not advance.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_consensus::Stall;
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 
@@ -30,11 +31,34 @@ pub(super) enum Silence {
     Unexplained,
 }
 
+/// Why the log does not advance although this node has a leader. It rests on the leader's word, so the node keeps signing.
+pub(super) fn describe_stall(ctx: &AvsContext) -> Option<String> {
+    let avs = &ctx.service.avs;
+    match ctx.group.stall()? {
+        Stall::NoLeader => None,
+        Stall::NoCommit => Some(
+            "the leader cannot commit, because too few voters store its entries: ask each voter's operator to run `eigenshift doctor`"
+                .to_owned(),
+        ),
+        Stall::Behind => Some(format!(
+            "it applies no log entries, although the leader has newer ones: check its disk and its connection to the leader. If its \
+             data directory was restored from a copy, rejoin with `eigenshift avs pause {avs}`, `eigenshift avs remove {avs} --force` \
+             and `eigenshift avs add {avs}`"
+        )),
+    }
+}
+
 pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
     let ctx = &health.ctx;
     let mut missed = 0_u32;
+    let mut reported = None;
     loop {
         ctx.env.clock.sleep(CHECK_INTERVAL).await;
+        let stall = describe_stall(ctx);
+        if let Some(why) = stall.as_ref().filter(|_| stall != reported) {
+            tracing::warn!("this node is not ready: {why}");
+        }
+        reported = stall;
         missed = if ctx.group.hears_leader() { 0 } else { missed.saturating_add(1) };
         let silence = if missed < MAX_MISSED {
             None

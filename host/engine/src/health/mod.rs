@@ -213,7 +213,7 @@ impl Health {
         } else if leadership.leader == Some(own) && !leadership.ready {
             problems.push("it was elected to lead, but a majority of voters has not confirmed it".to_owned());
         } else {
-            problems.extend(silence.map(|why| why.to_string()));
+            problems.extend(silence.map(|why| why.to_string()).or_else(|| inbound::describe_stall(ctx)));
         }
         problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(ctx.env.clock.as_ref());

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{AskError, Group};
-use eigenshift_ledger::majority;
 use eigenshift_types::NodeId;
-use futures::future::join_all;
 
 use super::Health;
 use crate::context::AvsContext;
@@ -98,11 +96,12 @@ impl LeaderProbe {
 async fn majority_agrees(ctx: &AvsContext, leader: NodeId) -> bool {
     let own = ctx.identity.node;
     let voters: BTreeSet<NodeId> = ctx.ledger.read(|state| state.voters.clone());
-    let polls = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
-        let reply = peers::ask_within::<messages::Reaches>(&ctx.group, *voter, &leader, REPLY_TIMEOUT * 2).await;
+    let agrees = |voter| async move {
+        if [own, leader].contains(&voter) {
+            return voter == own;
+        }
+        let reply = peers::ask_within::<messages::Reaches>(&ctx.group, voter, &leader, REPLY_TIMEOUT * 2).await;
         matches!(reply, Ok(false))
-    });
-    let agreeing_voters =
-        join_all(polls).await.into_iter().filter(|agrees| *agrees).count() + usize::from(voters.contains(&own));
-    agreeing_voters >= majority(voters.len())
+    };
+    peers::poll::majority_agrees(voters, agrees).await
 }

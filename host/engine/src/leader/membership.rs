@@ -96,6 +96,11 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                 Err(
                     MembershipError::NotCaughtUp { .. } | MembershipError::ChangeInFlight | MembershipError::Uncertain,
                 ) => {}
+                Err(error @ MembershipError::NotAbsent(_)) => {
+                    tracing::debug!("no learner is promoted yet: {error}");
+                    // Each attempt makes the voters probe that node.
+                    ctx.env.clock.sleep(ctx.timeouts.down_after).await;
+                }
                 Err(error) => {
                     ctx.counters.add(Counter::Membership, "refused");
                     tracing::warn!("membership change failed: {error}");

@@ -101,7 +101,8 @@ fn collect_majority<'a, E: From<AskError> + Send + 'static>(
         let mut approvals = Vec::new();
         let mut refusal = None;
         while approvals.len() < majority(voters.len()) {
-            match pending_approvals.next().await {
+            let is_possible = approvals.len() + pending_approvals.len() >= majority(voters.len());
+            match if is_possible { pending_approvals.next().await } else { None } {
                 Some((voter, Ok(signature))) => approvals.push((voter, signature)),
                 Some((_, Err(error))) => drop(refusal.get_or_insert(error)),
                 // If no voter refused, then this node does not know any voters yet.

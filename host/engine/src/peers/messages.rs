@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_consensus::Refusal;
+use eigenshift_consensus::{Charge, Refusal, Sender};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::Attempt;
 use eigenshift_ledger::queue::{QuestionId, QueueUpdate};
@@ -15,6 +15,7 @@ use super::bodies::{
     Ack, Admission, BatchEntry, BatchReply, Joined, ObservationProgress, Part, PartRequest, ProvenJoin, RelayedBatch,
     Reports, SettingsApproval, Standing, TaskRequest, Triggered,
 };
+use super::charges;
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
 use crate::telemetry::answers::Answer;
@@ -33,7 +34,8 @@ const MAX_RESPONSE_BYTES: usize = 80 * 1024;
 macro_rules! requests {
     ($(
         $(#[$doc:meta])*
-        $name:ident = $kind:literal: $body_encoding:ident($body:ty) -> $reply_encoding:ident($reply:ty)
+        $name:ident = $kind:literal: $body_encoding:ident($body:ty) -> $reply_encoding:ident($reply:ty),
+        from $sender:ident, costs $charge:ident
         $(, timeout $timeout:ident)? $(, max_bytes $max_bytes:ident)?;
     )*) => {
         $(
@@ -72,6 +74,13 @@ macro_rules! requests {
                 }
             }
 
+            /// Who may send the request, and what it costs.
+            pub(crate) const fn terms(self) -> (Sender, Charge) {
+                match self {
+                    $(Self::$name => (Sender::$sender, charges::$charge),)*
+                }
+            }
+
             pub(crate) fn decode(self, body: &[u8]) -> Result<Incoming, Refusal> {
                 Ok(match self {
                     $(Self::$name => {
@@ -91,87 +100,104 @@ macro_rules! requests {
 
 requests! {
     /// Asks the leader to create a task.
-    CreateTask = "trigger": Json(TaskRequest) -> Json(Triggered), timeout LEADER_TIMEOUT;
+    CreateTask = "trigger": Json(TaskRequest) -> Json(Triggered), from Member, costs TASKS, timeout LEADER_TIMEOUT;
     /// Asks the leader to create a task for an application. Not supported before release 0.3.
-    ApplicationTask = "application-task": Json(TaskRequest) -> Json(Admission), timeout LEADER_TIMEOUT;
+    ApplicationTask = "application-task": Json(TaskRequest) -> Json(Admission),
+        from Member, costs TASKS, timeout LEADER_TIMEOUT;
     /// Asks the leader to rotate to the next leader or aggregator.
-    Rotate = "rotate": Null(()) -> Json(()), timeout LEADER_TIMEOUT;
+    Rotate = "rotate": Null(()) -> Json(()), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Asks the leader to skip the backoff of waiting questions.
-    Retry = "retry": Json(Option<QuestionId>) -> Json(usize), timeout LEADER_TIMEOUT;
+    Retry = "retry": Json(Option<QuestionId>) -> Json(usize), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Asks the leader to add an operator to the cluster.
-    Join = "join": Json(SignedJoin) -> Json(Joined), timeout LEADER_TIMEOUT;
+    Join = "join": Json(SignedJoin) -> Json(Joined), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Like `Join`, for a join authorization with its proof. Not supported by release 0.1.
-    JoinStatement = "join-statement": Json(ProvenJoin) -> Json(Joined), timeout LEADER_TIMEOUT;
+    JoinStatement = "join-statement": Json(ProvenJoin) -> Json(Joined),
+        from Member, costs CHANGES, timeout LEADER_TIMEOUT;
     /// Asks the leader to remove a member.
-    Remove = "remove": Json(NodeId) -> Json(()), timeout LEADER_TIMEOUT;
+    Remove = "remove": Json(NodeId) -> Json(()), from Member, costs CHANGES, timeout LEADER_TIMEOUT;
 
     /// Asks a voter to approve a new member.
-    ApproveJoin = "approve-join": Json(SignedJoin) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveJoin = "approve-join": Json(SignedJoin) -> Json(NodeSignature),
+        from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Like `ApproveJoin`, for a join authorization with its proof. Not supported by release 0.1.
-    ApproveStatement = "approve-statement": Json(ProvenJoin) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveStatement = "approve-statement": Json(ProvenJoin) -> Json(NodeSignature),
+        from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve a member's removal.
-    ApproveRemoval = "approve-removal": Json(NodeId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveRemoval = "approve-removal": Json(NodeId) -> Json(NodeSignature),
+        from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve a bundle's activation.
-    ApproveActivation = "approve-activation": Json(B256) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveActivation = "approve-activation": Json(B256) -> Json(NodeSignature),
+        from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to confirm that a task creation transaction is mined.
-    ApproveMined = "approve-mined": Json(TriggerId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveMined = "approve-mined": Json(TriggerId) -> Json(NodeSignature),
+        from Leader, costs APPROVALS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve that a task ends without a result. Requires ledger version 4.
-    ApproveEnd = "approve-end": Json(TaskId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveEnd = "approve-end": Json(TaskId) -> Json(NodeSignature),
+        from Member, costs ENDINGS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to confirm that the contract has a task's answer. Requires ledger version 4.
-    ApproveAnswered = "approve-answered": Json(TaskId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveAnswered = "approve-answered": Json(TaskId) -> Json(NodeSignature),
+        from Member, costs ENDINGS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve that another task takes a task's index. Requires ledger version 4.
-    ApproveReplacement = "approve-replacement": Json(TaskId) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveReplacement = "approve-replacement": Json(TaskId) -> Json(NodeSignature),
+        from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve a question's next attempt. Requires ledger version 5.
-    ApproveAttempt = "approve-attempt": Json(Attempt) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveAttempt = "approve-attempt": Json(Attempt) -> Json(NodeSignature),
+        from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
     /// Asks a voter to approve changes to the question queue. This request, `Rejects` and `Retry` require ledger
     /// version 4.
-    ApproveQueue = "approve-queue": Json(QueueUpdate) -> Json(NodeSignature), timeout APPROVAL_TIMEOUT;
+    ApproveQueue = "approve-queue": Json(QueueUpdate) -> Json(NodeSignature),
+        from Leader, costs ATTEMPTS, timeout APPROVAL_TIMEOUT;
 
     /// Asks for a member's observation. Not supported by release 0.1.
-    Observe = "observe": Canonical(ObservationRequest) -> Canonical(SignedObservation);
+    Observe = "observe": Canonical(ObservationRequest) -> Canonical(SignedObservation), from Leader, costs ATTEMPTS;
     /// Starts a member's observation under a slow bundle, or asks for its value. Requires ledger version 5.
-    PollObservation = "poll-observation": Canonical(ObservationRequest) -> Canonical(ObservationProgress);
+    PollObservation = "poll-observation": Canonical(ObservationRequest) -> Canonical(ObservationProgress),
+        from Leader, costs ATTEMPTS;
     /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
-    Cause = "cause": Json(TriggerId) -> Json(Option<Trigger>);
+    Cause = "cause": Json(TriggerId) -> Json(Option<Trigger>), from Member, costs LOOKUPS;
     /// Asks whether a member's plugin rejects a trigger as invalid.
-    Rejects = "rejects": Json(TriggerId) -> Json(bool), timeout REPORT_TIMEOUT;
+    Rejects = "rejects": Json(TriggerId) -> Json(bool), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Asks what a member's operator can still sign for a task. Requires ledger version 5.
-    TaskStanding = "task-standing": Json(TaskId) -> Json(Standing), timeout REPORT_TIMEOUT;
+    TaskStanding = "task-standing": Json(TaskId) -> Json(Standing), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Delivers a response to the task's aggregator.
     Response = "response": Canonical(ResponseEnvelope) -> Json(Ack),
-        timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
+        from Member, costs RESPONSES, timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Delivers several responses, each of which is counted or rejected on its own. Requires ledger version 5.
     Responses = "responses": Canonical(Vec<ResponseEnvelope>) -> Canonical(Vec<Result<Ack, Refusal>>),
-        timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
+        from Member, costs RESPONSES, timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks whether and how a member's operator responded to a task.
-    ResponseRecord = "answer": Json(TaskIndex) -> Json(Answer), timeout REPORT_TIMEOUT;
+    ResponseRecord = "answer": Json(TaskIndex) -> Json(Answer), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Asks what holds a member up on some questions, each with the number of its event's block. Not supported up to
     /// release 0.3.
-    Findings = "findings": Json(Vec<(TriggerId, u64)>) -> Json(Reports), timeout PING_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
+    Findings = "findings": Json(Vec<(TriggerId, u64)>) -> Json(Reports),
+        from Member, costs STATUS, timeout PING_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;
     /// Asks a member to sign a batch of responses that its operator has already signed. Requires ledger version 4.
-    SignBatch = "sign-batch": Json(Vec<BatchEntry>) -> Json(BatchReply), max_bytes MAX_RESPONSE_BYTES;
+    SignBatch = "sign-batch": Json(Vec<BatchEntry>) -> Json(BatchReply),
+        from Member, costs LOOKUPS, max_bytes MAX_RESPONSE_BYTES;
     /// Like `SignBatch`, from a learner through a voter to an outbound-only member. Not supported up to release 0.3.
-    RelayBatch = "relay-batch": Json(RelayedBatch) -> Json(BatchReply), max_bytes MAX_RESPONSE_BYTES;
+    RelayBatch = "relay-batch": Json(RelayedBatch) -> Json(BatchReply),
+        from Member, costs LOOKUPS, max_bytes MAX_RESPONSE_BYTES;
     /// Asks for a part of a bundle.
-    BundlePart = "bundle": Json(PartRequest) -> Prefixed(Part);
+    BundlePart = "bundle": Json(PartRequest) -> Prefixed(Part), from Member, costs DOWNLOADS;
     /// Exchanges the release version and the approved settings proposal with a member. Not supported by release 0.1.
-    Stance = "stance": Lenient(Option<SettingsApproval>) -> Lenient(Option<SettingsApproval>);
+    Stance = "stance": Lenient(Option<SettingsApproval>) -> Lenient(Option<SettingsApproval>),
+        from Member, costs STATUS;
 
     /// Asks for the index of the last log entry that a member has applied.
-    Applied = "applied": Empty(()) -> Json(u64);
+    Applied = "applied": Empty(()) -> Json(u64), from Member, costs STATUS;
     /// Asks how long a member's disk takes to write a log entry, in milliseconds.
-    Disk = "disk": Empty(()) -> Json(u64), timeout PING_TIMEOUT;
+    Disk = "disk": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
     /// Asks for the number of the newest block that a member knows.
-    Head = "head": Empty(()) -> Json(u64), timeout PING_TIMEOUT;
+    Head = "head": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
     /// Asks for a member's Unix time in milliseconds. Not supported by release 0.1.
-    Time = "time": Empty(()) -> Json(u64), timeout PING_TIMEOUT;
+    Time = "time": Empty(()) -> Json(u64), from Member, costs STATUS, timeout PING_TIMEOUT;
     /// Asks whether a member can read a source chain, given its id and a timestamp of the AVS's chain. Not supported
     /// before release 0.3.
-    ReadsSource = "reads-source": Json((u64, u64)) -> Json(bool), timeout PING_TIMEOUT;
+    ReadsSource = "reads-source": Json((u64, u64)) -> Json(bool), from Member, costs STATUS, timeout PING_TIMEOUT;
     /// Asks whether a member can reach the node given in the request. Not supported by release 0.1.
-    Reaches = "reaches": Json(NodeId) -> Json(bool);
+    Reaches = "reaches": Json(NodeId) -> Json(bool), from Member, costs PROBES;
     /// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
-    Opposes = "opposes": Json(NodeId) -> Json(bool), timeout PING_TIMEOUT;
+    Opposes = "opposes": Json(NodeId) -> Json(bool), from Voter, costs STATUS, timeout PING_TIMEOUT;
 }
 
 impl RequestKind {

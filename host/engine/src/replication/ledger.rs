@@ -1,5 +1,6 @@
 //! Reads and writes the cluster's ledger (the Raft state machine): reads are local, commands go through the leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -173,6 +174,11 @@ impl LedgerClient {
         }
         self.was_slow.store(true, Ordering::Relaxed);
         proposing.await
+    }
+
+    /// How many invalid certificates and operator sets each member has got into the log since the last call.
+    pub(crate) fn take_forgeries(&self) -> BTreeMap<NodeId, u32> {
+        self.replica.take_forgeries()
     }
 
     /// Whether any proposal since the last call took longer than [`SLOW_PROPOSAL_THRESHOLD`].

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use eigenshift_consensus::{MachineError, Peer, StateMachine};
+use eigenshift_consensus::{ApprovedMembers, MachineError, Peer, StateMachine};
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Halt, LedgerEntry, Machine, Member, Payload, SignedCommand, State};
+use eigenshift_ledger::{Halt, LedgerEntry, Machine, Member, Payload, Refusal, Reply, SignedCommand, State};
 use eigenshift_types::{B256, Certificate, NodeId, ResponseKey};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+
+/// A leader may have decided on a membership change this many entries before it appends the change.
+const MAX_ENTRIES_IN_FLIGHT: u64 = 64;
 
 /// The replicated state machine. The Raft group writes to it; all parts of the AVS read it. Cheap to clone.
 #[derive(Clone, Default)]
@@ -21,9 +24,13 @@ pub struct Replica {
     uncertified_tasks: Arc<AtomicUsize>,
     /// Emptied before each batch of entries.
     own_certificates: Arc<Mutex<BTreeMap<(TaskId, ResponseKey), Certificate>>>,
+    /// How many invalid certificates and operator sets each member has signed, since they were last taken.
+    forgeries: Arc<Mutex<BTreeMap<NodeId, u32>>>,
+    /// The log index at which `max-voters` last changed, and its earlier value. Only the Raft group's clone has it.
+    former_max_voters: Option<(u64, usize)>,
 }
 
-eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates);
+eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates, forgeries, former_max_voters);
 
 impl Replica {
     /// Reads the state. Keep `read` short: it blocks the node from applying entries.
@@ -65,6 +72,22 @@ impl Replica {
         }
     }
 
+    pub(crate) fn take_forgeries(&self) -> BTreeMap<NodeId, u32> {
+        std::mem::take(&mut self.forgeries.lock())
+    }
+
+    fn count_forgeries(&self, entry: &LedgerEntry, reply: &Reply) {
+        let count = forgeries_in(reply);
+        if count > 0
+            && let Payload::Command(bytes) = &entry.payload
+            && let Ok(signed) = SignedCommand::decode(bytes)
+        {
+            let mut forgeries = self.forgeries.lock();
+            let total = forgeries.entry(signed.author).or_default();
+            *total = total.saturating_add(count);
+        }
+    }
+
     /// Wakes all subscribers of [`Replica::changes`] although the ledger has not changed. Call this when other state has changed, such as
     /// the loaded bundles.
     pub fn notify_watchers(&self) {
@@ -91,11 +114,16 @@ impl StateMachine for Replica {
         self.learn_own_certificates();
         // Verify signatures without the write lock, so that readers are not blocked. Only this thread changes the state.
         let prepared = self.machine.read().prepare(&entries);
+        let earlier_limit = self.read(max_voters);
         let (replies, halted, applied) = {
             let mut machine = self.machine.write();
             let replies = machine.apply_prepared(prepared, &entries);
             (replies, machine.halted().cloned(), machine.state().applied)
         };
+        if earlier_limit != self.read(max_voters) {
+            self.former_max_voters = earlier_limit.map(|limit| (applied, limit));
+        }
+        entries.iter().zip(&replies).for_each(|(entry, reply)| self.count_forgeries(entry, reply));
         let uncertified = self.read(|state| state.live_tasks().filter(|task| task.certificates.is_empty()).count());
         self.uncertified_tasks.store(uncertified, Ordering::Relaxed);
         if let Some(halt) = halted {
@@ -123,11 +151,14 @@ impl StateMachine for Replica {
         Some(self.read(|state| state.applied))
     }
 
-    fn approved_members(&self) -> Option<Vec<Peer>> {
-        // Before the bootstrap there are no members.
+    fn approved_members(&self) -> Option<ApprovedMembers> {
         self.read(|state| {
-            let members = state.members.iter().map(|(node, member)| peer(*node, member));
-            state.cluster.as_ref().map(|_| members.collect())
+            // Before the bootstrap there are neither settings nor members.
+            let limit = max_voters(state)?;
+            let recent = self.former_max_voters.filter(|(index, _)| state.applied < index + MAX_ENTRIES_IN_FLIGHT);
+            let former = recent.map_or(limit, |(_, former)| former);
+            let members = state.members.iter().map(|(node, member)| peer(*node, member)).collect();
+            Some(ApprovedMembers { members, max_voters: limit.min(former)..=limit.max(former) })
         })
     }
 
@@ -137,6 +168,23 @@ impl StateMachine for Replica {
 
     fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError> {
         Ok(State::restore(snapshot)?.approved_digest())
+    }
+}
+
+fn max_voters(state: &State) -> Option<usize> {
+    Some(state.settings.as_ref()?.max_voters as usize)
+}
+
+/// Counts the commands that were refused only after curve arithmetic.
+fn forgeries_in(reply: &Reply) -> u32 {
+    let costly =
+        [Refusal::InvalidCertificate { why: String::new() }, Refusal::InvalidOperatorSet { why: String::new() }];
+    match reply {
+        Reply::Refused { code, .. } => costly.iter().any(|refusal| refusal.code() == code).into(),
+        Reply::Group(replies) => {
+            replies.iter().flat_map(|reply| Reply::decode(reply)).map(|reply| forgeries_in(&reply)).sum()
+        }
+        Reply::Accepted(_) | Reply::NoOp => 0,
     }
 }
 

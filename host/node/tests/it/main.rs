@@ -31,6 +31,7 @@ mod events;
 mod faults;
 mod fees;
 mod finality;
+mod floods;
 mod full_disk;
 mod gated_disk;
 mod health;

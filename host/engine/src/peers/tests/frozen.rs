@@ -52,9 +52,9 @@ fn compare(release: Release, frozen_kinds: usize) {
 
 #[test]
 fn every_request_kind_has_a_sample_request_and_reply() {
-    let of_consensus = samples::string_constants(samples::CONSENSUS_SOURCE);
+    let of_consensus = samples::query_literals("ReachesVoters =>");
     let mut expected: BTreeSet<&str> = RequestKind::ALL.iter().map(|kind| kind.name()).collect();
-    expected.insert(of_consensus["REACHES_VOTERS"].as_str());
+    expected.insert(of_consensus[0].as_str());
     let text = samples::text();
     for part in ["request", "reply"] {
         assert_eq!(kinds(&text, part), expected, "each kind needs a {part} in samples.rs");

@@ -3,7 +3,6 @@
 //! The values are frozen, so they use no defaults and no shared fixtures. Fields of one type have different values, so
 //! that swapping them changes the bytes. Every body is also decoded, and must encode to the same bytes again.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
@@ -36,9 +35,6 @@ use crate::telemetry::answers::{Answer, SignedAnswer};
 use crate::telemetry::causes::Cause;
 use crate::telemetry::findings::{Fault, NodeReport, Report};
 
-/// Declares the request that the consensus crate serves itself. Its constants are private to that crate.
-pub(super) const CONSENSUS_SOURCE: &str = "host/consensus/src/group/transfer.rs";
-
 const NODE: NodeId = NodeId(3);
 const TASK: TaskIndex = 7;
 const TASK_ID: TaskId = (TASK, 412);
@@ -65,14 +61,11 @@ pub(super) fn text() -> String {
     lines.0.concat()
 }
 
-/// Returns the constants of a source file that are string or byte string literals, by name.
-pub(super) fn string_constants(path: &str) -> BTreeMap<String, String> {
-    let source = std::fs::read_to_string(eigenshift_testing::root().join(path)).unwrap();
-    let constants = source.lines().filter_map(|line| {
-        let (name, rest) = line.split_once("const ")?.1.split_once(": &")?;
-        Some((name.to_owned(), rest.split('"').nth(1)?.to_owned()))
-    });
-    constants.collect()
+/// Returns the string literals in the first line with `marker` of the consensus crate's queries, which are private to that crate.
+pub(super) fn query_literals(marker: &str) -> Vec<String> {
+    let source = std::fs::read_to_string(eigenshift_testing::root().join("host/consensus/src/group/query.rs")).unwrap();
+    let line = source.lines().find(|line| line.contains(marker)).unwrap();
+    line.split('"').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
 #[derive(Default)]
@@ -312,11 +305,11 @@ fn health(lines: &mut Lines) {
     lines.exchange::<messages::Reaches>(&[NODE], &verdicts);
     lines.exchange::<messages::Opposes>(&[NODE], &verdicts);
     lines.exchange::<messages::ReadsSource>(&[(CHAIN_ID, TIME_SECONDS)], &verdicts);
-    let constants = string_constants(CONSENSUS_SOURCE);
-    let kind = &constants["REACHES_VOTERS"];
+    let kind = &query_literals("ReachesVoters =>")[0];
     lines.push(kind, "request", &binary(b""));
-    lines.push(kind, "reply", &constants["YES"]);
-    lines.push(kind, "reply", &constants["NO"]);
+    for verdict in query_literals("if is_true") {
+        lines.push(kind, "reply", &verdict);
+    }
 }
 
 fn bundles(lines: &mut Lines) {

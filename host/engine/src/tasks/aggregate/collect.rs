@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::logic::catch_panic;
 pub use crate::peers::bodies::Ack;
+use crate::peers::charges::{INVALID_RESPONSE_FINE, RESPONSES};
 use crate::rpc::requests::RequestCode;
 use crate::telemetry::counters::Counter;
 use crate::util::coalescer::MAX_GROUP_ITEMS;
@@ -238,6 +239,12 @@ impl Collector {
                 }
                 if rejection.blames_sender() {
                     self.record_invalid(task, sender);
+                    // This node's plugin may reject an honest response, which is then resent.
+                    let is_forged = matches!(rejection, Rejection::WrongDigest { .. })
+                        || rejection.code() == ResponseError::Incorrect.code();
+                    if let Some(from) = from.filter(|_| is_forged) {
+                        self.ctx.group.fine(from, RESPONSES.account, INVALID_RESPONSE_FINE);
+                    }
                 }
             }
         }

@@ -3,7 +3,7 @@
 use eigenshift_ledger::command::{Attempt, Command, CreateTask};
 use eigenshift_ledger::state::{MAX_INDEX_STEP, TaskId};
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::{BlockRef, NodeId, NodeSignature, TaskIndex};
+use eigenshift_types::{BlockRef, NodeSignature, TaskIndex};
 
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
@@ -83,11 +83,8 @@ impl TaskCreator {
 
     /// Signs an attempt if this node derives the same one.
     #[eigenshift_env::boxed]
-    pub(crate) async fn approve_attempt(&self, from: NodeId, attempt: &Attempt) -> Result<NodeSignature, RequestError> {
+    pub(crate) async fn approve_attempt(&self, attempt: &Attempt) -> Result<NodeSignature, RequestError> {
         let ctx = &self.ctx;
-        if ctx.group.leadership().borrow().leader != Some(from) {
-            return Err(RequestError::not_now("only the leader starts attempts"));
-        }
         let _check = self
             .attempt_checks
             .try_acquire()

@@ -66,13 +66,11 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
     })
 }
 
-async fn ask(ctx: &AvsContext, node: NodeId, account: Address, id: TaskId) -> Option<(Address, Standing)> {
-    let standing = if node == ctx.identity.node {
-        own(ctx, id).await.ok()?
-    } else {
-        peers::ask::<messages::TaskStanding>(&ctx.group, node, &id).await.ok()?
-    };
-    Some((account, standing))
+async fn ask(ctx: &AvsContext, node: NodeId, account: Address, id: TaskId) -> (Address, Option<Standing>) {
+    if node == ctx.identity.node {
+        return (account, own(ctx, id).await.ok());
+    }
+    (account, peers::ask::<messages::TaskStanding>(&ctx.group, node, &id).await.ok())
 }
 
 /// The members' replies, weighed by the stakes in `set`.
@@ -81,27 +79,40 @@ pub(super) struct Poll {
     pub set: Arc<OperatorSet>,
     quorums: Quorums,
     replies: BTreeMap<Address, Standing>,
+    /// The operators whose replies are outstanding.
+    pending: BTreeSet<Address>,
 }
 
 impl Poll {
     pub const fn new(set: Arc<OperatorSet>, quorums: Quorums) -> Self {
-        Self { set, quorums, replies: BTreeMap::new() }
+        Self { set, quorums, replies: BTreeMap::new(), pending: BTreeSet::new() }
     }
 
     /// Collects replies until `is_decided`, so that a silent member rarely causes a delay.
-    pub async fn run(&mut self, ctx: &AvsContext, id: TaskId, is_decided: fn(&Self) -> bool) {
+    pub async fn run(&mut self, ctx: &AvsContext, id: TaskId, is_decided: impl Fn(&Self) -> bool) {
         // A member that is marked as down may still sign.
         let members = ctx.delegations.counted(Purpose::Accept).await;
         let mut pending = FuturesUnordered::new();
         for (node, member) in members {
+            self.pending.insert(member.operator);
             pending.push(ask(ctx, node, member.operator, id));
         }
-        while let Some(reply) = pending.next().await {
-            self.replies.extend(reply);
+        while let Some((account, reply)) = pending.next().await {
+            self.pending.remove(&account);
+            self.replies.extend(reply.map(|standing| (account, standing)));
             if is_decided(self) {
                 return;
             }
         }
+    }
+
+    /// Whether the outstanding replies cannot change `holds`. A flag that a reply sets must never make `holds` false.
+    fn has_decided(&self, holds: impl Fn(&Self) -> bool) -> bool {
+        let all =
+            Standing { is_free: true, is_locked: true, is_unlocked: true, has_failed: true, unlocked_table: None };
+        let mut best_case = self.clone();
+        best_case.replies.extend(self.pending.iter().map(|account| (*account, all)));
+        holds(self) || !holds(&best_case)
     }
 
     /// Whether the operators with such a standing reach the thresholds.
@@ -147,7 +158,7 @@ pub(crate) async fn is_signed(ctx: &AvsContext, task: &Task) -> bool {
     let Some(set) = ctx.ledger.read(|state| state.sets.get(&task.spec.set_digest).cloned()) else { return false };
     let has_signatures = |poll: &Poll| poll.reaches(|standing| standing.is_locked);
     let mut poll = Poll::new(Arc::new(set), task.spec.quorums.clone());
-    poll.run(ctx, task.id(), has_signatures).await;
+    poll.run(ctx, task.id(), |poll| poll.has_decided(has_signatures)).await;
     has_signatures(&poll)
 }
 
@@ -162,8 +173,9 @@ pub(crate) async fn is_stalled(ctx: &AvsContext, task: &Task) -> bool {
     });
     let Some(set) = set else { return false };
     let mut poll = Poll::new(Arc::new(set), task.spec.quorums.clone());
-    poll.run(ctx, task.id(), |poll| poll.has_failed() || poll.is_released()).await;
-    poll.is_released() || (task.certificates.is_empty() && poll.has_failed())
+    let is_stalled = |poll: &Poll| poll.is_released() || (task.certificates.is_empty() && poll.has_failed());
+    poll.run(ctx, task.id(), |poll| poll.has_decided(is_stalled)).await;
+    is_stalled(&poll)
 }
 
 #[cfg(test)]
@@ -171,6 +183,20 @@ mod tests {
     use eigenshift_testing::ledger::Sim;
 
     use super::*;
+
+    #[test]
+    fn a_silent_operator_is_awaited_only_if_its_reply_decides() {
+        let set = Arc::new(Sim::with(|_| {}).set);
+        let has_decided = |failures: usize| {
+            let mut poll = Poll::new(Arc::clone(&set), Quorums { numbers: vec![0], thresholds: vec![67] });
+            let reply =
+                |at: usize| (set.operators[at].address, Standing { has_failed: at < failures, ..Standing::default() });
+            poll.replies = (0..3).map(reply).collect();
+            poll.pending.insert(set.operators[3].address);
+            poll.has_decided(Poll::has_failed)
+        };
+        assert_eq!([0, 1, 2].map(has_decided), [true, false, true]);
+    }
 
     #[test]
     fn no_single_operator_decides_a_poll_and_silence_counts_for_nothing() {

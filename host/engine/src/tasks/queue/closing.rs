@@ -9,7 +9,6 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{BlockRef, NodeId};
-use futures::future::join_all;
 
 use super::MIN_CREATION_TIMEOUT;
 use crate::chain::delegations::Purpose;
@@ -223,22 +222,27 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     let counted = ctx.delegations.counted(Purpose::Accept).await;
     let (members, settings) = ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));
-        (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
+        (up.map(|(node, member)| (*node, member.operator())).collect(), state.settings.clone())
     });
     let settings = settings.ok_or(StepError::NoSettings)?;
-    let rejects = async |node: NodeId| {
+    // The polled head lets all questions share one read.
+    let head = *ctx.chain.heads().borrow();
+    let set = match ctx.operator_sets.at(&settings, &head).await {
+        Err(_) if own != Some(Refusal::Invalid) => return Ok(false),
+        operators => operators?.set,
+    };
+    let trigger = &trigger;
+    let rejects = |(node, _): (NodeId, _)| async move {
         if node == ctx.identity.node {
             return own == Some(Refusal::Invalid);
         }
-        peers::ask::<messages::Rejects>(&ctx.group, node, &trigger).await.unwrap_or(false)
+        peers::ask::<messages::Rejects>(&ctx.group, node, trigger).await.unwrap_or(false)
     };
-    let asking = members.into_iter().map(async |(node, operator)| rejects(node).await.then_some(operator));
-    let operators: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
-    if operators.is_empty() {
-        return Ok(false);
-    }
-    let set = ctx.operator_sets.newest(&settings).await?;
-    Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
+    let poll = peers::poll::enough_agree(members, rejects, |rejecting| {
+        !rejecting.is_empty()
+            && missing_stake(&set, &settings.quorums, rejecting.iter().map(|(_, operator)| *operator)).is_none()
+    });
+    Ok(poll.await)
 }
 
 /// Whether the plugin's `submit` returns a failure for a complete and valid result, or returns a transaction that the plugin's manifest

@@ -12,6 +12,7 @@ use crate::health::Health;
 use crate::peers::request::DecodeError;
 use crate::peers::{self, PeerError, messages};
 use crate::rpc::http::{HttpClient, PostError};
+use crate::rpc::requests::RequestCode;
 use crate::signing::guard::SignedResponse;
 use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::duties::Destination;
@@ -153,7 +154,8 @@ async fn send_group(group: Group, node: NodeId, envelopes: Vec<ResponseEnvelope>
     let refused = |Refusal { code, message }| AskError::Refused { node, code, message };
     match peers::ask::<messages::Responses>(&group, node, &envelopes).await {
         Ok(acks) => acks.into_iter().map(|ack| ack.map_err(refused)).collect(),
-        Err(PeerError::InvalidReply(_) | PeerError::Ask(AskError::Refused { .. })) => Vec::new(),
+        Err(PeerError::InvalidReply(_)) => Vec::new(),
+        Err(PeerError::Ask(AskError::Refused { code, .. })) if code != RequestCode::NotNow.code() => Vec::new(),
         Err(PeerError::Ask(error)) => vec![Err(error); envelopes.len()],
     }
 }

@@ -92,14 +92,11 @@ impl EndingApprover {
     }
 
     /// Approves that another task takes a task's index if a reorg has dropped the task's block, or if the task is forged.
-    pub async fn approve_replacement(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
+    pub async fn approve_replacement(&self, id: TaskId) -> Result<NodeSignature, RequestError> {
         let ctx = &self.outbox.ctx;
         let (index, _) = id;
-        let task = ctx
-            .ledger
-            .read(|state| state.tasks.get(&index).filter(|task| task.id() == id && from == state.leader).cloned());
-        let task =
-            task.ok_or_else(|| RequestError::not_now("this node has no such task, or the caller is not the leader"))?;
+        let task = ctx.ledger.read(|state| state.tasks.get(&index).filter(|task| task.id() == id).cloned());
+        let task = task.ok_or_else(|| RequestError::not_now("this node has no such task"))?;
         let _check = self.checks.acquire().await;
         replacement::approve(ctx, &self.origins, &task).await
     }

@@ -1,0 +1,68 @@
+//! The requests that this crate serves itself. They travel as [`Call::Ask`], so that a release which lacks one refuses it.
+
+use bytes::Bytes;
+
+use super::gate::{Charge, Sender};
+use crate::transport::CallError;
+use crate::transport::rpc::{Call, CallReply};
+
+/// For calls that are answered from memory.
+pub(super) const QUERIES: Charge = Charge::per_second("Raft queries", 1000);
+/// For calls that make the receiver call others, or hash its state.
+pub(super) const CHECKS: Charge = Charge::per_second("Raft checks", 50);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Query {
+    /// Whether the receiver reaches enough voters to be elected. Since release 0.2.
+    ReachesVoters,
+    /// Whether it suspects the leader of a term. Since release 0.4.
+    SuspectsLeader,
+    /// Whether its log lists a node as a voter. Since release 0.5, like the following ones.
+    IsVoter,
+    /// Whether it agrees that a voter is absent.
+    IsAbsent,
+    /// See [`crate::Group::is_halted`].
+    IsHalted,
+    /// Exchanges the sender's [watermark](super::watermark) for its earlier one.
+    Watermark,
+}
+
+impl Query {
+    pub(super) const ALL: [Self; 6] =
+        [Self::ReachesVoters, Self::SuspectsLeader, Self::IsVoter, Self::IsAbsent, Self::IsHalted, Self::Watermark];
+
+    /// The name on the wire, who may send the query, and its charge.
+    pub(super) const fn declaration(self) -> (&'static str, Sender, Charge) {
+        match self {
+            Self::ReachesVoters => ("reaches-voters", Sender::Member, CHECKS),
+            Self::SuspectsLeader => ("suspects-leader", Sender::Voter, QUERIES),
+            Self::IsVoter => ("is-voter", Sender::Member, QUERIES),
+            Self::IsAbsent => ("is-absent", Sender::Member, CHECKS),
+            Self::IsHalted => ("is-halted", Sender::Member, QUERIES),
+            Self::Watermark => ("watermark", Sender::Member, QUERIES),
+        }
+    }
+
+    pub(super) fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|query| query.declaration().0 == name)
+    }
+
+    pub(super) fn with(self, body: Bytes) -> Call {
+        Call::Ask { kind: self.declaration().0.to_owned(), body }
+    }
+
+    /// Asks about a term or a node id.
+    pub(super) fn about(self, number: u64) -> Call {
+        self.with(Bytes::copy_from_slice(&number.to_be_bytes()))
+    }
+}
+
+pub(super) fn answer(is_true: bool) -> CallReply {
+    CallReply::Ask(Bytes::from_static(if is_true { b"true" } else { b"false" }))
+}
+
+/// Reads an [`answer`].
+pub(super) fn verdict(reply: &Result<CallReply, CallError>) -> Option<bool> {
+    let reply = reply.as_ref().ok()?;
+    [true, false].into_iter().find(|verdict| *reply == answer(*verdict))
+}
