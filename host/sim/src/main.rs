@@ -17,6 +17,7 @@
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `tables`: operator tables that expire, and a leader that names the wrong one.
+//! - `halts`: a restored disk, a leader that cannot commit, and recovery from a forged membership.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
 //! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back. `rollouts`: activation without a member.
@@ -38,6 +39,7 @@ mod entropy;
 mod failover;
 mod fee_scenarios;
 mod fees;
+mod halts;
 mod logic;
 mod neighbour;
 mod observations;
@@ -395,7 +397,10 @@ async fn simulate(options: &Options) -> String {
         (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
     } else if options.scenario.is_some_and(|(name, _)| name == "failover-with-rotation") {
         (Kind::Rotating(Mode::Leadership), failover::OPERATORS)
-    } else if options.scenario.is_some_and(|(name, _)| name.starts_with("failover-")) {
+    } else if options
+        .scenario
+        .is_some_and(|(name, _)| name.starts_with("failover-") || name.starts_with(halts::SCENARIO_PREFIX))
+    {
         (Kind::Steady(Mode::Assignment), failover::OPERATORS)
     } else if options.has_tables() {
         let observes = options.scenario.is_some_and(|(name, _)| name == adversary::delegation::SCENARIO);

@@ -20,7 +20,9 @@ use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{failover, neighbour, observations, ports, publishers, rollouts, settings, statements, tables, votes};
+use crate::{
+    failover, halts, neighbour, observations, ports, publishers, rollouts, settings, statements, tables, votes,
+};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -85,6 +87,9 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("failover-after-a-kill", |cluster| failover::leader_killed(cluster).boxed()),
     ("failover-with-rotation", |cluster| failover::leader_killed(cluster).boxed()),
     ("failover-not-after-resets", |cluster| failover::connections_reset(cluster).boxed()),
+    ("halt-after-a-restore", |cluster| halts::restored_disk(cluster).boxed()),
+    ("halt-without-commits", |cluster| halts::no_commit(cluster).boxed()),
+    ("halt-by-a-voter-set", |cluster| halts::extra_voter_set(cluster).boxed()),
     ("ports-closed", |cluster| ports::closed(cluster).boxed()),
     ("table-expires", |cluster| tables::expires(cluster).boxed()),
     ("table-chosen-by-leader", |cluster| tables::chosen_by_leader(cluster).boxed()),

@@ -48,6 +48,48 @@ fn an_ecdsa_seed_with_faults_violates_no_invariant() {
 }
 
 #[test]
+fn a_restored_node_does_not_run_under_its_old_id() {
+    passes_with_ecdsa(&["--scenario", "halt-after-a-restore"]);
+}
+
+#[test]
+fn nobody_is_ready_while_the_leader_cannot_commit() {
+    passes_with_ecdsa(&["--scenario", "halt-without-commits"]);
+}
+
+#[test]
+fn a_cluster_that_a_forged_membership_has_halted_can_be_recovered() {
+    passes_with_ecdsa(&["--scenario", "halt-by-a-voter-set"]);
+}
+
+fn flood_is_throttled(scenario: &str) {
+    let (passed, text) = output_of(&["--scheme", "ecdsa", "--scenario", scenario, "--verbose"]);
+    assert!(passed && text.contains("invalid certificates"), "{:?}", text.lines().rev().take(3).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_aggregators_flood_of_invalid_certificates_is_throttled() {
+    flood_is_throttled("certificates-flooded");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_no_member_stops_or_captures_the_cluster_below_the_ledger() {
+    flood_is_throttled("certificates-flooded-by-the-leader");
+    for scenario in [
+        "raft-extra-voter-set",
+        "raft-learners-promoted",
+        "raft-learner-campaigns",
+        "raft-voter-campaigns",
+        "raft-replies-forged",
+        "raft-everything-forged",
+        "requests-forged-by-the-leader",
+    ] {
+        passes_with_ecdsa(&["--scenario", scenario]);
+    }
+}
+
+#[test]
 fn members_sign_no_forged_batch() {
     passes("batch-forged");
 }

@@ -149,7 +149,7 @@ impl World {
         };
     }
 
-    /// Degrades a machine's network and disk. Call this before a node starts on it.
+    /// Degrades a machine's network and disk. Thread pools keep the disk latency with which they started.
     pub fn slow_down(&self, machine: u64, slowness: Slowness) {
         self.0.slow.lock().insert(machine, slowness);
     }

@@ -42,7 +42,6 @@ struct Delayed {
     body: BoxFuture<'static, ()>,
     world: World,
     machine: u64,
-    disk: Duration,
     waiting: Option<BoxFuture<'static, ()>>,
 }
 
@@ -50,8 +49,8 @@ impl Future for Delayed {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Self { body, world, machine, disk, waiting } = &mut *self;
-        ready!(waiting.get_or_insert_with(|| wake_up(world, *machine, *disk)).as_mut().poll(cx));
+        let Self { body, world, machine, waiting } = &mut *self;
+        ready!(waiting.get_or_insert_with(|| wake_up(world, *machine, world.slowness(*machine).disk)).as_mut().poll(cx));
         *waiting = None;
         body.as_mut().poll(cx)
     }
@@ -70,7 +69,7 @@ impl Threads for SimThreads {
         let world = self.world.clone();
         let machine = self.machine;
         match self.disk_time() {
-            Some(disk) => tokio::spawn(Delayed { body, world, machine, disk, waiting: None }.in_current_span()),
+            Some(_) => tokio::spawn(Delayed { body, world, machine, waiting: None }.in_current_span()),
             None => tokio::spawn(body.in_current_span()),
         };
         Ok(())

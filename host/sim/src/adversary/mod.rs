@@ -8,12 +8,13 @@
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 //! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
 //! - `requests`: a forged body for each kind of request. `delegation`: joins that another account signs for an operator.
-//! - `raft`: forged Raft messages, entries and replies.
+//! - `raft`: forged Raft messages, entries and replies. `flood`: invalid certificates at full speed.
 
 pub mod batches;
 mod commands;
 pub mod delegation;
 mod ecdsa;
+mod flood;
 mod loot;
 mod messages;
 mod raft;
@@ -73,6 +74,8 @@ pub enum Trick {
     RequestBatch,
     /// It sends every kind of request to every honest member, forged and as garbage. Only in scripts.
     ForgeRequests,
+    /// It floods the log with invalid certificates. Only in scripts.
+    Flood,
     /// As leader, it transfers leadership to its ally. Otherwise it triggers an election.
     KeepPower,
     /// It sends nothing to one honest member.
@@ -410,6 +413,7 @@ impl Adversary {
             Trick::Malleate => drop(self.send_malleated_response(avs, operator).await),
             Trick::RequestBatch => drop(self.request_batch(avs, operator).await),
             Trick::ForgeRequests => drop(self.forge_requests(avs, operator).await),
+            Trick::Flood => flood::certificates(avs).await,
             Trick::KeepPower if dice.once_in(4) => {
                 let ally =
                     self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);

@@ -13,7 +13,7 @@ use crate::questions::Style;
 /// The scripts with this prefix have four voters, and at least one learner.
 pub const RAFT_PREFIX: &str = "raft-";
 
-pub const NAMES: [&str; 30] = [
+pub const NAMES: [&str; 32] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -38,6 +38,8 @@ pub const NAMES: [&str; 30] = [
     "source-events-moved",
     "requests-forged",
     "requests-forged-by-the-leader",
+    "certificates-flooded",
+    "certificates-flooded-by-the-leader",
     "raft-extra-voter-set",
     "raft-learners-promoted",
     "raft-learner-campaigns",
@@ -103,6 +105,10 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         }
         "requests-forged-by-the-leader" => {
             (cluster, Tactic { tricks: vec![Trick::ForgeRequests], pace: Duration::from_secs(10), ..leader(&[]) })
+        }
+        "certificates-flooded" => (cluster, Tactic { tricks: vec![Trick::Flood], ..follower(&[]) }),
+        "certificates-flooded-by-the-leader" => {
+            (sticky, Tactic { tricks: vec![Trick::Flood], ..leader(&["CreateTask"]) })
         }
         "raft-extra-voter-set" => (with_learners, forging(&[Raft::ExtraVoterSet])),
         "raft-learners-promoted" => (with_learners, forging(&[Raft::Promotion])),

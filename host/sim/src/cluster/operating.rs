@@ -10,7 +10,7 @@ use eigenshift_chain::signer::sign_join;
 use eigenshift_chain::{Chain, Elsewhere};
 use eigenshift_consensus::Timing;
 use eigenshift_engine::{AvsHandle, BlsKey, Timeouts, Urls};
-use eigenshift_env::Env;
+use eigenshift_env::{Disk, Env};
 use eigenshift_ledger::Settings;
 use eigenshift_node::local::loopback;
 use eigenshift_node::statement::Draft;
@@ -197,7 +197,8 @@ impl Cluster {
         let added = match node.add(options()).await {
             Err(NodeError::Paused) => node.resume(options()).await,
             Err(NodeError::Left) => node.rejoin(options()).await,
-            Err(NodeError::Removed { .. } | NodeError::LogLost { .. }) => {
+            Err(error @ NodeError::Reverted { .. }) if operator.backup.lock().is_empty() => Err(error),
+            Err(NodeError::Removed { .. } | NodeError::LogLost { .. } | NodeError::Reverted { .. }) => {
                 match node.remove(&self.service.avs, true).await {
                     Ok(()) => node.rejoin(options()).await,
                     Err(error) => Err(error),
@@ -284,6 +285,13 @@ impl Cluster {
                 Order::MoveBack => *operator.raft_port.lock() -= 2,
                 Order::BackUp => *operator.backup.lock() = operator.disk().files(),
                 Order::Restore { file } => operator.restore(file),
+                Order::RestoreAll => {
+                    operator.disk().lose(Path::new(DATA));
+                    for (path, bytes) in operator.backup.lock().iter() {
+                        drop(path.parent().map(|folder| operator.disk().create_dir_all(folder)));
+                        operator.write(path, bytes);
+                    }
+                }
                 _ => {}
             }
             sleep(self.dice.between(Duration::from_millis(10), Duration::from_secs(3))).await;
@@ -299,7 +307,7 @@ impl Cluster {
                 operator.running.lock().take();
                 observing.abort_all();
                 let is_attacked = self.attack.is_some_and(|attack| !attack.is_honest);
-                if why.code == "halted" || (is_attacked && why.code == "group-stopped") {
+                if why.code == "halted" || why.code == "log-reverted" || (is_attacked && why.code == "group-stopped") {
                     fail("no node halts", format_args!("operator {}: {}", operator.number, why.message));
                 }
                 *operator.problem.lock() = why.message;

@@ -50,6 +50,8 @@ pub enum Order {
     /// A graceful restart, with one file restored from the last backup. If the node refuses that file, the operator puts the newer one
     /// back.
     Restore { file: usize },
+    /// A graceful restart on the whole last backup.
+    RestoreAll,
 }
 
 /// Whether the others can connect to a node. A change takes effect when the node starts.
