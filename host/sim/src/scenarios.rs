@@ -391,7 +391,7 @@ async fn disk_full_for_long(cluster: Arc<Cluster>) {
         let start = cluster.truth.last_applied();
         while cluster.truth.last_applied() < start + 50 {
             request(Arc::clone(&cluster), 1, format!("request-{minute}"), Acknowledged::default()).await;
-            cluster.operators.iter().take(1).filter_map(Operator::handle).for_each(rotate);
+            cluster.operators.iter().filter_map(Operator::handle).filter(AvsHandle::leads).for_each(rotate);
             sleep(Duration::from_secs(1)).await;
         }
         sleep(Duration::from_secs(30)).await;
