@@ -41,6 +41,8 @@ struct Book {
     redirects: BTreeMap<NodeId, Arc<str>>,
     /// New member URLs that are not yet part of the membership in the log.
     moves: BTreeMap<NodeId, Arc<str>>,
+    /// See [`crate::Group::announce_url`].
+    announced: BTreeMap<NodeId, Arc<str>>,
 }
 
 /// The trust store of one group: its members as of a log index. An empty book trusts nobody. Clones share it.
@@ -66,6 +68,7 @@ impl PeerBook {
         for (node, peer) in old {
             if !book.peers.contains_key(&node) {
                 book.former.insert(node, peer);
+                book.announced.remove(&node);
             }
         }
         while book.former.len() > MAX_FORMER {
@@ -87,9 +90,23 @@ impl PeerBook {
         self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect();
     }
 
+    /// Records the URL that a member has announced for itself. Returns false if it is malformed.
+    pub(crate) fn announce(&self, node: NodeId, url: &str) -> bool {
+        let is_valid =
+            url.starts_with("http") && url.len() <= MAX_URL_BYTES && url.bytes().all(|byte| byte.is_ascii_graphic());
+        if is_valid {
+            self.0.write().announced.insert(node, url.into());
+        }
+        is_valid
+    }
+
+    pub(crate) fn forget_announcement(&self, node: NodeId, url: &str) {
+        self.0.write().announced.retain(|member, announced| (*member, &**announced) != (node, url));
+    }
+
     pub(crate) fn redirected(&self, node: NodeId) -> Option<Arc<str>> {
         let book = self.0.read();
-        book.redirects.get(&node).or_else(|| book.moves.get(&node)).cloned()
+        [&book.redirects, &book.announced, &book.moves].into_iter().find_map(|urls| urls.get(&node)).cloned()
     }
 
     #[must_use]

@@ -62,6 +62,12 @@ fn a_cluster_that_a_forged_membership_has_halted_can_be_recovered() {
     passes_with_ecdsa(&["--scenario", "halt-by-a-voter-set"]);
 }
 
+#[test]
+fn a_voter_changes_its_url_although_the_quorum_needs_it() {
+    let (passed, text) = output_of(&["--scheme", "ecdsa", "--scenario", "quorum-withheld-from-a-move", "--verbose"]);
+    assert!(passed && text.contains("new URLs are not published yet") && !text.contains("MoveBack"), "{text}");
+}
+
 fn flood_is_throttled(scenario: &str) {
     let (passed, text) = output_of(&["--scheme", "ecdsa", "--scenario", scenario, "--verbose"]);
     assert!(passed && text.contains("invalid certificates"), "{:?}", text.lines().rev().take(3).collect::<Vec<_>>());

@@ -275,6 +275,7 @@ impl Endpoint {
             Query::SuspectsLeader => self.elections.failover.suspects_leader_of(number?).await,
             Query::IsVoter => self.elections.client.is_voter(NodeId(number?)),
             Query::IsAbsent => self.log.absences.is_absent(&self.elections, NodeId(number?)).await,
+            Query::Announce => self.book.announce(from, std::str::from_utf8(body).ok()?),
             Query::IsHalted => self.is_halted(),
             Query::Watermark => return self.witness.exchange(&self.book, from, body).map(CallReply::Ask),
         }))

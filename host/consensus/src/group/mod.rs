@@ -1,6 +1,7 @@
 //! One AVS's Raft group on this host.
 
 mod absence;
+mod announce;
 mod ballot;
 #[cfg(any(test, feature = "byzantine"))]
 pub mod byzantine;

@@ -169,6 +169,11 @@ impl GroupClient {
         };
         let redirected = self.book.redirected(to).map(|url| Member { url, key: member.key });
         let reply = self.transport.call(redirected.as_ref().unwrap_or(member), lane, &request, timeout).await;
+        if let Some(Member { url, .. }) = &redirected
+            && !matches!(reply, Ok(_) | Err(CallError::Refused(_)))
+        {
+            self.book.forget_announcement(to, url);
+        }
         match &reply {
             Ok(_) => {
                 self.refusals.lock().replied(to);

@@ -25,11 +25,20 @@ pub(super) enum Query {
     IsHalted,
     /// Exchanges the sender's [watermark](super::watermark) for its earlier one.
     Watermark,
+    /// See [`crate::Group::announce_url`].
+    Announce,
 }
 
 impl Query {
-    pub(super) const ALL: [Self; 6] =
-        [Self::ReachesVoters, Self::SuspectsLeader, Self::IsVoter, Self::IsAbsent, Self::IsHalted, Self::Watermark];
+    pub(super) const ALL: [Self; 7] = [
+        Self::ReachesVoters,
+        Self::SuspectsLeader,
+        Self::IsVoter,
+        Self::IsAbsent,
+        Self::IsHalted,
+        Self::Watermark,
+        Self::Announce,
+    ];
 
     /// The name on the wire, who may send the query, and its charge.
     pub(super) const fn declaration(self) -> (&'static str, Sender, Charge) {
@@ -40,6 +49,7 @@ impl Query {
             Self::IsAbsent => ("is-absent", Sender::Member, CHECKS),
             Self::IsHalted => ("is-halted", Sender::Member, QUERIES),
             Self::Watermark => ("watermark", Sender::Member, QUERIES),
+            Self::Announce => ("announce", Sender::Voter, CHECKS),
         }
     }
 

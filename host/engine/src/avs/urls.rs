@@ -39,10 +39,11 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
     let urls = &new.urls;
     ctx.catch_up().await;
     let node = ctx.identity.node;
-    let (is_only_member, are_urls_published) = ctx.ledger.read(|state| {
+    let has_urls = |state: &State| {
         let own = state.members.get(&node).map(|member| &member.join.join);
-        (state.members.len() == 1, own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http)))
-    });
+        own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http))
+    };
+    let (is_only_member, are_urls_published) = ctx.ledger.read(|state| (state.members.len() == 1, has_urls(state)));
     // Members probe the URLs of a joining node. Changed URLs, and the URLs of a cluster's only member, have not been probed, so this node
     // probes them itself.
     if (is_only_member || !are_urls_published)
@@ -66,6 +67,10 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
             biased;
             () = health.until_reached() => {}
             () = propose_urls(&ctx, &health, &new) => health.until_reached().await,
+        }
+        // After an announcement, the log arrives although it has other URLs.
+        if !ctx.ledger.read(has_urls) {
+            propose_urls(&ctx, &health, &new).await;
         }
     }
 }
@@ -125,6 +130,9 @@ async fn propose_urls(ctx: &AvsContext, health: &Health, new: &NewUrls) {
                 return;
             }
             Err(why) => tracing::debug!("this node's new URLs are not published yet: {why}"),
+        }
+        if !urls.is_outbound_only() {
+            ctx.group.announce_url(&urls.raft).await;
         }
         ctx.env.clock.sleep(backoff.next_delay()).await;
     }

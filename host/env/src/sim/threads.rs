@@ -50,7 +50,9 @@ impl Future for Delayed {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { body, world, machine, waiting } = &mut *self;
-        ready!(waiting.get_or_insert_with(|| wake_up(world, *machine, world.slowness(*machine).disk)).as_mut().poll(cx));
+        ready!(
+            waiting.get_or_insert_with(|| wake_up(world, *machine, world.slowness(*machine).disk)).as_mut().poll(cx)
+        );
         *waiting = None;
         body.as_mut().poll(cx)
     }

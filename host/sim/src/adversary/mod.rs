@@ -316,8 +316,7 @@ impl Adversary {
         Some(())
     }
 
-    /// Changes the victim's URLs. The victim counts as down until the new URLs are committed. Combined with the adversary, that can block
-    /// every election.
+    /// Changes the victim's URLs. The victim counts as down until the voters know them.
     async fn change_urls(&self, victim: &Operator) -> Option<()> {
         let url = |state: &State| Some(state.member_of(victim.keys.wallet.address())?.1.join.join.raft_url.clone());
         let former = self.checker.read(url)??;

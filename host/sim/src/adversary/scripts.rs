@@ -13,7 +13,7 @@ use crate::questions::Style;
 /// The scripts with this prefix have four voters, and at least one learner.
 pub const RAFT_PREFIX: &str = "raft-";
 
-pub const NAMES: [&str; 32] = [
+pub const NAMES: [&str; 33] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -45,6 +45,7 @@ pub const NAMES: [&str; 32] = [
     "raft-learner-campaigns",
     "raft-voter-campaigns",
     "raft-replies-forged",
+    "quorum-withheld-from-a-move",
     "raft-everything-forged",
 ];
 
@@ -117,6 +118,9 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         }
         "raft-voter-campaigns" => (with_learners, Tactic { forged_replies: Some(1), ..forging(&[Raft::Campaign]) }),
         "raft-replies-forged" => (with_learners, Tactic { forged_replies: Some(2), ..follower(&[]) }),
+        "quorum-withheld-from-a-move" => {
+            (sticky, Tactic { forged_replies: Some(1), mishap: Some(Mishap::NewUrls), ..follower(&[]) })
+        }
         "raft-everything-forged" => (with_learners, Tactic { forged_replies: Some(2), ..forging(&Raft::ALL) }),
         _ => return None,
     };
