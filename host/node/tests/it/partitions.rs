@@ -167,17 +167,17 @@ async fn the_backoff_of_a_response_resets_once_it_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_aggregator_waits_50_ms_for_more_responses_before_it_checks_one() {
+async fn an_aggregator_waits_250_ms_for_more_responses_before_it_checks_one() {
     let Rig { cluster, clocks, aggregator, .. } = Rig::start(false).await;
     let clock = &clocks[aggregator];
-    let timeout = Duration::from_millis(50);
+    let timeout = Duration::from_millis(250);
     let counted = || cluster.handle(aggregator).counters().get("response", "counted");
     clock.set_stopped(true);
     clock.forget_pauses();
     cluster.operators[aggregator].probe.release_answers();
     clock.pause_of(timeout).await;
     assert_eq!(counted(), 0);
-    // The first backoff has the same length, so the pause may have been another one.
+    // Another pause may have had the same length.
     until("the response is counted", || {
         clock.skip(timeout);
         counted() > 0
