@@ -3,7 +3,7 @@
 //! Both run the debug build, or the program in `EIGENSHIFT_PROGRAM`. `EIGENSHIFT_GETH` names an existing geth.
 //! The benchmark `answers-per-block` depends on speed, so it runs the release build.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use eigenshift_build::go::check_version;
@@ -69,9 +69,9 @@ fn program(workspace: &Workspace) -> Result<PathBuf> {
     let what = format!("geth {VERSION} (an Ethereum client)");
     let folder = packages::cached(workspace, &format!("geth-{VERSION}"), &what, |folder| {
         check_version(&workspace.root)?;
-        let mut go = workspace.child("go", &workspace.root);
-        go.args(["install", &format!("github.com/ethereum/go-ethereum/cmd/geth@{VERSION}")]);
-        go.env("GOBIN", folder).env("CGO_ENABLED", "0").env("GOTOOLCHAIN", "local");
+        let mut go = crate::go::command(workspace, Path::new("go"), &workspace.root);
+        go.args(["install", "-ldflags=-s -w", &format!("github.com/ethereum/go-ethereum/cmd/geth@{VERSION}")]);
+        go.env("GOBIN", folder).env("GOTOOLCHAIN", "local");
         workspace::run_quietly(&mut go, "go install").map(drop)
     })?;
     Ok(folder.join("geth"))

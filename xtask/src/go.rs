@@ -41,6 +41,8 @@ pub fn command(workspace: &Workspace, program: &Path, folder: &Path) -> Command 
     let mut command = workspace.child(program, folder);
     let flags = std::env::var("GOFLAGS").unwrap_or_default();
     command.env("GOFLAGS", format!("{flags} -trimpath")).env("CGO_ENABLED", "0");
+    // By default, the compiler and the linters spend much of their time collecting garbage.
+    command.env("GOGC", "800").env("GOMEMLIMIT", "2GiB");
     command
 }
 

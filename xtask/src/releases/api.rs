@@ -169,10 +169,13 @@ fn baseline(workspace: &Workspace) -> Result<PathBuf> {
     packages::cached(workspace, &format!("api-{}-{inputs}", PREVIOUS.version), &what, |folder| {
         let sources = programs::check_out(workspace, PREVIOUS, Libraries::Shared)?;
         document(workspace, workspace.cargo_in_copy(&sources), "--workspace", folder)?;
-        // The SDK has the same version in both checkouts, so they cannot share a target folder.
-        let mut sdk = workspace.cargo(&sources.join("plugins"));
-        sdk.env_remove("CARGO_TARGET_DIR");
-        document(workspace, sdk, "--package=eigenshift-guest", folder)
+        // With another version, the SDK can share the compiled dependencies of this checkout's plugins.
+        let manifest = sources.join("plugins/sdk/Cargo.toml");
+        let text = std::fs::read_to_string(&manifest)?.replacen("\nversion = \"", "\nversion = \"0.0.0+", 1);
+        std::fs::write(manifest, text)?;
+        let mut plugins = workspace.cargo_in_copy(&sources.join("plugins"));
+        plugins.env("CARGO_BUILD_BUILD_DIR", workspace.plugins().join("target"));
+        document(workspace, plugins, "--workspace", folder)
     })
 }
 
