@@ -227,7 +227,8 @@ async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(
     }
     // Some endpoints execute only deployed code in `eth_call`. Skip the check for those.
     let Ok((block, seen)) = chain.number_in_contracts().await else { return Ok(()) };
-    if seen == U256::from(block) {
+    // While anvil mines a block, a call at its head can see the next number. Another chain's numbers are far off.
+    if seen.wrapping_sub(U256::from(block)) <= U256::from(1) {
         return Ok(());
     }
     Err(NodeError::Chain(format!(
