@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, bail};
 use eigenshift_testing::setup::packages;
@@ -74,18 +75,74 @@ pub fn licences(workspace: &Workspace) -> Result<()> {
     deny(workspace, &["check", "licenses", "bans", "sources"])
 }
 
-/// Checks the dependencies against RustSec's database, if this machine has a copy. No stage downloads one.
+/// RustSec publishes several advisories a week.
+const MAX_ADVISORY_AGE_DAYS: u64 = 14;
+
+/// Whether a database in this folder has a recent commit. The time of its download would not reveal a stale mirror.
+fn has_recent_database(folder: &Path, now: SystemTime) -> bool {
+    let is_recent = |database: PathBuf| {
+        let log = Command::new("git")
+            .arg("--git-dir")
+            .arg(database.join(".git"))
+            .args(["log", "-1", "--format=%ct"])
+            .output();
+        let committed: u64 = String::from_utf8_lossy(&log.ok()?.stdout).trim().parse().ok()?;
+        Some(now <= SystemTime::UNIX_EPOCH + Duration::from_secs(committed + MAX_ADVISORY_AGE_DAYS * 86_400))
+    };
+    folder.read_dir().into_iter().flatten().flatten().any(|entry| is_recent(entry.path()) == Some(true))
+}
+
+/// Returns what a release says about its dependencies. Fails if an advisory applies.
+pub fn advisory_statement(workspace: &Workspace) -> Result<String> {
+    let database = format!("a RustSec database of the last {MAX_ADVISORY_AGE_DAYS} days");
+    match advisories(workspace) {
+        Ok(()) => Ok(format!("The dependencies of this release passed a check against {database}.\n")),
+        Err(error) if error.is::<Skipped>() => Ok(format!(
+            "The dependencies of this release were NOT CHECKED for vulnerabilities: the build lacked {database}.\n"
+        )),
+        Err(error) => Err(error),
+    }
+}
+
+/// Checks the dependencies against RustSec's database, if this machine has a recent copy. No stage downloads one.
 pub fn advisories(workspace: &Workspace) -> Result<()> {
     let cargo_home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let cargo_home = cargo_home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).unwrap_or_default();
-    let mut entries = cargo_home.join("advisory-dbs").read_dir().into_iter().flatten().flatten();
-    if !entries.any(|entry| entry.path().is_dir()) {
-        let deny = tool(workspace, "cargo-deny")?;
-        bail!(Skipped(format!("there is no advisory database; `{} fetch db` downloads it", deny.display())));
+    if !has_recent_database(&cargo_home.join("advisory-dbs"), SystemTime::now()) {
+        bail!(Skipped(format!(
+            "there is no advisory database of the last {MAX_ADVISORY_AGE_DAYS} days; `cargo deny fetch db` downloads it"
+        )));
     }
     // Offline, cargo-deny cannot download crates either.
     for folder in [&workspace.root, &workspace.plugins()] {
         workspace::run(workspace.cargo(folder).args(["fetch", "--locked", "--quiet"]), "cargo fetch")?;
     }
     deny(workspace, &["--offline", "check", "advisories"])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_database_with_a_recent_commit_counts() {
+        let folder = tempfile::tempdir().unwrap();
+        let counts_after =
+            |days: u64| has_recent_database(folder.path(), SystemTime::now() + Duration::from_secs(days * 86_400));
+        std::fs::create_dir(folder.path().join("db")).unwrap();
+        assert!(!counts_after(0));
+        for command in
+            ["init -q", "-c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -q --allow-empty -m a"]
+        {
+            assert!(
+                Command::new("git")
+                    .current_dir(folder.path().join("db"))
+                    .args(command.split(' '))
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+        assert_eq!([13, 15].map(counts_after), [true, false]);
+    }
 }

@@ -1,4 +1,4 @@
-//! Build packages: an archive, a Debian package, a container image, the list of all dependencies, and checksums.
+//! Build packages: an archive, a Debian package, a container image, the list of all dependencies, their advisory check, and checksums.
 //!
 //! Two builds of one commit on one machine give the same bytes: every timestamp is that of the commit.
 
@@ -15,8 +15,8 @@ use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 use sha2::{Digest, Sha256};
 
-use crate::node;
 use crate::stages::needs::require_programs;
+use crate::{checks, node};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -119,19 +119,25 @@ fn licences(workspace: &Workspace) -> Result<PathBuf> {
 /// Writes all packages for a processor into [`folder`].
 pub fn write(workspace: &Workspace, processor: Processor) -> Result<()> {
     require_tools(workspace, processor)?;
+    let statement = checks::advisory_statement(workspace)?;
     prepare(workspace)?;
     let parts = Parts::build(workspace, processor)?;
+    let advisories = folder(workspace).join("ADVISORIES.txt");
+    workspace::write_if_changed(&advisories, statement.as_bytes())?;
     let written =
-        [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?].map(|path| {
-            let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let sum = sha256(&bytes);
-            println!("{:>6.1} MB  {}", bytes.len() as f64 / 1e6, path.display());
-            Ok(format!("{sum}  {name}\n"))
-        });
+        [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?, advisories].map(
+            |path| {
+                let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                let sum = sha256(&bytes);
+                println!("{:>6.1} MB  {}", bytes.len() as f64 / 1e6, path.display());
+                Ok(format!("{sum}  {name}\n"))
+            },
+        );
     let sums = written.into_iter().collect::<Result<String>>()?;
     fs::write(folder(workspace).join("SHA256SUMS"), sums)?;
     println!("The program needs glibc {} or later", parts.glibc);
+    print!("{statement}");
     Ok(())
 }
 
