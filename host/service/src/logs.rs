@@ -112,7 +112,7 @@ where
 {
     let audit =
         filter_fn(|metadata| is_audit(metadata) || is_avs_span(metadata)).with_max_level_hint(LevelFilter::INFO);
-    let trail = Trail::new(data_dir.join("audit"));
+    let trail = Trail::new(data_dir.join("audit"), logs.clone());
     subscriber.with(PerAvsLayer(logs).with_filter(filter(text))).with(trail.with_filter(audit))
 }
 
@@ -262,7 +262,7 @@ mod tests {
                 tracing::info!(target: "eigenshift::audit", event = "signature", avs = "a");
             });
             assert_eq!(lines(&logs, "a").len(), logged, "{text}");
-            let trail = std::fs::read_to_string(folder.path().join("audit/00000001.jsonl")).unwrap();
+            let trail = std::fs::read_to_string(folder.path().join("audit/00000001.a.jsonl")).unwrap();
             assert_eq!(trail.lines().count(), 1, "{text}");
         }
     }

@@ -267,7 +267,9 @@ impl Workspace {
         let mut paths: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
         paths.sort();
         let text: String = paths.iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
-        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        let mut lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        lines.sort_by_cached_key(|line| line["time"].to_string());
+        lines
     }
 
     /// Returns a transaction as the chain has it.

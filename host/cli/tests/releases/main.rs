@@ -117,8 +117,15 @@ fn leaves_the_files_of_a_node() {
     }
     oracle.until_proposal();
     // The engine's test of the guard reads the signatures there.
-    let audit = folder.path().join("data/audit/00000001.jsonl");
-    let signatures = || std::fs::read_to_string(&audit).unwrap().matches(r#""event":"signature""#).count();
+    let audit = || {
+        folder
+            .path()
+            .join("data/audit")
+            .read_dir()
+            .unwrap()
+            .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
+    };
+    let signatures = || audit().collect::<String>().matches(r#""event":"signature""#).count();
     oracle.until("the audit trail has all signatures", || signatures() == 7);
     freeze_node(&mut oracle, Node::kill, folder.path(), "killed.tar.gz");
 }

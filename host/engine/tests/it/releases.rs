@@ -45,7 +45,8 @@ fn refuses_second_digests(release: Release, audited_signatures: usize) {
     let guard = Guard::open(&Env::real(), &path, owner, service, false).unwrap();
 
     // The audit trail says what was signed.
-    let audit = std::fs::read_to_string(data.join("audit/00000001.jsonl")).unwrap();
+    let files = data.join("audit").read_dir().unwrap();
+    let audit: String = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let lines = audit.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let signatures: Vec<Value> = lines.filter(|line| line["event"] == "signature").collect();
     assert_eq!(signatures.len(), audited_signatures);

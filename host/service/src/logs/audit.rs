@@ -3,7 +3,11 @@
 //!
 //! Any part of the host writes to the trail with `tracing::info!(target: "eigenshift::audit", event = "...", ...)`. The
 //! log of the node does not show these lines.
+//!
+//! Each AVS has its own files, `NUMBER.AVS.jsonl`, and the node has `NUMBER.jsonl`. When the trail is full, the owner of the most bytes
+//! loses its oldest file. So a busy AVS cannot erase the history of a quiet one.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,6 +15,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use eigenshift_node::Logs;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
@@ -24,9 +29,9 @@ use tracing_subscriber::registry::LookupSpan;
 use super::enclosing_avs;
 
 /// Size at which a file is rotated.
-const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
-/// Number of files to keep. The oldest is deleted first.
-const MAX_FILES: usize = 32;
+const MAX_FILE_BYTES: u64 = 2 * 1024 * 1024;
+/// The trail holds this many full files.
+const MAX_FILES: u64 = 256;
 /// On a full disk every record fails, so failures are logged at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -38,8 +43,10 @@ pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
 pub(crate) struct Trail {
     folder: PathBuf,
     max_file_bytes: u64,
-    /// The file being appended to. `None` before the first record is written, and after a failed write.
-    newest: Mutex<Option<CurrentFile>>,
+    /// Knows the node's AVSs. Other names may come from a request, and get no files.
+    logs: Logs,
+    /// The files being appended to, by what follows the number in their names. A failed write closes its file.
+    newest: Mutex<BTreeMap<String, CurrentFile>>,
     losses: Mutex<Losses>,
 }
 
@@ -67,39 +74,53 @@ struct CurrentFile {
     len: u64,
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct StoredFile {
+    number: u64,
+    len: u64,
+    path: PathBuf,
+}
+
+fn total_len(files: &VecDeque<StoredFile>) -> u64 {
+    files.iter().map(|file| file.len).sum()
+}
+
 impl Trail {
-    pub(crate) fn new(folder: PathBuf) -> Self {
-        Self { folder, max_file_bytes: MAX_FILE_BYTES, newest: Mutex::new(None), losses: Mutex::default() }
+    pub(crate) fn new(folder: PathBuf, logs: Logs) -> Self {
+        Self { folder, max_file_bytes: MAX_FILE_BYTES, logs, newest: Mutex::default(), losses: Mutex::default() }
     }
 
-    /// Returns the files, oldest first. Their names are zero-padded numbers.
-    fn files(&self) -> io::Result<Vec<PathBuf>> {
-        let mut files: Vec<PathBuf> =
-            fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
-        files.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
-        files.sort();
+    /// Returns the files by suffix, oldest first.
+    fn files(&self) -> io::Result<BTreeMap<String, VecDeque<StoredFile>>> {
+        let mut files = BTreeMap::<String, VecDeque<StoredFile>>::new();
+        for entry in fs::read_dir(&self.folder)? {
+            let entry = entry?;
+            if let Some((number, suffix)) = entry.file_name().to_string_lossy().split_once('.')
+                && let (Ok(number), true) = (number.parse(), suffix.ends_with("jsonl"))
+            {
+                let file = StoredFile { number, len: entry.metadata()?.len(), path: entry.path() };
+                files.entry(suffix.to_owned()).or_default().push_back(file);
+            }
+        }
+        files.values_mut().for_each(|files| files.make_contiguous().sort());
         Ok(files)
     }
 
-    /// Opens the newest file, or a new one if that is full.
-    fn open(&self) -> io::Result<CurrentFile> {
+    /// Opens the newest file with this suffix, or a new one if that is full.
+    fn open(&self, suffix: &str) -> io::Result<CurrentFile> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut files = self.files()?;
-        let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
-        let last = files.last().and_then(number);
-        let full = match files.last() {
-            Some(path) => fs::metadata(path)?.len() >= self.max_file_bytes,
-            None => false,
-        };
-        let number = last.unwrap_or(1) + u64::from(full);
-        let path = self.folder.join(format!("{number:08}.jsonl"));
-        let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
-        if full {
-            files.push(path);
-            for old in files.iter().take(files.len().saturating_sub(MAX_FILES)) {
-                fs::remove_file(old)?;
-            }
+        let newest = files.get(suffix).and_then(VecDeque::back);
+        let number = newest.map_or(1, |file| file.number.saturating_add((file.len >= self.max_file_bytes).into()));
+        while files.values().map(total_len).sum::<u64>() > (MAX_FILES - 1) * self.max_file_bytes
+            && let Some(largest) =
+                files.values_mut().filter(|files| files.len() > 1).max_by_key(|files| total_len(files))
+            && let Some(oldest) = largest.pop_front()
+        {
+            fs::remove_file(oldest.path)?;
         }
+        let path = self.folder.join(format!("{number:08}.{suffix}"));
+        let mut file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&path)?;
         let mut len = file.metadata()?.len();
         let mut last = *b"\n";
         if let Some(at) = len.checked_sub(1) {
@@ -113,15 +134,17 @@ impl Trail {
         Ok(CurrentFile { file, len })
     }
 
-    fn append(&self, line: &str) -> io::Result<()> {
+    fn append(&self, avs: Option<&str>, line: &str) -> io::Result<()> {
+        let suffix =
+            avs.filter(|avs| self.logs.keeps(avs)).map_or_else(|| "jsonl".to_owned(), |avs| format!("{avs}.jsonl"));
         let mut newest = self.newest.lock();
-        let mut open = match newest.take().filter(|open| open.len < self.max_file_bytes) {
+        let mut open = match newest.remove(&suffix).filter(|open| open.len < self.max_file_bytes) {
             Some(open) => open,
-            None => self.open()?,
+            None => self.open(&suffix)?,
         };
         open.file.write_all(line.as_bytes())?;
         open.len += line.len() as u64;
-        *newest = Some(open);
+        newest.insert(suffix, open);
         Ok(())
     }
 }
@@ -154,7 +177,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Trail {
         // If formatting the timestamp fails, write the record without it.
         let _ = SystemTime.format_time(&mut Writer::new(&mut time));
         fields.0.insert("time".to_owned(), time.into());
-        if let Err(error) = self.append(&format!("{}\n", Value::Object(fields.0))) {
+        let record = Value::Object(fields.0);
+        if let Err(error) = self.append(record.get("avs").and_then(Value::as_str), &format!("{record}\n")) {
             let Some(lost) = self.losses.lock().add(Instant::now()) else { return };
             tracing::error!(lost, "cannot write to the audit trail: {}: {error}", self.folder.display());
         }
@@ -168,31 +192,31 @@ mod tests {
     #[test]
     fn files_are_rotated_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
-        let trail = || Trail { max_file_bytes: 10, ..Trail::new(folder.path().join("audit")) };
+        let trail = || Trail { max_file_bytes: 10, ..Trail::new(folder.path().join("audit"), Logs::default()) };
         let mut written = String::new();
         for run in 0..3 {
             let trail = trail();
             for line in 0..3 {
                 let line = format!("run {run} line {line}\n");
-                trail.append(&line).unwrap();
+                trail.append(None, &line).unwrap();
                 written += &line;
             }
         }
-        let files = trail().files().unwrap();
+        let files = &trail().files().unwrap()["jsonl"];
         assert_eq!(files.len(), 9);
-        let read: String = files.iter().map(|file| fs::read_to_string(file).unwrap()).collect();
+        let read: String = files.iter().map(|file| fs::read_to_string(&file.path).unwrap()).collect();
         assert_eq!(read, written);
     }
 
     #[test]
     fn a_line_after_a_torn_one_begins_on_a_new_line() {
         let folder = tempfile::tempdir().unwrap();
-        let trail = || Trail::new(folder.path().to_owned());
-        trail().append("whole\n").unwrap();
-        trail().append("to").unwrap();
-        trail().append("next\n").unwrap();
-        let files = trail().files().unwrap();
-        assert_eq!(fs::read_to_string(&files[0]).unwrap(), "whole\nto\nnext\n");
+        let trail = || Trail::new(folder.path().to_owned(), Logs::default());
+        trail().append(None, "whole\n").unwrap();
+        trail().append(None, "to").unwrap();
+        trail().append(None, "next\n").unwrap();
+        let files = &trail().files().unwrap()["jsonl"];
+        assert_eq!(fs::read_to_string(&files[0].path).unwrap(), "whole\nto\nnext\n");
     }
 
     #[test]
@@ -204,14 +228,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_files_are_kept() {
+    fn a_busy_avs_erases_only_its_own_history() {
         let folder = tempfile::tempdir().unwrap();
-        let trail = Trail { max_file_bytes: 1, ..Trail::new(folder.path().to_owned()) };
-        for line in 0..MAX_FILES + 5 {
-            trail.append(&format!("{line}\n")).unwrap();
+        let trail = Trail { max_file_bytes: 4, ..Trail::new(folder.path().to_owned(), Logs::default()) };
+        ["busy", "quiet"].into_iter().for_each(|avs| trail.logs.open(&avs.parse().unwrap()));
+        for (avs, lines) in [("quiet", 3), ("../unknown", 2), ("busy", MAX_FILES)] {
+            (0..lines).for_each(|line| trail.append(Some(avs), &format!("{line:03}\n")).unwrap());
         }
         let files = trail.files().unwrap();
-        assert_eq!(files.len(), MAX_FILES);
-        assert_eq!(fs::read_to_string(&files[0]).unwrap(), "5\n");
+        let oldest =
+            ["quiet.jsonl", "jsonl", "busy.jsonl"].map(|suffix| fs::read_to_string(&files[suffix][0].path).unwrap());
+        assert_eq!(oldest, ["000\n", "000\n", "005\n"]);
     }
 }
