@@ -69,6 +69,15 @@ pub enum Blame {
 }
 
 impl CallError {
+    /// How the text of a [`CallError::Trap`] begins after a stack overflow.
+    pub const STACK_OVERFLOW: &str = "wasm trap: call stack exhausted";
+
+    /// Unlike other traps, a stack overflow may happen on some operators only: frame sizes depend on processor and compiler.
+    #[must_use]
+    pub fn is_stack_overflow(&self) -> bool {
+        matches!(self, Self::Trap(text) if text.starts_with(Self::STACK_OVERFLOW))
+    }
+
     /// Stable machine-readable name.
     #[must_use]
     pub const fn code(&self) -> &'static str {

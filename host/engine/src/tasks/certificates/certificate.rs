@@ -8,7 +8,7 @@ use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer, of_certified};
 
 /// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
-/// task the digest belongs to.
+/// task the digest belongs to. Fails if this node cannot tell: the certificate is then neither disputed nor accepted.
 pub(crate) async fn certificate_fault(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -16,22 +16,25 @@ pub(crate) async fn certificate_fault(
     certificate: &Certificate,
 ) -> Result<Option<String>, CallError> {
     let task = ctx.task(spec);
-    let derived = of_certified(logic, &task, &certificate.payload).await;
-    if let Err(ProcessError::Call(error)) = &derived
-        && error.blame() != Blame::Plugin
-    {
-        return Err(error.clone());
-    }
+    let derived = conclusive(of_certified(logic, &task, &certificate.payload).await)?;
     // A certificate has no individual operator id and no response extension. A plugin that requires those fields would therefore reject
     // even a valid certificate's payload. So if the plugin rejects this node's own payload too, the rejection is not evidence of a fault.
     if derived.is_err()
         && let Ok(own) = answer(logic, &task, &ctx.observations(spec), &DryRunSigner).await
         && let Some(own) = own.first()
-        && of_certified(logic, &task, &own.payload).await.is_err()
+        && conclusive(of_certified(logic, &task, &own.payload).await)?.is_err()
     {
         return Ok(None);
     }
     Ok(fault(spec, ctx.signing_domain(spec), certificate, &derived))
+}
+
+/// Fails if the same call could end differently on another node.
+fn conclusive<T>(derived: Result<T, ProcessError>) -> Result<Result<T, ProcessError>, CallError> {
+    match derived {
+        Err(ProcessError::Call(error)) if error.blame() != Blame::Plugin || error.is_stack_overflow() => Err(error),
+        derived => Ok(derived),
+    }
 }
 
 /// What is wrong with a certificate, given what this node's plugin derives from its payload.
@@ -49,11 +52,9 @@ fn fault(
                 .then(|| format!("the payload of key {key} yields key {} and digest {digest}", derived.key))
         }
         Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
-        Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
+        Err(ProcessError::Call(error)) => {
             Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
         }
-        // The plugin call failed locally, which says nothing about the certificate.
-        Err(ProcessError::Call(_)) => None,
     }
 }
 
@@ -76,6 +77,9 @@ mod tests {
             [false, true, true, true]
         );
         assert!(is_wrong(Err(ProcessError::Rejected { code: "stale".to_owned(), message: String::new() })));
-        assert!(!is_wrong(Err(ProcessError::Call(CallError::Busy))));
+        let trap = |text: &str| CallError::Trap(text.to_owned());
+        let failures = [trap("unreachable"), trap(CallError::STACK_OVERFLOW), CallError::Busy];
+        let verdicts = failures.map(|error| conclusive(Err(error.into())).ok().map(is_wrong));
+        assert_eq!(verdicts, [Some(true), None, None]);
     }
 }

@@ -215,8 +215,11 @@ async fn derives_certificates(
         return Ok(false);
     }
     for certificate in old.certificates.values() {
-        if certificate_fault(ctx, active, &spec, certificate).await.map_err(call_failed)?.is_some() {
-            return Ok(false);
+        match certificate_fault(ctx, active, &spec, certificate).await {
+            Ok(None) => {}
+            // A stack overflow would recur at each retry.
+            Err(error) if !error.is_stack_overflow() => return Err(call_failed(error)),
+            _ => return Ok(false),
         }
     }
     Ok(true)
