@@ -23,7 +23,8 @@ const needsAttention = (row) =>
 
 /** @type {(row: OverviewRow) => Row} */
 function withHealth(row) {
-  const { phase, failure, headline, diagnosis, problems } = row;
+  const { phase, failure, headline, diagnosis, problems, limits_reached = [] } = row;
+  const limits = limits_reached.length > 0 ? [`Limits reached: ${limits_reached.join(", ")}`] : [];
   if (phase === "failed")
     return {
       ...row,
@@ -39,11 +40,11 @@ function withHealth(row) {
     return {
       ...row,
       ...(problems.length > 0 ? { tone: "warn", label: "unhealthy" } : { tone, label: headline.progress }),
-      reasons: problems,
+      reasons: [...problems, ...limits],
     };
   }
   const cause = diagnosis ? `${diagnosis.title}${diagnosis.is_confirmed ? "" : " (unconfirmed)"}` : headline.text;
-  return { ...row, tone, label: headline.progress, reasons: [cause, ...problems] };
+  return { ...row, tone, label: headline.progress, reasons: [cause, ...problems, ...limits] };
 }
 
 /**
@@ -128,7 +129,13 @@ const COLUMNS = [
   },
   { name: "RPC requests", value: (row) => row.rpc_requests, format: count, hint: since, shared: "rpc_requests" },
   { name: "CPU", value: (row) => row.cpu_ms, format: duration, hint: since, shared: "cpu_ms" },
-  { name: "Memory", value: (row) => row.memory_bytes, format: bytes, shared: "memory_bytes" },
+  {
+    name: "Memory",
+    value: (row) => row.memory_bytes,
+    format: bytes,
+    hint: (row) => (row.max_memory_bytes ? `Of a budget of ${bytes(row.max_memory_bytes)}` : ""),
+    shared: "memory_bytes",
+  },
   { name: "Disk", value: (row) => row.disk_bytes, format: bytes, shared: "disk_bytes" },
 ];
 

@@ -248,6 +248,8 @@ export interface OverviewRow extends Usage {
   sender: Hex | null;
   balance_wei: string | null;
   days_left: number | null;
+  max_memory_bytes: number | null;
+  limits_reached?: string[];
   since_ms: number;
 }
 

@@ -130,7 +130,7 @@ const PLUGIN_COUNTERS: [Metric<UsageTotals, u64>; 10] = [
     ("plugin_http_requests", "HTTP requests of the plugin", |totals| totals.http_requests),
     ("plugin_http_refused", "HTTP requests that the host did not send", |totals| totals.http_refused),
     ("plugin_log_lines", "Log lines of the plugin", |totals| totals.log_lines),
-    ("plugin_log_lines_dropped", "Log lines over the limit of a call", |totals| totals.log_lines_dropped),
+    ("plugin_log_lines_dropped", "Log lines over the limit of a call or an AVS", |totals| totals.log_lines_dropped),
 ];
 
 const PLUGIN_TIMES: [Metric<UsageTotals, f64>; 2] = [

@@ -84,7 +84,7 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, data_dir: &Path
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
     let queue = stderr(format)?;
     install_panic_hook();
-    let lines = fmt::layer().with_writer(move || queue);
+    let lines = fmt::layer().with_writer(queue);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().with_span_list(false).boxed(),

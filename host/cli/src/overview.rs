@@ -10,7 +10,7 @@ use eigenshift_service::join::one_line;
 use crate::CliError;
 use crate::client::{AdminClient, AvsArgs, NodeArgs};
 
-const COLUMNS: usize = 13;
+const COLUMNS: usize = 14;
 const HEADER: [&str; COLUMNS] = [
     "AVS",
     "STATE",
@@ -25,6 +25,7 @@ const HEADER: [&str; COLUMNS] = [
     "CPU",
     "MEMORY",
     "DISK",
+    "MAX MEMORY",
 ];
 /// The columns after these hold numbers, and are aligned to the right.
 const TEXT_COLUMNS: usize = 2;
@@ -109,6 +110,7 @@ fn cells(row: &AvsOverview) -> [String; COLUMNS] {
         cpu_time(row.cpu_ms),
         size(row.memory_bytes),
         size(row.disk_bytes),
+        row.max_memory_bytes.map_or_else(none, size),
     ]
 }
 
@@ -138,7 +140,7 @@ fn shared_cells(shared: SharedCosts) -> [String; COLUMNS] {
     let cpu = cpu_time(shared.cpu_ms);
     let memory = size(shared.memory_bytes);
     let disk = size(shared.disk_bytes);
-    ["(shared)", "", "", "", "", "", "", "", "", rpc.as_str(), cpu.as_str(), memory.as_str(), disk.as_str()]
+    ["(shared)", "", "", "", "", "", "", "", "", rpc.as_str(), cpu.as_str(), memory.as_str(), disk.as_str(), "-"]
         .map(str::to_owned)
 }
 
@@ -170,6 +172,9 @@ fn attention(row: &AvsOverview) -> Option<String> {
         reasons.push(headline.text.clone());
     }
     reasons.extend(row.problems.first().cloned());
+    if !row.limits_reached.is_empty() {
+        reasons.push(format!("limits reached: {}", row.limits_reached.join(", ")));
+    }
     if row.pending_approvals > 0 {
         reasons.push(format!("proposals that await your approval: {}", row.pending_approvals));
     }
@@ -210,6 +215,7 @@ mod tests {
             "headline": { "progress": "answering", "text": "Questions are being answered.", "stuck": 0 },
             "pending_approvals": 0, "gas_paid_wei": "1310000000000000", "days_left": 41.2, "rpc_requests": 4392,
             "cpu_ms": 800, "memory_bytes": 0, "disk_bytes": 3_145_728, "since_ms": 0, "gas_refunded_wei": "1300000000000000",
+            "max_memory_bytes": 1_610_612_736,
         })
     }
 
@@ -231,13 +237,20 @@ mod tests {
         let mut troubled = row("weather");
         troubled["problems"] = json!(["bad\n\u{1b}[2J"]);
         troubled["days_left"] = json!(2.5);
+        troubled["limits_reached"] = json!(["max-memory-bytes"]);
         let shared = json!({ "rpc_requests": 90, "cpu_ms": 9000, "memory_bytes": 0, "disk_bytes": 0 });
         let overview = json!({ "avss": [row("prices"), troubled], "shared": shared, "total": 2 });
         let text = render(&serde_json::from_value(overview).unwrap());
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[..4].iter().all(|line| line.len() == lines[0].len()), "{text}");
         let words: Vec<&str> = lines[1].split_whitespace().collect();
-        assert_eq!(words.join(" "), "prices answering 2 99% 0 0.001310 0.001300 - 41 4392 0.8 s 0.0 MiB 3.0 MiB");
-        assert_eq!(lines[6..], ["  weather: bad; \\u{1b}[2J; the sender's balance lasts 2.5 days"]);
+        assert_eq!(
+            words.join(" "),
+            "prices answering 2 99% 0 0.001310 0.001300 - 41 4392 0.8 s 0.0 MiB 3.0 MiB 1.5 GiB"
+        );
+        assert_eq!(
+            lines[6..],
+            ["  weather: bad; \\u{1b}[2J; limits reached: max-memory-bytes; the sender's balance lasts 2.5 days"]
+        );
     }
 }

@@ -39,9 +39,19 @@ pub fn trim_heap() {
 /// Returns this process's resident memory in bytes, or `None` if the system does not report it. Blocks.
 #[must_use]
 pub fn resident_bytes(disk: &dyn Disk) -> Option<u64> {
-    let status = disk.read(Path::new("/proc/self/status"), MAX_STATUS_BYTES).ok()??;
+    read_size(disk, "/proc/self/status", "VmRSS:")
+}
+
+/// Returns the memory that this process may use: the limit of its cgroup, or else the machine's memory. Blocks.
+#[must_use]
+pub fn memory_limit(disk: &dyn Disk) -> Option<u64> {
+    cgroup_limit(disk).into_iter().chain(read_size(disk, "/proc/meminfo", "MemTotal:")).min()
+}
+
+fn read_size(disk: &dyn Disk, file: &str, key: &str) -> Option<u64> {
+    let status = disk.read(Path::new(file), MAX_STATUS_BYTES).ok()??;
     let status = String::from_utf8_lossy(&status);
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(key))?;
     let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     kibibytes.checked_mul(1024)
 }

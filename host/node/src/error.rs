@@ -91,6 +91,11 @@ pub enum NodeError {
     /// The configured plugin reads another chain, and the operator has given the node no endpoint for it.
     #[error("the plugin reads chain {0}, which has no endpoint: add `[[avs.chain]]` with `id = {0}` and `rpc`")]
     NoSourceChain(u64),
+    /// The node died three times in a row while it loaded the configured plugin. Its other AVSs keep running.
+    #[error(
+        "the plugin is quarantined, because the node died repeatedly while loading it: to try again, delete {0} and run `eigenshift avs resume`"
+    )]
+    Quarantined(PathBuf),
     /// The bootstrap node's `[avs.cluster]` section has an invalid value.
     #[error("invalid cluster settings: {0}")]
     Settings(&'static str),
@@ -277,6 +282,7 @@ impl NodeError {
             Self::Engine(StartError::Closed) => "stopping",
             Self::Chain(_) => "chain",
             Self::NoSourceChain(_) => "source-chain-missing",
+            Self::Quarantined(_) => "plugin-quarantined",
             Self::Settings(_) => "settings",
             Self::Join(_) => "join",
             Self::OtherService { .. } => "other-service",
@@ -341,6 +347,7 @@ impl NodeError {
             | Self::ApplicationsOffLoopback(_)
             | Self::Engine(_)
             | Self::NoSourceChain(_)
+            | Self::Quarantined(_)
             | Self::Settings(_)
             | Self::Join(_)
             | Self::OtherService { .. }
@@ -399,6 +406,7 @@ impl NodeError {
             | Self::Engine(_)
             | Self::Chain(_)
             | Self::NoSourceChain(_)
+            | Self::Quarantined(_)
             | Self::Settings(_)
             | Self::Join(_)
             | Self::OtherService { .. }

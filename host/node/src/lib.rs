@@ -76,6 +76,7 @@
 //! - [`identity`]: a node's persistent identity and memberships.
 //! - [`plugins`] (feature `wasm`): an AVS's plugin versions, stored on disk as bundles (manifest and component). `requests` detects
 //!   requests that a plugin cannot decode. `load_failure` decides whether a version that does not load waits or is refused.
+//!   `quarantine` stops loading a version that kills the node.
 //! - `totals`: what each AVS has cost, across restarts. `rewards`: what it has submitted for this operator.
 //! - [`applications`]: the listener through which applications request tasks.
 //! - [`native`]: native Rust callbacks instead of a plugin.
@@ -116,6 +117,8 @@ pub mod native;
 pub mod node;
 #[cfg(feature = "wasm")]
 pub mod plugins;
+#[cfg(feature = "wasm")]
+mod quarantine;
 mod recovery;
 #[cfg(feature = "wasm")]
 mod requests;

@@ -1,5 +1,6 @@
 //! Decides what a failure to load a bundle means: retry, wait for the operator, or refuse the bundle for good.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use eigenshift_engine::logic::versions::LoadFailure;
@@ -8,6 +9,7 @@ use eigenshift_plugin::{GoldenError, LoadError};
 use eigenshift_types::logic::CallError;
 
 use crate::NodeError;
+use crate::quarantine::MAX_DEATHS;
 
 /// The backoff before each retry of a load. A hostile bundle can cause a shortage each time, so the retries must end.
 const RETRY_DELAYS: [Duration; 4] =
@@ -20,6 +22,9 @@ pub(crate) enum BundleError {
     Plugin(#[from] LoadError),
     #[error("chain {0} has no endpoint: add `[[avs.chain]]` with `id = {0}`")]
     NoSourceChain(u64),
+    /// With the path of its marker.
+    #[error("{}", NodeError::Quarantined(.0.clone()))]
+    Quarantined(PathBuf),
 }
 
 impl BundleError {
@@ -27,6 +32,7 @@ impl BundleError {
         match self {
             Self::Plugin(error) => error.code(),
             Self::NoSourceChain(id) => NodeError::NoSourceChain(*id).code(),
+            Self::Quarantined(marker) => NodeError::Quarantined(marker.clone()).code(),
         }
     }
 
@@ -34,6 +40,9 @@ impl BundleError {
     pub fn failure(&self) -> LoadFailure {
         match self {
             Self::Plugin(error) => load_failure(error),
+            Self::Quarantined(_) => LoadFailure::Waiting(format!(
+                "it is quarantined, because the node died {MAX_DEATHS} times while loading it: `eigenshift plugin approve` releases it"
+            )),
             Self::NoSourceChain(_) => LoadFailure::Waiting(format!("{self}, then run `eigenshift plugin approve`")),
         }
     }
@@ -44,6 +53,7 @@ impl From<BundleError> for NodeError {
         match error {
             BundleError::Plugin(error) => Self::Plugin(error),
             BundleError::NoSourceChain(id) => Self::NoSourceChain(id),
+            BundleError::Quarantined(marker) => Self::Quarantined(marker),
         }
     }
 }

@@ -232,7 +232,7 @@ pub(crate) struct Inner {
     /// Provides the options of AVSs that are added or resumed by name.
     pub source: OnceLock<Arc<dyn Source>>,
     pub stop: CancellationToken,
-    /// The accept loops of the HTTP listeners, and the loop that saves the totals. They end after `stop`.
+    /// The accept loops of the HTTP listeners, and the loops that save the totals and evict idle plugins. They end after `stop`.
     pub listener_tasks: Mutex<Vec<JoinHandle<()>>>,
     /// None once the node has stopped.
     pub open: Mutex<Option<OpenStore>>,
@@ -302,14 +302,18 @@ impl Node {
         let bls_pool = env.threads.pool("bls", cores, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
         let io_pool = env.threads.pool("disk", IO_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
         #[cfg(feature = "wasm")]
-        let plugins = Plugins::start(&env, &options.plugins, &directory)?;
+        let plugins = Plugins::start(&env, &options.plugins, &directory, io_pool.clone())?;
         let services = HostServices::new(&env);
         let totals = Arc::new(Totals::open(&env, io_pool.clone(), &directory, admin.is_some()));
         let fatal = Arc::new(watch::Sender::new(None));
         watch_store(&env, &store, &fatal, &stop);
         // Start serving only once nothing can fail, so that an error leaves the port free.
         let public = public::router(env.clone(), avss.clone(), &directory, io_pool.clone());
-        let listener_tasks = vec![env.spawn(serve::serve(env.clone(), listener, public, stop.clone()))];
+        let listener_tasks = vec![
+            env.spawn(serve::serve(env.clone(), listener, public, stop.clone())),
+            #[cfg(feature = "wasm")]
+            env.spawn(plugins.evict_periodically(env.clone(), stop.clone())),
+        ];
         let inner = Arc::new(Inner {
             env,
             urls,
@@ -352,6 +356,13 @@ impl Node {
     #[cfg(feature = "wasm")]
     pub fn set_compile_limits(&self, limits: eigenshift_plugin::CompileLimits) {
         self.0.plugins.host.set_compile_limits(limits);
+    }
+
+    /// The host of all plugins, whose [budget](eigenshift_plugin::Host::set_budget) the AVSs share.
+    #[cfg(feature = "wasm")]
+    #[must_use]
+    pub fn plugin_host(&self) -> &eigenshift_plugin::Host {
+        &self.0.plugins.host
     }
 
     /// Returns the handle of a running AVS. The handle changes when the node restarts the AVS after a transient failure.

@@ -16,18 +16,21 @@ use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES}
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::manifest::Ask;
 use eigenshift_plugin::{
-    Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Tenant, TenantLimits, TenantOptions,
+    Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Plugin, Tenant, TenantLimits,
+    TenantOptions,
 };
 use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
 use parking_lot::RwLock;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio_util::sync::CancellationToken;
 
 use crate::NodeError;
 use crate::error::{directory_error, transient_disk_error};
 use crate::launch::{BUNDLES, KEYVALUE};
 use crate::load_failure::{BundleError, Retries, load_failure};
 use crate::node::Inner;
+use crate::quarantine::Quarantine;
 use crate::requests::LoadedPlugins;
 
 /// Maximum size of a bundle file: component, manifest, and the manifest's length.
@@ -36,6 +39,8 @@ const MAX_BUNDLE_FILE_BYTES: u64 = 4 + MAX_COMPONENT_BYTES as u64 + MAX_MANIFEST
 const BUNDLE_SUFFIX: &str = ".bundle";
 /// An empty file with this suffix marks a bundle as approved.
 const APPROVED_SUFFIX: &str = ".approved";
+/// The marker of a load. See [`Quarantine`].
+const LOADING_SUFFIX: &str = ".loading";
 /// An empty file with this name means that every approved bundle has a marker file. Older releases recorded only manual approvals. If the
 /// approval mode is [`Approval::Automatic`], all bundles that an older release left on disk count as approved, because that release already
 /// ran them.
@@ -55,6 +60,8 @@ const MAX_QUEUED_JOBS: usize = 256;
 
 /// Maximum number of AVSs that load their plugins concurrently.
 const MAX_CONCURRENT_LOADS: usize = 4;
+
+const EVICTION_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The operator's source chains, by chain id.
 pub(crate) type SourceChains = BTreeMap<u64, Arc<dyn Chain>>;
@@ -138,21 +145,48 @@ pub(crate) struct Plugins {
     pub host: Host,
     keyvalue_pool: Pool,
     loads: Semaphore,
+    quarantine: Quarantine,
     pub loaded: Arc<LoadedPlugins>,
 }
 
 impl Plugins {
-    pub fn start(env: &Env, host: &PluginHost, directory: &Path) -> Result<Self, NodeError> {
+    pub fn start(env: &Env, host: &PluginHost, directory: &Path, io_pool: Pool) -> Result<Self, NodeError> {
         let host = match host {
             PluginHost::Shared(host) => host.clone(),
             PluginHost::Own(compiler) => {
-                let cache_dir = Some(directory.join("plugins"));
-                Host::new(HostOptions { cache_dir, compiler: compiler.clone(), ..HostOptions::default() }, env)?
+                let options = HostOptions {
+                    cache_dir: Some(directory.join("plugins")),
+                    compiler: compiler.clone(),
+                    // The budget alone limits the memory.
+                    guest_memory_bytes: u64::MAX,
+                    memory_bytes_per_tenant: u64::MAX,
+                    kept_memory_bytes: u64::MAX,
+                    ..HostOptions::default()
+                };
+                Host::new(options, env)?
             }
         };
         let keyvalue_pool =
             env.threads.pool("keyvalue", KEYVALUE_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
-        Ok(Self { host, keyvalue_pool, loads: Semaphore::new(MAX_CONCURRENT_LOADS), loaded: Arc::default() })
+        Ok(Self {
+            host,
+            keyvalue_pool,
+            loads: Semaphore::new(MAX_CONCURRENT_LOADS),
+            quarantine: Quarantine::new(env, io_pool),
+            loaded: Arc::default(),
+        })
+    }
+
+    /// Frees the memory of idle versions until `stop`.
+    pub fn evict_periodically(&self, env: Env, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
+        let host = self.host.clone();
+        let pool = self.keyvalue_pool.clone();
+        async move {
+            while env.timeout(EVICTION_INTERVAL, stop.cancelled()).await.is_none() {
+                let host = host.clone();
+                let _ = pool.run(move || host.evict_idle_versions()).await;
+            }
+        }
     }
 
     /// Waits while [`MAX_CONCURRENT_LOADS`] other AVSs load their plugins. Hold the permit while loading.
@@ -186,6 +220,7 @@ pub(crate) struct BundleFiles {
     directory: PathBuf,
     io_pool: Pool,
     host: Host,
+    quarantine: Quarantine,
     loaded: Arc<LoadedPlugins>,
     provision: RwLock<Provision>,
     approval: Approval,
@@ -234,6 +269,10 @@ fn approval_path(directory: &Path, digest: B256) -> PathBuf {
     directory.join(format!("{digest:x}{APPROVED_SUFFIX}"))
 }
 
+fn marker_path(directory: &Path, digest: B256) -> PathBuf {
+    directory.join(format!("{digest:x}{LOADING_SUFFIX}"))
+}
+
 /// Parses the digest in a file name. Returns `None` for files with another suffix.
 fn digest_of(path: &Path, suffix: &str) -> Option<B256> {
     path.file_name()?.to_str()?.strip_suffix(suffix)?.parse().ok()
@@ -270,6 +309,7 @@ impl BundleFiles {
             directory: node.directory(&service.avs).join(BUNDLES),
             io_pool: node.io_pool.clone(),
             host: host.clone(),
+            quarantine: node.plugins.quarantine.clone(),
             loaded: Arc::clone(&node.plugins.loaded),
             provision: RwLock::new(Provision { tenant, grants: options.grants.clone(), source_chains }),
             approval: options.approval,
@@ -293,7 +333,7 @@ impl BundleFiles {
             self.write(&bundle).await.map_err(failed)?;
             if !self.approved.read().contains(&digest) {
                 self.warn_of_new_asks(&bundle, previous).await;
-                self.approve(digest).await.map_err(failed)?;
+                self.record_approval(digest).await.map_err(failed)?;
             }
         }
         match loaded {
@@ -427,12 +467,24 @@ impl BundleFiles {
         let earlier = paths.iter().filter_map(|path| digest_of(path, BUNDLE_SUFFIX)).filter(has_run);
         for digest in earlier {
             if !self.approved.read().contains(&digest) {
-                self.approve(digest).await?;
+                self.record_approval(digest).await?;
             }
         }
         if !are_recorded {
             self.blocking(|env, directory| env.disk.write_atomic(&directory.join(APPROVALS_RECORDED_FILE), &[]))
                 .await?;
+        }
+        Ok(())
+    }
+
+    async fn record_approval(&self, digest: B256) -> Result<(), LoadFailure> {
+        self.blocking(move |env, directory| {
+            env.disk.create_dir_all(directory)?;
+            env.disk.write_atomic(&approval_path(directory, digest), &[])
+        })
+        .await?;
+        if self.approved.write().insert(digest) {
+            tracing::info!(target: "eigenshift::audit", event = "bundle-approved", bundle = %digest);
         }
         Ok(())
     }
@@ -464,11 +516,28 @@ impl BundleFiles {
     }
 
     async fn callbacks_for(&self, provision: &Provision, bundle: Bundle) -> Result<Arc<WasmCallbacks>, BundleError> {
+        self.quarantine
+            .guard(marker_path(&self.directory, bundle.digest()), Box::pin(self.load_plugin(provision, bundle)))
+            .await
+    }
+
+    /// Lets the host read the plugin's component again, so that it need not keep the code in memory.
+    fn allow_eviction(&self, plugin: &Plugin) {
+        let disk = Arc::clone(&self.env.disk);
+        let path = bundle_path(&self.directory, plugin.digest());
+        plugin.allow_eviction(move || {
+            let bytes = disk.read(&path, MAX_BUNDLE_FILE_BYTES).ok()??;
+            Some(Bundle::from_bytes(&bytes.into())?.component().clone())
+        });
+    }
+
+    async fn load_plugin(&self, provision: &Provision, bundle: Bundle) -> Result<Arc<WasmCallbacks>, BundleError> {
         let manifest = Manifest::parse(bundle.manifest()).map_err(LoadError::from)?;
         manifest.check_own_chain(self.service.chain_id)?;
         provision.check_source_chains(&manifest)?;
         let grants = provision.grants.declared_by(&manifest);
         let plugin = self.host.load_for(&provision.tenant, bundle, &grants).await?;
+        self.allow_eviction(&plugin);
         provision.warn_of_conflicts(&manifest);
         let logic = WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain));
         Ok(Arc::new(logic.with_source_chains(&provision.source_chains, &self.env.clock)))
@@ -540,7 +609,7 @@ impl BundleStore for BundleFiles {
         let last = parse_manifest(&self.read(before).await?)?;
         let new = manifest.asks_beyond(&last);
         if new.is_empty() && self.approval == Approval::Automatic {
-            self.approve(digest).await?;
+            self.record_approval(digest).await?;
             return Ok(None);
         }
         Ok(Some(Asks { all: texts(&manifest.asks()), new: texts(&new), before }))
@@ -609,6 +678,7 @@ impl BundleStore for BundleFiles {
 
     async fn remove(&self, digest: B256) -> Result<(), LoadFailure> {
         self.blocking(move |env, directory| {
+            env.disk.remove(&marker_path(directory, digest))?;
             env.disk.remove(&approval_path(directory, digest))?;
             env.disk.remove(&bundle_path(directory, digest))
         })
@@ -622,15 +692,8 @@ impl BundleStore for BundleFiles {
     }
 
     async fn approve(&self, digest: B256) -> Result<(), LoadFailure> {
-        self.blocking(move |env, directory| {
-            env.disk.create_dir_all(directory)?;
-            env.disk.write_atomic(&approval_path(directory, digest), &[])
-        })
-        .await?;
-        if self.approved.write().insert(digest) {
-            tracing::info!(target: "eigenshift::audit", event = "bundle-approved", bundle = %digest);
-        }
-        Ok(())
+        self.quarantine.release(&marker_path(&self.directory, digest)).await;
+        self.record_approval(digest).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! `cargo xtask bench attacks`: measure how much each attack slows down another tenant's calls. A tenant is one AVS on
 //! the plugin host.
 //!
-//! Prints two figures for each attack: the p99 of the other tenant's calls during the attack, divided by the p99
-//! without it, and the difference of the two in milliseconds.
+//! Prints three figures for each attack: the p99 of the other tenant's calls during the attack, divided by the p99
+//! without it, the difference of the two in milliseconds, and the same ratio for the median.
 //!
 //! An attack is *noticeable* when it more than doubles the p99 and adds more than a millisecond. With four operators, the
 //! aggregator waits for six calls per task, so a smaller effect makes a task of 18 ms (the p99 of `bench hosting`) at
@@ -51,6 +51,7 @@ const COMPILE: &str = "compile-child";
 struct Slowdown {
     times: f64,
     added: Duration,
+    median_times: f64,
 }
 
 impl Slowdown {
@@ -62,8 +63,8 @@ impl Slowdown {
 struct Others(Arc<Stage>);
 
 impl Others {
-    /// Returns the p99 of the other tenant's calls.
-    async fn p99(&self) -> Duration {
+    /// Returns the median and the p99 of the other tenant's calls.
+    async fn latency(&self) -> [Duration; 2] {
         let mut times = Vec::with_capacity(CALLS);
         for _ in 0..CALLS {
             let start = Instant::now();
@@ -72,14 +73,14 @@ impl Others {
             tokio::time::sleep(CALL_INTERVAL).await;
         }
         times.sort();
-        times[CALLS * 99 / 100]
+        [50, 99].map(|percent| times[CALLS * percent / 100])
     }
 
     /// Measures how much the attack slows down the other tenant's calls. Returns `None` when the measurement is
     /// invalid. Adds a message to `wrong` when the attack itself does not end with its expected outcome.
     async fn slowed(&self, attack: &Arc<Attack>, wrong: &mut Vec<String>) -> Option<Slowdown> {
         let loaded = self.0.load(attack).await.ok();
-        let before = self.p99().await;
+        let [quiet_median, before] = self.latency().await;
         let stop = Arc::new(AtomicBool::new(false));
         let attacker = tokio::spawn({
             let stage = Arc::clone(&self.0);
@@ -87,17 +88,21 @@ impl Others {
             let stop = Arc::clone(&stop);
             async move { stage.attack(&attack, loaded.as_ref(), &stop).await }
         });
-        let during = self.p99().await;
+        let [median, during] = self.latency().await;
         stop.store(true, Ordering::Release);
         wrong.extend(attacker.await.unwrap());
-        let after = self.p99().await;
+        let [_, after] = self.latency().await;
         eprintln!("{}: {before:?} before it, {during:?} during it, {after:?} after it", attack.name);
         // Compare with the slower of the two quiet phases: the machine's own noise is not the attack's effect.
         let least = before.min(after);
         let quiet = before.max(after);
         let times = during.as_secs_f64() / quiet.as_secs_f64();
         let steady = quiet.as_secs_f64() <= MAX_BASELINE_DRIFT * least.as_secs_f64();
-        steady.then_some(Slowdown { times, added: during.saturating_sub(quiet) })
+        steady.then_some(Slowdown {
+            times,
+            added: during.saturating_sub(quiet),
+            median_times: median.div_duration_f64(quiet_median),
+        })
     }
 }
 
@@ -131,6 +136,7 @@ async fn measure(names: &[String]) -> bool {
             Some(best) => {
                 println!("attack_{name}_others_p99_times {:.2} x", best.times);
                 println!("attack_{name}_others_p99_added_ms {:.2} ms", best.added.as_secs_f64() * 1e3);
+                println!("attack_{name}_others_p50_times {:.2} x", best.median_times);
                 (worst, max_added) = (worst.max(best.times), max_added.max(best.added));
                 fine &= !best.is_noticeable();
             }

@@ -159,9 +159,9 @@ pub enum LoadError {
         "compiling needs more than the {max} bytes of memory that this host allows: raise `compile-memory-bytes` under [node], or split the largest functions"
     )]
     CompileTooMuchMemory { max: u64 },
-    /// The memory limit of the host's cgroup leaves too little for the compiler. The bundle may be fine.
+    /// The host's budget or cgroup leaves too little for the compiler. The bundle may be fine.
     #[error(
-        "compiling needs more memory than the {free_mib} MiB that this container or service has left: raise its memory limit"
+        "compiling needs more memory than the {free_mib} MiB that this container or service can spare: raise its memory limit, and `max-memory-bytes` under [node] if that is set"
     )]
     CompilerLacksMemory { free_mib: u64 },
     /// The compiler received the signal that the kernel sends when memory runs out. The bundle may be fine.
@@ -230,6 +230,21 @@ impl LoadError {
                 | Self::CompilerKilled
                 | Self::Describe(CallError::Busy | CallError::Deadline)
                 | Self::Golden { why: GoldenError::Call(CallError::Busy), .. }
+        )
+    }
+
+    /// Whether the bundle needs more of a resource than it gets.
+    pub(crate) const fn is_limit(&self) -> bool {
+        matches!(
+            self,
+            Self::Manifest(ManifestError::TooLarge { .. })
+                | Self::TooLarge { .. }
+                | Self::TooComplex { .. }
+                | Self::LimitNotGranted { .. }
+                | Self::CompileTooSlow { .. }
+                | Self::CompileTooMuchMemory { .. }
+                | Self::CompilerLacksMemory { .. }
+                | Self::CodeTooLarge { .. }
         )
     }
 

@@ -14,7 +14,8 @@
 //! - [`capability`]: what a plugin may reach outside its sandbox: chains, log, configuration, key-value store, HTTP,
 //!   secrets.
 //! - [`compile`]: compiles components in a child process, and caches the machine code.
-//! - `sandbox`: the engine's settings, the memory limit, call slots, and the threads that run guests.
+//! - `budget`: shares the host's slots, memory and rates among AVSs.
+//! - `sandbox`: the engine's settings, the memory limit, and the threads that run guests.
 //! - [`inspect`]: counts what a component consists of, before it is compiled.
 //! - `usage`: counts the resources that plugins use.
 //! - `locations`: maps a trap to a line in the plugin's sources.
@@ -30,13 +31,14 @@
 //! - Every call has limits on fuel, memory, host calls and time. The error reports the limit that ended a call. The
 //!   limits on fuel, memory and host calls are equal on every operator. A call that runs out of time, or finds no free
 //!   memory on this machine, may succeed on another operator.
+//! - Each host call passes one gate, and each AVS stays within its share of the [`HostBudget`]. Neither changes a result.
 //! - Compiling a component stays within the operator's limits. With [`Compiler::Child`], a component that crashes the
 //!   compiler does not harm the host's process.
 //! - A guest uses only imports that its manifest lists, the operator grants, and the running callback may use.
 //! - An HTTP request goes only to servers that both the manifest and the operator allow, and only to an address that was
 //!   checked. The same holds for each redirect, if the manifest asks the host to follow them.
 //! - A call that fails after a source chain was unavailable is blamed on the node, never on the plugin or the task.
-//! - Logs and errors about a guest do not contain its secrets.
+//! - Logs and errors about a guest do not contain its secrets. Errors contain nothing that it has logged, except a panic.
 //! - The host checks the sizes of what a plugin returns: response keys have 1 to 64 bytes, digests have 32, and there
 //!   are no more items than the manifest allows.
 //! - Guests run on their own threads and never block the caller's runtime. Chain reads and HTTP requests run on the
@@ -47,6 +49,7 @@
 //! Deciding which bundle a task needs and when the active bundle changes (`eigenshift-ledger`), retries and signing (`eigenshift-engine`),
 //! reading a real chain (`eigenshift-chain`), parsing TOML and URLs (`eigenshift-config`).
 
+mod budget;
 mod call;
 pub mod capability;
 pub mod compile;
@@ -64,11 +67,12 @@ mod sandbox;
 mod text;
 mod usage;
 
-pub use call::admission::TenantLimits;
+pub use budget::{HostBudget, TenantLimits};
 pub use capability::Grants;
 pub use capability::chain::{BlockHeader, ChainReadError, ChainReader};
 pub use capability::http::{Answers, HttpPolicy, Roots, RootsError};
 pub use capability::keyvalue::{KeyValueError, KeyValueStore};
+pub use capability::log::LOG_TARGET;
 pub use capability::secrets::{SecretError, SecretValue, Secrets};
 pub use compile::{CompileLimits, Compiler, Origin};
 pub use error::{GoldenError, HostError, LoadError};

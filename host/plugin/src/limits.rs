@@ -8,8 +8,8 @@
 
 use std::fmt;
 
-/// Maximum number of host calls per call, across all imports. A guest that only calls the host uses little fuel but a lot of host time, so
-/// fuel would not stop it.
+/// Maximum number of host calls per call, across the imports for chains, log, configuration, key-value store and secrets.
+/// `capability::gate` bounds the time of all host calls.
 ///
 /// The cluster setting `fuel-schedule` also covers this limit. If the limit changes, the schedule needs a new name
 /// (`FUEL_SCHEDULE` in the ledger), so that operators with different limits do not run together.
@@ -97,6 +97,8 @@ limits! {
     /// Functions that are lifted into the component model or lowered out of it.
     CanonicalFunctions = ("canonical-functions", 10_000);
     Aliases = ("aliases", 50_000);
+    /// Bytes that describe interfaces, times the instances that could each get a copy of them during validation.
+    InterfaceWeight = ("interface-weight", 16_000_000);
 }
 
 impl fmt::Display for Limit {

@@ -28,8 +28,6 @@ use eigenshift_types::logic::CallError;
 const MAX_LEAKED_HEAP_BYTES: usize = 256 * 1024;
 /// How much a round may add to the memory of the process. The allocator does not return freed memory at once.
 const MAX_PROCESS_GROWTH_MIB: u64 = 32;
-/// How much the heap may grow during an attack.
-const MAX_PEAK_HEAP_BYTES: usize = 32 * 1024 * 1024;
 /// Rounds before memory is measured. Wasmtime's pool keeps some memory of each slot after its first use.
 const WARM_UP_ROUNDS: usize = 2;
 
@@ -135,7 +133,7 @@ async fn long_every_attack_ends_with_its_code_and_its_memory_is_freed() {
             let loaded = if is_brief { Some(load_despite_deadline(stage, attack).await) } else { None };
             wrong.extend(stage.attack(attack, loaded.as_ref(), &stop).await);
             let peak = HEAP.peak.load(Ordering::Relaxed);
-            if peak > before + MAX_PEAK_HEAP_BYTES {
+            if peak > before + attack.heap_bytes {
                 wrong.push(format!("{} took the heap from {before} to {peak} bytes", attack.name));
             }
         }

@@ -23,6 +23,7 @@ pub(crate) mod validate;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use eigenshift_env::files::FileError;
 use eigenshift_node::{Approval, Publishers};
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
-use eigenshift_plugin::{CompileLimits, Import, Manifest, files};
+use eigenshift_plugin::{CompileLimits, HostBudget, Import, Manifest, files};
 use eigenshift_release::Source;
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{
@@ -166,11 +167,23 @@ pub struct NodeConfig {
     /// Default: `2m`.
     /// Example: `compile-cpu-time = "10m"`
     pub compile_cpu_time: Option<Span>,
-    /// Memory (address space) for compiling one plugin. The compiler gets less if the node's cgroup has less left. A
+    /// Memory (address space) for compiling one plugin. The compiler gets less if `max-memory-bytes` or the cgroup has less left. A
     /// version that needs more waits until you raise this and restart the node.
     /// Default: `3221225472`.
     /// Example: `compile-memory-bytes = 6442450944`
     pub compile_memory_bytes: Option<u64>,
+    /// Memory for the plugins of all AVSs: calls, HTTP bodies, kept instances, compiled code and the compiler. At least 64 MiB.
+    /// Default: three quarters of the cgroup's limit, or of the machine's memory.
+    /// Example: `max-memory-bytes = 6442450944`
+    pub max_memory_bytes: Option<u64>,
+    /// Rate of the chain reads of all plugins, which busy AVSs share equally. Set it below your RPC provider's limit.
+    /// Default: `500`.
+    /// Example: `max-chain-reads-per-second = 20`
+    pub max_chain_reads_per_second: Option<NonZeroU64>,
+    /// Rate at which all plugins may log, which busy AVSs share equally. Further lines are dropped.
+    /// Default: `131072`.
+    /// Example: `max-log-bytes-per-second = 16384`
+    pub max_log_bytes_per_second: Option<NonZeroU64>,
     /// Log level: `error`, `warn`, `info`, `debug`, or a filter of the Rust library `tracing`. The Raft library `openraft` is
     /// silent unless the filter names it. The environment variable `RUST_LOG` overrides this key.
     /// Default: `info`.
@@ -389,6 +402,19 @@ pub struct AvsConfig {
     /// Default: none.
     /// Example: `max-http-requests-per-day = 10000`
     pub max_http_requests_per_day: Option<u64>,
+    /// Memory for this AVS's plugin, within the node's `max-memory-bytes`. At least 64 MiB. Further calls wait, but one call of any size
+    /// always runs.
+    /// Default: half of the node's; all of it if the node has no other AVS.
+    /// Example: `max-memory-bytes = 536870912`
+    pub max_memory_bytes: Option<u64>,
+    /// Rate of the plugin's chain reads, instead of a share of the node's. Beyond it, calls wait.
+    /// Default: none; the AVS gets its share of the node.
+    /// Example: `max-chain-reads-per-second = 10`
+    pub max_chain_reads_per_second: Option<NonZeroU64>,
+    /// Rate at which the plugin may log, instead of a share of the node's.
+    /// Default: none; the AVS gets its share of the node.
+    /// Example: `max-log-bytes-per-second = 4096`
+    pub max_log_bytes_per_second: Option<NonZeroU64>,
     /// Address of the operator's account, whose secret key stays in your wallet. Requires `sender-key` or `sender-signer`. Set either
     /// `operator` or `operator-key`, not both.
     /// Default: none.
@@ -603,6 +629,14 @@ impl NodeConfig {
         let default = CompileLimits::default();
         let cpu = self.compile_cpu_time.map_or(default.cpu, |span| span.0);
         CompileLimits::new(cpu, self.compile_memory_bytes.unwrap_or(default.memory_bytes))
+    }
+
+    pub(crate) fn budget(&self, mut budget: HostBudget) -> HostBudget {
+        budget.memory_bytes = self.max_memory_bytes.unwrap_or(budget.memory_bytes);
+        budget.chain_reads_per_second =
+            self.max_chain_reads_per_second.map_or(budget.chain_reads_per_second, u64::from);
+        budget.log_bytes_per_second = self.max_log_bytes_per_second.map_or(budget.log_bytes_per_second, u64::from);
+        budget
     }
 
     /// Returns the URLs that the node advertises.

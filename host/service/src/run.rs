@@ -168,6 +168,7 @@ impl Opened {
         let env = Env::real();
         let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
         node.set_compile_limits(config.node.compile_limits());
+        node.plugin_host().set_budget(config.node.budget(node.plugin_host().budget()));
         let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
         let clients = match &config.applications {
             Some(section) => match applications::serve(&node, section).await {

@@ -121,7 +121,9 @@ fn adopt_profiles(workspace: &Workspace, folder: &Path) -> Result<()> {
     let theirs = read(&folder.join("Cargo.toml"))?;
     let (_, profiles) = ours.split_once(FIRST).context("Cargo.toml has no [profile.dev]")?;
     let (rest, _) = theirs.split_once(FIRST).context("the release's Cargo.toml has no [profile.dev]")?;
-    Ok(std::fs::write(folder.join("Cargo.toml"), [rest, FIRST, profiles].concat())?)
+    // Without a hook, this feature changes nothing. Without the feature, wasmtime would be compiled again.
+    let rest = rest.replace(r#""async", "component-model""#, r#""async", "call-hook", "component-model""#);
+    Ok(std::fs::write(folder.join("Cargo.toml"), [&rest, FIRST, profiles].concat())?)
 }
 
 fn adopt_libraries(workspace: &Workspace, folder: &Path) -> Result<()> {

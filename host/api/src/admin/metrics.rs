@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
+use eigenshift_engine::AvsHandle;
 use eigenshift_types::AvsId;
 use http::header;
 use prometheus_client::collector::Collector;
@@ -39,6 +40,11 @@ fn labels(avs: &AvsId) -> Labels<1> {
     [("avs", avs.to_string())]
 }
 
+fn limit_samples(avs: &AvsHandle) -> impl Iterator<Item = (Labels<2>, u64)> {
+    let limits = avs.budget_use().unwrap_or_default().limits_reached;
+    limits.into_iter().map(|limit| ([("avs", avs.service().avs.to_string()), ("limit", limit.to_owned())], 1))
+}
+
 fn unlabelled<V>(value: V) -> impl Iterator<Item = (Labels<0>, V)> {
     std::iter::once(([], value))
 }
@@ -59,6 +65,7 @@ struct CostMetrics {
     costs: Costs,
     days_left: Vec<(Labels<1>, f64)>,
     approvals: Vec<(Labels<1>, u64)>,
+    limits_reached: Vec<(Labels<2>, u64)>,
 }
 
 impl Collector for CostMetrics {
@@ -77,6 +84,8 @@ impl Collector for CostMetrics {
         gauge(encoder, "avs_balance_days_left", help, self.days_left.iter().cloned())?;
         let help = "Plugin versions and settings that await this operator's approval";
         gauge(encoder, "avs_pending_approvals", help, self.approvals.iter().cloned())?;
+        let help = "1 for each limit that the plugin has reached in the last ten minutes";
+        gauge(encoder, "avs_limit_reached", help, self.limits_reached.iter().cloned())?;
         counter(encoder, "shared_rpc_requests", "RPC requests that AVSs share", unlabelled(shared.rpc_requests))?;
         counter(encoder, "shared_cpu_seconds", "CPU time outside plugins", unlabelled(seconds(shared.cpu_ms)))?;
         gauge(encoder, "shared_memory_bytes", "The rest of the resident memory", unlabelled(shared.memory_bytes))?;
@@ -100,7 +109,8 @@ async fn cost_metrics(State(admin): State<Admin>) -> Response {
     costs.avss.retain(|avs, _| admin.avss.state(avs).is_some());
     let running = admin.avss.handles();
     let rates = BurnRates::of(&running, &costs);
-    let mut metrics = CostMetrics { costs, days_left: Vec::new(), approvals: Vec::new() };
+    let limits_reached = running.iter().flat_map(limit_samples).collect();
+    let mut metrics = CostMetrics { costs, days_left: Vec::new(), approvals: Vec::new(), limits_reached };
     for avs in &running {
         let service = avs.service();
         let spending = avs.spending();

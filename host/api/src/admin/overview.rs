@@ -72,8 +72,13 @@ pub struct AvsOverview {
     pub rpc_requests: u64,
     /// CPU time of the AVS's plugin.
     pub cpu_ms: u64,
-    /// An estimate: the plugin's compiled code, the ledger, and the memory that is reserved for running calls.
+    /// An estimate: the plugin's compiled code and kept instances, what its calls and its compiler have reserved, and the ledger.
     pub memory_bytes: u64,
+    /// The most that the plugin may borrow of the node's `max-memory-bytes`. Null if no plugin runs.
+    pub max_memory_bytes: Option<u64>,
+    /// The limits that the plugin has reached in the last ten minutes: configuration keys and error codes.
+    #[serde(default)]
+    pub limits_reached: Vec<String>,
     /// Size of the files in `avs/ID`: signing guard, bundles and key-value store.
     pub disk_bytes: u64,
     /// When the totals began, in milliseconds since 1970.
@@ -102,6 +107,8 @@ impl AvsOverview {
             rpc_requests: costs.rpc_requests,
             cpu_ms: costs.cpu_ms,
             memory_bytes: costs.memory_bytes,
+            max_memory_bytes: None,
+            limits_reached: Vec::new(),
             disk_bytes: costs.disk_bytes,
             since_ms: costs.since_ms,
         }
@@ -115,6 +122,10 @@ impl AvsOverview {
         self.diagnosis =
             questions.groups.into_iter().map(|group| group.diagnosis).find(|diagnosis| diagnosis.cause.is_incident());
         self.pending_approvals = avs.pending_approvals();
+        if let Some(budget) = avs.budget_use() {
+            self.max_memory_bytes = Some(budget.max_memory_bytes);
+            self.limits_reached = budget.limits_reached.into_iter().map(str::to_owned).collect();
+        }
         self.sender = Some(spending.account);
         self.balance_wei = spending.balance.map(|balance| balance.0.to_string());
         self.days_left = rates.days_left(avs.service().chain_id, spending.account, spending.balance);

@@ -8,6 +8,8 @@ use std::time::Duration;
 use eigenshift_service::logs::LogFormat;
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
+use tracing::Metadata;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
@@ -46,8 +48,12 @@ impl Queue {
 
     /// `line` must end with a line break.
     pub(super) fn push(&self, line: &[u8]) {
+        self.push_within(line, self.0.max_bytes);
+    }
+
+    fn push_within(&self, line: &[u8], max_bytes: usize) {
         let mut state = self.0.state.lock();
-        if state.bytes + line.len() <= self.0.max_bytes {
+        if state.bytes + line.len() <= max_bytes {
             state.bytes += line.len();
             state.entries.push_back(Entry::Line(line.to_vec()));
         } else if let Some(Entry::Dropped(count)) = state.entries.back_mut() {
@@ -66,10 +72,29 @@ impl Queue {
     }
 }
 
-/// `tracing` formats an event first, and writes it with one call.
-impl Write for &Queue {
+/// Queues one event, which `tracing` formats first, and writes with one call.
+pub(super) struct EventWriter<'a> {
+    queue: &'a Queue,
+    max_bytes: usize,
+}
+
+impl<'a> MakeWriter<'a> for &'static Queue {
+    type Writer = EventWriter<'a>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        EventWriter { queue: self, max_bytes: self.0.max_bytes }
+    }
+
+    /// Plugins can fill only half of the queue, so that they never displace the node's own lines.
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {
+        let parts = if event.target() == eigenshift_plugin::LOG_TARGET { 2 } else { 1 };
+        EventWriter { queue: self, max_bytes: self.0.max_bytes / parts }
+    }
+}
+
+impl Write for EventWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line);
+        self.queue.push_within(line, self.max_bytes);
         Ok(line.len())
     }
 
@@ -138,6 +163,18 @@ mod tests {
     use std::sync::mpsc::{self, Receiver, Sender};
 
     use super::*;
+
+    #[test]
+    fn plugins_cannot_displace_the_lines_of_the_node() {
+        // No thread reads this queue.
+        let shared = Arc::new(Shared { max_bytes: 1000, state: Mutex::default(), changed: Condvar::new() });
+        let queue: &Queue = Box::leak(Box::new(Queue(shared)));
+        tracing::subscriber::with_default(tracing_subscriber::fmt().with_writer(queue).finish(), || {
+            (0..100).for_each(|_| tracing::error!(target: eigenshift_plugin::LOG_TARGET, "noise"));
+            tracing::error!("{:200}", "the disk is full");
+        });
+        assert!(matches!(queue.0.state.lock().entries.make_contiguous(), [.., Entry::Dropped(_), Entry::Line(_)]));
+    }
 
     /// Only ends a test that hangs.
     const TIMEOUT: Duration = Duration::from_secs(180);

@@ -33,6 +33,7 @@ mod libraries;
 mod machines;
 mod mistakes;
 mod modules;
+mod neighbours;
 mod nodes;
 mod openapi;
 mod operators;

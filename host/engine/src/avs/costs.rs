@@ -1,6 +1,7 @@
 //! The figures for the operator's overview of all AVSs. None of them needs a request.
 
 use eigenshift_types::Amount;
+use eigenshift_types::logic::BudgetUse;
 
 use super::AvsHandle;
 use crate::outbox::spending::SpendingStatus;
@@ -19,13 +20,17 @@ impl AvsHandle {
         self.funds.refunded()
     }
 
-    /// An estimate: the compiled code of the loaded versions, the ledger, and what running calls have reserved.
+    /// An estimate: the ledger, and what the plugin holds of the node's budget.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
+        self.read(|state| state.size) + self.budget_use().map_or(0, |budget| budget.memory_bytes)
+    }
+
+    /// What all versions of the plugin use of the node's budget. None for native logic.
+    #[must_use]
+    pub fn budget_use(&self) -> Option<BudgetUse> {
         let versions = &self.ctx.versions;
-        let code: u64 =
-            versions.digests().into_iter().filter_map(|digest| Some(versions.get(digest)?.code_bytes())).sum();
-        code + self.read(|state| state.size) + self.usage().map_or(0, |usage| usage.memory_reserved)
+        versions.digests().into_iter().find_map(|digest| versions.get(digest)?.budget_use())
     }
 
     /// The sender account, with its balance as last read.

@@ -113,7 +113,10 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                     return Ok(wait_for_configuration("untrusted", UntrustedBundle::FirstBundleMismatch.to_string()));
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
-                store.approve(digest).await?;
+                // Another approval would release a quarantined bundle.
+                if !store.is_approved(digest) {
+                    store.approve(digest).await?;
+                }
             }
             if let Some(time) = store.call_time(digest).await {
                 ctx.slow.note_fetched(digest, time);

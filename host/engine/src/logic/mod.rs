@@ -28,7 +28,7 @@ use async_trait::async_trait;
 use eigenshift_chain::source::SourceChain;
 use eigenshift_config::Cron;
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, DEFAULT_CALL_TIME, EventFilter,
+    AggregateKey, ApplicationSettings, BatchSettings, BudgetUse, CallError, Candidate, DEFAULT_CALL_TIME, EventFilter,
     Observation, ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate,
     SubmissionDecision, Task, Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
@@ -166,6 +166,11 @@ pub trait Callbacks: Send + Sync + 'static {
 
     /// Resources that all versions of the AVS's plugin have used on this node. None for native logic.
     fn usage(&self) -> Option<Usage> {
+        None
+    }
+
+    /// What all versions use of the node's budget. None for native logic.
+    fn budget_use(&self) -> Option<BudgetUse> {
         None
     }
 

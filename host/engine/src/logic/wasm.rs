@@ -11,9 +11,9 @@ use eigenshift_chain::source::SourceChain;
 use eigenshift_env::Clock;
 use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, Candidate, EventFilter, Observation, ObserveSettings,
-    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
-    TransactionError, Trigger, TriggerPlan, Usage,
+    AggregateKey, ApplicationSettings, BatchSettings, BudgetUse, CallError, Candidate, EventFilter, Observation,
+    ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task,
+    Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, TaskIndex, U256};
 use tokio::sync::Semaphore;
@@ -167,6 +167,10 @@ impl Callbacks for WasmCallbacks {
 
     fn usage(&self) -> Option<Usage> {
         Some(self.plugin.usage())
+    }
+
+    fn budget_use(&self) -> Option<BudgetUse> {
+        Some(self.plugin.budget_use())
     }
 
     fn code_bytes(&self) -> u64 {

@@ -10,7 +10,7 @@ use eigenshift_node::{Logic, PluginHost};
 use eigenshift_plugin::{CompileLimits, Compiler, Grants, Host, HostOptions};
 use eigenshift_testing::cluster::rounds::{publisher, wait_active};
 use eigenshift_testing::cluster::versions::version;
-use eigenshift_testing::cluster::{Cluster, Plan, until};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, until};
 use eigenshift_types::Bundle;
 use parking_lot::Mutex;
 
@@ -65,4 +65,28 @@ async fn a_shortage_of_memory_is_retried_and_an_exceeded_limit_waits_for_the_ope
     end_shortage(&second).await;
     wait_active(&cluster, second.digest()).await;
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bundle_that_the_node_died_loading_is_named_and_waits_until_its_operator_releases_it() {
+    let plan = Plan { settings: |settings| settings.publishers = vec![publisher().address()], ..Plan::of(1) };
+    let mut cluster = Cluster::prepare(&plan).await;
+    let folder = cluster.operators[0].directory.join("avs").join(AVS).join("bundles");
+    let record_deaths =
+        |bundle: &Bundle| std::fs::write(folder.join(format!("{:x}.loading", bundle.digest())), [0; 3]).unwrap();
+    let [first, second] = [0, 1].map(|number| version(number, 0));
+    cluster.run(0, Logic::plugin(first.clone(), Grants::all())).await;
+    cluster.leader().await;
+
+    record_deaths(&second);
+    deploy(&cluster, 0, &second).await;
+    let reason = || cluster.handle(0).status().bundles.waiting.remove(&second.digest());
+    until("the bundle waits", || reason().is_some_and(|why| why.contains("quarantined"))).await;
+    cluster.handle(0).approve_bundle(second.digest()).await.unwrap();
+    wait_active(&cluster, second.digest()).await;
+
+    cluster.stop(0).await;
+    [&first, &second].into_iter().for_each(record_deaths);
+    let error = cluster.try_run(0, Logic::plugin(first, Grants::all())).await.err().unwrap();
+    assert_eq!(error.code(), "plugin-quarantined");
 }

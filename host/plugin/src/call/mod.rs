@@ -1,9 +1,12 @@
 //! Run one call of a plugin: acquire a call slot, set the limits, call the guest (the running plugin), and report why a call failed.
 //!
-//! - `admission`: the operator's limits for one AVS.
+//! - `admission`: waits for the budget.
+//! - `code`: the machine code, which idle versions give up. `exports`: its functions.
 //! - `reuse`: instances that are kept for later calls.
 
-pub(crate) mod admission;
+mod admission;
+pub(crate) mod code;
+pub(crate) mod exports;
 pub(crate) mod reuse;
 
 use std::any::Any;
@@ -12,7 +15,7 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,32 +24,34 @@ use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, BlockRef, TaskIndex};
 use futures::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 use tracing::Instrument;
-use wasmtime::component::{Instance, InstancePre};
-use wasmtime::{PoolConcurrencyLimitError, Store, Trap, UpdateDeadline};
+use wasmtime::component::{Instance, Linker};
+use wasmtime::{PoolConcurrencyLimitError, Store, Trap};
 use wasmtime_wasi::I32Exit;
 
 use crate::capability::chain::ChainReader;
 use crate::capability::config::Config;
+use crate::capability::gate::{self, BudgetExhausted, Gate};
 use crate::capability::log::Log;
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::{CallContext, ClockWait};
 use crate::capability::{
     CallSetup, CallState, ErrorHint, TooManyHostCalls, Transactions, chain, config, http, keyvalue, secrets,
 };
+use crate::compile::Components;
 use crate::limits::{MAX_HOST_CALL_BYTES, MAX_HOST_CALLS};
 use crate::locations::{Sources, offsets};
 use crate::manifest::{Import, Limits};
 use crate::sandbox::long::LongCalls;
 use crate::sandbox::memory::{MemoryLimiter, OutOfMemory};
-use crate::sandbox::slots::{CallSlot, CallSlots};
 use crate::sandbox::tenant::SandboxTenant;
-use crate::sandbox::threads::{GuestThreads, TICK_INTERVAL, Unfinished};
+use crate::sandbox::threads::{GuestThreads, Unfinished};
 use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 use crate::usage::PluginUsage;
-use admission::Admission;
-use reuse::{CallReuse, KeptInstance, Reuse};
+use code::{Code, Linked, Versions};
+use exports::Exports;
+use reuse::{CallReuse, KeptInstance, KeptInstances};
 
 /// Resources shared by all calls on a host, across plugins.
 pub(crate) struct CallResources {
@@ -54,9 +59,12 @@ pub(crate) struct CallResources {
     pub threads: GuestThreads,
     /// Number of threads that long calls run on.
     pub slow_threads: usize,
-    pub slots: Arc<CallSlots>,
-    /// Long calls have slots and memory of their own, so that they never keep a short call waiting.
-    pub long_slots: Arc<CallSlots>,
+    pub components: Components,
+    pub linker: Linker<CallState>,
+    /// For components that import WASI.
+    pub wasi_linker: Linker<CallState>,
+    pub versions: Arc<Versions>,
+    pub kept_instances: Arc<KeptInstances>,
     /// How long a call waits for a slot.
     pub slot_wait: Duration,
     /// Wall-clock limit of a short call, excluding the wait for a slot.
@@ -64,6 +72,11 @@ pub(crate) struct CallResources {
     /// The host's share of the extra slots of this process.
     pub _address_space: Option<SemaphorePermit<'static>>,
 }
+
+eigenshift_env::thread_safe!(
+    CallResources: env, threads, slow_threads, components, linker, wasi_linker, versions, kept_instances, slot_wait, deadline,
+    _address_space,
+);
 
 /// A loaded plugin bundle (component and manifest), ready to be called: linked code, limits and capabilities.
 pub(crate) struct Program {
@@ -80,19 +93,16 @@ pub(crate) struct Program {
     pub secrets: secrets::Access,
     /// `None` when the manifest does not list `http`.
     pub http: Option<http::Access>,
-    /// Whether the component imports WASI.
-    pub wasi: bool,
     /// Whether the component has Go's runtime.
     pub is_go: bool,
     /// Redacts secrets from all text that comes from the guest.
     pub redactor: Arc<Redactor>,
-    pub pre: InstancePre<CallState>,
+    pub code: Arc<Code>,
     pub tenant: Arc<SandboxTenant>,
-    pub admission: Arc<Admission>,
+    /// See [`Gate::needs_many_handles`].
+    pub needs_many_handles: Arc<AtomicBool>,
     /// `None` unless the bundle is slow.
     pub long_calls: Option<Arc<LongCalls>>,
-    /// `None` when each call gets a fresh instance.
-    pub reuse: Option<Reuse>,
     pub usage: PluginUsage,
     /// The transactions that the host will sign for the plugin.
     pub transactions: Transactions,
@@ -128,12 +138,15 @@ pub(crate) struct Callback {
 /// The body of a call, run once the instance has started. It is `Clone` because a call that fails in a reused instance
 /// is retried in a fresh one.
 pub(crate) trait GuestCall<R>:
-    for<'a> FnOnce(&'a mut Store<CallState>, Instance) -> BoxFuture<'a, wasmtime::Result<R>> + Clone + Send + 'static
+    for<'a> FnOnce(&'a mut Store<CallState>, Instance, &'a Exports) -> BoxFuture<'a, wasmtime::Result<R>>
+    + Clone
+    + Send
+    + 'static
 {
 }
 
 impl<R, F> GuestCall<R> for F where
-    F: for<'a> FnOnce(&'a mut Store<CallState>, Instance) -> BoxFuture<'a, wasmtime::Result<R>>
+    F: for<'a> FnOnce(&'a mut Store<CallState>, Instance, &'a Exports) -> BoxFuture<'a, wasmtime::Result<R>>
         + Clone
         + Send
         + 'static
@@ -145,21 +158,23 @@ type Output = Box<dyn Any + Send>;
 
 /// A [`GuestCall`] as a trait object, so that all exports share one copy of the code that runs a call.
 trait ErasedCall: Send {
-    fn run(
+    fn run<'a>(
         self: Box<Self>,
-        store: &mut Store<CallState>,
+        store: &'a mut Store<CallState>,
         instance: Instance,
-    ) -> BoxFuture<'_, wasmtime::Result<Output>>;
+        exports: &'a Exports,
+    ) -> BoxFuture<'a, wasmtime::Result<Output>>;
     fn clone_box(&self) -> Box<dyn ErasedCall>;
 }
 
 impl<R: Send + 'static, F: GuestCall<R>> ErasedCall for (F, PhantomData<R>) {
-    fn run(
+    fn run<'a>(
         self: Box<Self>,
-        store: &mut Store<CallState>,
+        store: &'a mut Store<CallState>,
         instance: Instance,
-    ) -> BoxFuture<'_, wasmtime::Result<Output>> {
-        let call = self.0(store, instance);
+        exports: &'a Exports,
+    ) -> BoxFuture<'a, wasmtime::Result<Output>> {
+        let call = self.0(store, instance, exports);
         Box::pin(async { Ok(Box::new(call.await?) as Output) })
     }
 
@@ -169,11 +184,11 @@ impl<R: Send + 'static, F: GuestCall<R>> ErasedCall for (F, PhantomData<R>) {
 }
 
 impl Program {
-    fn setup(&self, callback: Callback) -> CallSetup {
+    fn setup(&self, callback: Callback, gate: &Arc<Gate>) -> CallSetup {
         let Callback { export, avs, task, context, uses, hint } = callback;
         let is_listed = |import| self.imports.contains(&import);
         let may_log = !matches!(uses, AllowedImports::Nothing);
-        // Only callbacks that may be non-deterministic get the key-value store, secrets and HTTP.
+        // Only callbacks that may be non-deterministic get the key-value store, secrets, HTTP and real timers.
         let is_nondeterministic = matches!(uses, AllowedImports::All(..));
         let config = match uses {
             AllowedImports::ManifestConfig if is_listed(Import::Config) => self.config.defaults.clone(),
@@ -192,14 +207,17 @@ impl Program {
         };
         let http = self.http.as_ref().filter(|_| is_nondeterministic).cloned();
         let http = http.map(|http| http::Access { hint: hint.clone(), ..http });
+        let context = CallContext { is_go: self.is_go, has_real_timers: is_nondeterministic, ..context };
         CallSetup {
+            gate: Some(Arc::clone(gate)),
             memory: MemoryLimiter::new(usize::try_from(self.limits.memory_bytes).unwrap_or(usize::MAX)),
             log: Log {
                 plugin: Arc::clone(&self.name),
                 export,
                 avs,
                 task,
-                open: may_log && is_listed(Import::Log),
+                account: (may_log && is_listed(Import::Log)).then(|| Arc::clone(&gate.account)),
+                panic: None,
                 lines: 0,
                 redactor: Arc::clone(&self.redactor),
                 totals: Arc::clone(&self.usage.totals),
@@ -209,47 +227,9 @@ impl Program {
             config,
             keyvalue: if is_nondeterministic { self.keyvalue.clone() } else { keyvalue::Access::default() },
             secrets: if is_nondeterministic { self.secrets.clone() } else { secrets::Access::default() },
-            wasi: self.wasi.then_some((CallContext { is_go: self.is_go, ..context }, http)),
+            wasi: self.code.imports_wasi.then_some((context, http)),
             totals: Arc::clone(&self.usage.totals),
             sources: self.sources.clone(),
-        }
-    }
-
-    pub(crate) fn long_call_capacity(&self) -> usize {
-        let CallResources { long_slots, slow_threads, .. } = &*self.resources;
-        let bounds = [
-            self.admission.limits().max_concurrent_calls.map(|max| max as usize),
-            self.long_calls.as_ref().map(|long| long.cpu_capacity(*slow_threads)),
-            // Further calls would spend their time waiting for a connection.
-            self.http.as_ref().map(|http| http.client.concurrency as usize),
-        ];
-        let slots = long_slots.capacity(self.tenant.id, self.limits.memory_bytes);
-        bounds.into_iter().flatten().fold(slots, usize::min).max(1)
-    }
-
-    /// `is_work` is true for `on-task-request` and `observe`, except in golden tasks.
-    async fn take_slot(&self, is_work: bool) -> Result<(CallSlot, Option<OwnedSemaphorePermit>), CallError> {
-        let CallResources { env, slots, long_slots, slot_wait, .. } = &*self.resources;
-        let slots = if is_work && self.long_calls.is_some() { long_slots } else { slots };
-        let permits = if is_work { self.admission.permits() } else { None };
-        let taking = pin!(async {
-            let permit = match permits {
-                Some(permits) => Some(permits.acquire_owned().await.ok()?),
-                None => None,
-            };
-            let slot = match slots.enter(self.tenant.id, self.limits.memory_bytes) {
-                Ok(slot) => slot,
-                Err(waiting) => waiting.await.ok()?,
-            };
-            Some((slot, permit))
-        });
-        // The block creates the timer only if the call has to wait.
-        let timeout = pin!(async {
-            env.clock.sleep(*slot_wait).await;
-        });
-        match select(taking, timeout).await {
-            Either::Left((slot, _)) => slot.ok_or_else(|| CallError::Internal("the host is shutting down".to_owned())),
-            Either::Right(_) => Err(CallError::Busy),
         }
     }
 
@@ -265,8 +245,13 @@ impl Program {
 
     async fn call_erased(&self, callback: Callback, body: Box<dyn ErasedCall>) -> Result<Output, CallError> {
         let is_work = matches!(callback.uses, AllowedImports::All(..));
-        let slot = self.take_slot(is_work).await.inspect_err(|error| self.usage.count_failure(error.code()))?;
+        let (gate, permit) =
+            self.admit(&callback.uses).await.inspect_err(|error| self.usage.count_failure(error.code()))?;
         let resources = &self.resources;
+        let linked = self.code.get(resources).await.map_err(|error| {
+            tracing::warn!(plugin = &*self.name, code = error.code(), "cannot reload an idle version: {error}");
+            CallError::Internal(format!("the plugin's code cannot be reloaded ({})", error.code()))
+        })?;
         let export = callback.export;
         let task = callback.task;
         let hint = callback.hint.clone();
@@ -275,17 +260,17 @@ impl Program {
         let long = self.long_calls.as_ref().filter(|_| is_work || export == "on-task-request");
         let deadline = long.map_or(resources.deadline, |long| long.time);
         let long = long.filter(|_| is_work);
-        let budget = Budget { fuel: self.limits.fuel, deadline };
-        let reuse = self.reuse.as_ref().map(|reuse| reuse.for_call(export));
+        let gate = Arc::new(gate);
         // Boxed, because each enclosing future would hold and move another copy of this large one.
-        let future = Box::pin(run(self.pre.clone(), self.setup(callback), budget, reuse, body));
+        let future = Box::pin(run(linked, self.setup(callback, &gate), Fuel(self.limits.fuel), body));
         // WASI's timers and requests need the caller's runtime, but the guest runs on another thread.
-        let runtime = if self.wasi { Handle::try_current().ok() } else { None };
-        let run = InRuntime { runtime, future };
+        let runtime = if self.code.imports_wasi { Handle::try_current().ok() } else { None };
+        let run = Turns { runtime, future, gate };
+        let versions = Arc::clone(&resources.versions);
         self.usage.totals.calls.fetch_add(1, Ordering::Relaxed);
         let work = async move {
-            // Hold the slot until the instance is dropped. Otherwise the next call could find the engine's pool full.
-            let _slot = slot;
+            let _permit = permit;
+            versions.reclaim(&run.gate.account);
             run.await
         };
         // Log lines from the guest's thread carry the caller's span, which names the AVS.
@@ -302,64 +287,64 @@ impl Program {
         if let Err(error) = &result {
             self.usage.totals.failed.fetch_add(1, Ordering::Relaxed);
             self.usage.count_failure(error.code());
+            if matches!(
+                error,
+                CallError::OutOfFuel
+                    | CallError::Deadline
+                    | CallError::Memory
+                    | CallError::HostCalls { .. }
+                    | CallError::BadOutput(_)
+            ) || error.is_stack_overflow()
+            {
+                self.code.account.report(error.code());
+            }
             tracing::debug!(plugin = &*self.name, export, task, code = error.code(), "call failed: {error}");
         }
         result
     }
 }
 
-/// Polls a future in the context of a tokio runtime, from a thread outside that runtime.
-struct InRuntime<F> {
+/// Gives a call its turns on a guest thread, in the context of the caller's tokio runtime.
+struct Turns<F> {
     runtime: Option<Handle>,
     future: Pin<Box<F>>,
+    /// Holds the slot until the instance is dropped. Otherwise the next call could find the engine's pool full.
+    gate: Arc<Gate>,
 }
 
-impl<F: Future> Future for InRuntime<F> {
+impl<F: Future> Future for Turns<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
         let _inside = this.runtime.as_ref().map(Handle::enter);
+        this.gate.begin_turn();
         this.future.as_mut().poll(context)
     }
 }
 
-/// The fuel and time limits of a call.
+/// The fuel of a call.
 #[derive(Clone, Copy)]
-struct Budget {
-    fuel: u64,
-    deadline: Duration,
-}
+struct Fuel(u64);
 
-impl Budget {
+impl Fuel {
     /// Sets the limits of a store, deducting `spent` from its fuel. Call this before instantiation, which already runs
     /// the guest's start functions.
     fn apply(self, store: &mut Store<CallState>, spent: u64) -> wasmtime::Result<()> {
-        store.set_fuel(self.fuel.saturating_sub(spent))?;
+        store.set_fuel(self.0.saturating_sub(spent))?;
         store.set_hostcall_fuel(MAX_HOST_CALL_BYTES);
-        // Yield after two epoch ticks rather than one, because the first tick may arrive immediately.
-        store.set_epoch_deadline(2);
-        // Normally the guest thread drops a timed-out call at its next yield. This counter is the fallback. Yields are
-        // two ticks apart, so it interrupts the call after about twice the deadline.
-        let mut yields_left = self.deadline.as_millis() / TICK_INTERVAL.as_millis() + 2;
-        store.epoch_deadline_callback(move |_| {
-            yields_left = yields_left.saturating_sub(1);
-            Ok(match yields_left {
-                0 => UpdateDeadline::Interrupt,
-                _ => UpdateDeadline::YieldCustom(2, Box::pin(yield_once())),
-            })
-        });
+        gate::install(store);
         Ok(())
     }
 
-    fn used_fuel(self, store: &Store<CallState>) -> u64 {
-        self.fuel.saturating_sub(store.get_fuel().unwrap_or(0))
+    fn used(self, store: &Store<CallState>) -> u64 {
+        self.0.saturating_sub(store.get_fuel().unwrap_or(0))
     }
 
     /// Adds what a call has used to the plugin's totals.
     fn record_usage(self, store: &Store<CallState>) {
         let state = store.data();
-        let fuel = self.used_fuel(store);
+        let fuel = self.used(store);
         let memory_bytes = store.data().memory.used;
         state.totals.fuel.fetch_add(fuel, Ordering::Relaxed);
         state.totals.memory_peak.fetch_max(memory_bytes as u64, Ordering::Relaxed);
@@ -368,33 +353,21 @@ impl Budget {
     }
 }
 
-/// Yields once, so that other calls can use the thread.
-fn yield_once() -> impl Future<Output = ()> + Send {
-    let mut yielded = false;
-    poll_fn(move |context| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-}
-
 /// Runs a call in an instance that was kept from an earlier call, if there is one. A failure there may be caused by state left over
 /// from earlier calls, so the call is retried in a fresh instance. Both attempts share one deadline.
 async fn run(
-    pre: InstancePre<CallState>,
+    linked: Arc<Linked>,
     mut setup: CallSetup,
-    budget: Budget,
-    reuse: Option<CallReuse>,
+    fuel: Fuel,
     body: Box<dyn ErasedCall>,
 ) -> Result<Output, CallError> {
-    let Some(reuse) = reuse else { return run_fresh(pre, setup, budget, None, body).await };
+    let Some(reuse) = &linked.reuse else { return run_fresh(&linked, setup, fuel, None, body).await };
+    let reuse = reuse.for_call(setup.log.export);
     if let Some(mut kept) = reuse.take() {
         kept.store.data_mut().start_next_call(setup.clone());
-        budget.apply(&mut kept.store, kept.start_fuel).map_err(|error| CallError::Internal(engine_error(&error)))?;
-        let result = body.clone_box().run(&mut kept.store, kept.instance).await;
-        budget.record_usage(&kept.store);
+        fuel.apply(&mut kept.store, kept.start_fuel).map_err(|error| CallError::Internal(engine_error(&error)))?;
+        let result = body.clone_box().run(&mut kept.store, kept.instance, &linked.exports).await;
+        fuel.record_usage(&kept.store);
         if let Ok(result) = result {
             setup.totals.reused.fetch_add(1, Ordering::Relaxed);
             reuse.keep(kept);
@@ -402,32 +375,32 @@ async fn run(
         }
         setup = setup.for_retry(kept.store.data());
     }
-    run_fresh(pre, setup, budget, Some(reuse), body).await
+    run_fresh(&linked, setup, fuel, Some(reuse), body).await
 }
 
 async fn run_fresh(
-    pre: InstancePre<CallState>,
+    Linked { pre, exports, .. }: &Linked,
     setup: CallSetup,
-    budget: Budget,
+    fuel: Fuel,
     reuse: Option<CallReuse>,
     body: Box<dyn ErasedCall>,
 ) -> Result<Output, CallError> {
     let internal = |error: wasmtime::Error| CallError::Internal(engine_error(&error));
     let mut store = Store::try_new(pre.engine(), CallState::new(setup)).map_err(internal)?;
     store.limiter(|state| &mut state.memory);
-    budget.apply(&mut store, 0).map_err(internal)?;
+    fuel.apply(&mut store, 0).map_err(internal)?;
     let (result, start) = match pre.instantiate_async(&mut store).await {
         // An unclassified error during instantiation counts as a trap, not as bad output, because the guest has not returned anything yet.
         Err(error) => (Err(call_error(&error, store.data(), CallError::Trap)), None),
         Ok(instance) => {
-            let start_fuel = budget.used_fuel(&store);
-            let result = body.run(&mut store, instance).await;
+            let start_fuel = fuel.used(&store);
+            let result = body.run(&mut store, instance, exports).await;
             // An unclassified error here means that the returned value does not match the interface.
             let result = result.map_err(|error| call_error(&error, store.data(), CallError::BadOutput));
             (result, Some((instance, start_fuel)))
         }
     };
-    budget.record_usage(&store);
+    fuel.record_usage(&store);
     if let (Ok(_), Some((instance, start_fuel)), Some(reuse)) = (&result, start, reuse) {
         reuse.keep(KeptInstance { store, instance, start_fuel, served: 0 });
     }
@@ -445,6 +418,9 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
     if error.is::<PoolConcurrencyLimitError>() {
         return CallError::Busy;
     }
+    if error.is::<BudgetExhausted>() {
+        return CallError::Internal(BudgetExhausted.to_string());
+    }
     if is_local {
         return CallError::Internal(text());
     }
@@ -457,7 +433,7 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
     if let Some(sources) = state.sources.as_ref().filter(|_| error.is::<Trap>()) {
         sources.report_stack(&offsets(error));
     }
-    let crash = state.wasi.as_ref().and_then(|wasi| wasi.crash());
+    let crash = state.wasi.as_ref().and_then(|wasi| wasi.crash()).or_else(|| state.log.panic.clone());
     let explain = |ending: String| {
         let why = crash.as_deref().map_or(ending, |cause| clean(cause, MAX_TEXT_BYTES));
         let why = state.log.hint.explain(why);
@@ -468,7 +444,11 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
     };
     match error.downcast_ref::<Trap>() {
         Some(Trap::OutOfFuel) => CallError::OutOfFuel,
-        Some(Trap::Interrupt) => CallError::Deadline,
+        Some(Trap::StackOverflow) => {
+            let place = state.sources.as_ref().and_then(|sources| sources.place(&offsets(error)));
+            let place = place.map_or_else(|| format!(": {}", text()), |place| format!(", at {place}"));
+            CallError::Trap(clean(&format!("{}{place}", CallError::STACK_OVERFLOW), MAX_TEXT_BYTES))
+        }
         _ if state.memory.refused => CallError::Memory,
         // A panic's message, printed or logged, is more useful than the addresses in a backtrace.
         Some(trap) if crash.is_some() || !state.log.hint.is_empty() => explain(trap.to_string()),

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use wasmtime::Store;
 use wasmtime::component::Instance;
 
+use crate::budget::{Account, Lease};
 use crate::capability::CallState;
 use crate::sandbox::tenant::TenantId;
 
@@ -38,6 +38,7 @@ struct Entry {
     export: &'static str,
     bytes: u64,
     kept: KeptInstance,
+    _lease: Lease,
 }
 
 /// All kept instances of a host, oldest first.
@@ -74,10 +75,6 @@ impl KeptInstances {
         // Dropping an instance takes time, so drop the removed ones after the lock is released.
         let mut removed = Vec::new();
         let mut entries = self.entries.lock();
-        if !entry.bundle.is_loaded.load(Ordering::Acquire) {
-            drop(entries);
-            return;
-        }
         let tenant = entry.bundle.tenant;
         entries.push(entry);
         while let Some(position) = self.next_to_evict(&entries, tenant) {
@@ -88,13 +85,13 @@ impl KeptInstances {
 }
 
 struct ReusingBundle {
-    is_loaded: AtomicBool,
+    account: Arc<Account>,
     tenant: TenantId,
     /// Maximum number of calls per instance.
     calls: u32,
 }
 
-/// Keeps instances of one bundle between calls. Dropping this also drops the instances.
+/// Keeps instances of one bundle between calls. Dropping this also drops the instances. It outlives all calls of the bundle.
 pub(crate) struct Reuse {
     all: Arc<KeptInstances>,
     bundle: Arc<ReusingBundle>,
@@ -102,19 +99,21 @@ pub(crate) struct Reuse {
 
 impl Drop for Reuse {
     fn drop(&mut self) {
-        let mut entries = self.all.entries.lock();
-        // Set under the lock, so that a call that ends later does not keep its instance.
-        self.bundle.is_loaded.store(false, Ordering::Release);
-        let removed: Vec<Entry> = entries.extract_if(.., |entry| Arc::ptr_eq(&entry.bundle, &self.bundle)).collect();
-        drop(entries);
-        drop(removed);
+        self.clear();
     }
 }
 
 impl Reuse {
+    pub(super) fn clear(&self) {
+        let mut entries = self.all.entries.lock();
+        let removed: Vec<Entry> = entries.extract_if(.., |entry| Arc::ptr_eq(&entry.bundle, &self.bundle)).collect();
+        drop(entries);
+        drop(removed);
+    }
+
     /// `calls` is how many calls one instance serves. Returns `None` if that is at most 1, so that every call gets a fresh instance.
-    pub(crate) fn new(all: &Arc<KeptInstances>, tenant: TenantId, calls: u32) -> Option<Self> {
-        let bundle = Arc::new(ReusingBundle { is_loaded: AtomicBool::new(true), tenant, calls });
+    pub(crate) fn new(all: &Arc<KeptInstances>, tenant: TenantId, account: &Arc<Account>, calls: u32) -> Option<Self> {
+        let bundle = Arc::new(ReusingBundle { account: Arc::clone(account), tenant, calls });
         (calls > 1).then(|| Self { all: Arc::clone(all), bundle })
     }
 
@@ -148,6 +147,7 @@ impl CallReuse {
         }
         let bytes = u64::try_from(state.memory.used).unwrap_or(u64::MAX);
         let Self { all, bundle, export } = self;
-        all.put(Entry { bundle, export, bytes, kept });
+        let lease = bundle.account.cache(bytes + state.handle_bytes());
+        all.put(Entry { bundle, export, bytes, kept, _lease: lease });
     }
 }

@@ -221,6 +221,9 @@ impl CallState {
             return Err(wit::ChainError::Other(format!("a call may read the chain {MAX_READS_PER_CALL} times")));
         }
         self.chain.reads += 1;
+        if let Some(gate) = &self.gate {
+            gate.account.charge_chain_read();
+        }
         self.totals.chain_reads.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }

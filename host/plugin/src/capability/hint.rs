@@ -10,10 +10,9 @@ use super::secrets::Redactor;
 use crate::manifest::Import;
 use crate::text::{MAX_TEXT_BYTES, clean};
 
-/// The last denied access or failed chain read in a call, or the last warning or error that the plugin logged. Clones share the text.
+/// The last denied access or failed chain read in a call. Clones share the text. It becomes public, like the call's error.
 ///
-/// Without this hint, users would not learn why a call failed: plugins often discard the host's error, and a panic message only reaches the
-/// log.
+/// Without this hint, users would not learn why a call failed: plugins often discard the host's error.
 #[derive(Clone, Default)]
 pub(crate) struct ErrorHint(Arc<Mutex<Notes>>);
 

@@ -13,6 +13,7 @@
 pub(crate) mod bindings;
 pub(crate) mod chain;
 pub(crate) mod config;
+pub(crate) mod gate;
 pub(crate) mod hint;
 pub mod http;
 pub mod keyvalue;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wasmtime::component::ResourceTable;
 
+use super::gate::Gate;
 use super::log::Log;
 use super::wasi::{CallContext, WasiState};
 use super::{chain, config, http, keyvalue, secrets};
@@ -13,10 +14,9 @@ use crate::sandbox::memory::MemoryLimiter;
 use crate::usage::Totals;
 
 /// Maximum number of resource handles that a call may hold at once, of all kinds together.
-///
-/// One handle costs the host about 150 KiB at worst: an HTTP request with the largest headers, strings and buffered
-/// body. That bounds a call at about 40 MiB.
-const MAX_HANDLES: usize = 256;
+pub(super) const MAX_HANDLES: usize = 256;
+/// What one handle costs the host at worst: an HTTP request with the largest headers, strings and buffered body.
+pub(super) const HANDLE_BYTES: u64 = 160 << 10;
 
 /// The guest exceeded the limit on host calls per plugin call.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -26,6 +26,7 @@ pub(crate) struct TooManyHostCalls;
 /// What a call may use. The default grants nothing.
 #[derive(Clone, Default)]
 pub(crate) struct CallSetup {
+    pub gate: Option<Arc<Gate>>,
     pub memory: MemoryLimiter,
     pub log: Log,
     pub chain: chain::Access,
@@ -53,6 +54,8 @@ impl CallSetup {
 
 /// The state of one call. It is dropped with its instance, unless the bundle reuses instances.
 pub(crate) struct CallState {
+    /// `None` between calls.
+    pub gate: Option<Arc<Gate>>,
     pub memory: MemoryLimiter,
     pub log: Log,
     pub chain: chain::Access,
@@ -72,14 +75,14 @@ pub(crate) struct CallState {
 
 impl CallState {
     pub(crate) fn new(setup: CallSetup) -> Self {
-        let CallSetup { memory, log, chain, config, keyvalue, secrets, wasi, totals, sources } = setup;
+        let CallSetup { gate, memory, log, chain, config, keyvalue, secrets, wasi, totals, sources } = setup;
         let wasi = wasi.map(|(context, http)| {
             let hooks = http::Hooks::new(http, log.hint.clone());
             Box::new(WasiState::new(context, log.with_own_line_limit(), hooks))
         });
         let mut table = ResourceTable::new();
         table.set_max_capacity(MAX_HANDLES);
-        Self { memory, log, chain, config, keyvalue, secrets, wasi, table, totals, sources, host_calls: 0 }
+        Self { gate, memory, log, chain, config, keyvalue, secrets, wasi, table, totals, sources, host_calls: 0 }
     }
 
     /// Starts another call in the same instance. The guest keeps its memory and its handles.
@@ -101,6 +104,7 @@ impl CallState {
     /// Ends a call whose instance may be reused, and revokes all its capabilities. Returns false if the instance must
     /// not be reused, because an HTTP response may still arrive.
     pub(crate) fn end(&mut self) -> bool {
+        self.gate = None;
         self.chain = chain::Access::default();
         self.config = config::Access::default();
         self.keyvalue = keyvalue::Access::default();
@@ -108,11 +112,15 @@ impl CallState {
         self.wasi.as_mut().is_none_or(|wasi| wasi.end())
     }
 
+    pub(crate) fn handle_bytes(&mut self) -> u64 {
+        self.table.iter_mut().count() as u64 * HANDLE_BYTES
+    }
+
     pub(crate) fn host_calls(&self) -> u32 {
         self.host_calls
     }
 
-    /// Counts a host call. Every import calls this first. An error ends the guest's call.
+    /// Counts a host call towards [`MAX_HOST_CALLS`]. An error ends the guest's call.
     pub(crate) fn count_host_call(&mut self) -> wasmtime::Result<()> {
         self.host_calls = self.host_calls.saturating_add(1);
         if self.host_calls > MAX_HOST_CALLS { Err(TooManyHostCalls.into()) } else { Ok(()) }

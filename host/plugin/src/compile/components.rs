@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use eigenshift_env::Pool;
-use eigenshift_types::{B256, Bytes, sha256};
+use eigenshift_types::{B256, sha256};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use wasmtime::component::Component;
 
-use super::{CompileLimits, ComponentLoader, Origin};
+use super::{CompileLimits, ComponentLoader, ComponentSource, MemoryForCompiler, Origin};
 use crate::error::LoadError;
 
 /// Maximum number of jobs queued for a compile thread.
@@ -38,6 +38,10 @@ impl Components {
         Ok(Self { loader: Arc::new(loader), pool, compilers, known: Mutex::default() })
     }
 
+    pub(crate) fn has_cache(&self) -> bool {
+        self.loader.cache.is_some()
+    }
+
     pub(crate) fn set_limits(&self, limits: CompileLimits) {
         *self.loader.limits.lock() = limits;
     }
@@ -52,14 +56,18 @@ impl Components {
     }
 
     /// Returns a component's machine code: from memory, from the cache, or newly compiled.
-    pub(crate) async fn load(&self, bytes: Bytes) -> Result<(Arc<Component>, Origin), LoadError> {
-        let digest = sha256(&bytes);
+    pub(crate) async fn load(
+        &self,
+        digest: B256,
+        source: &ComponentSource,
+        memory: MemoryForCompiler,
+    ) -> Result<(Arc<Component>, Origin), LoadError> {
         let shared = Arc::clone(self.known.lock().entry(digest).or_default());
         let mut known = shared.lock().await;
         if let Some(component) = known.upgrade() {
             return Ok((component, Origin::Memory));
         }
-        let result = self.read_or_compile(digest, bytes).await.map(|(component, origin)| {
+        let result = self.read_or_compile(digest, source, memory).await.map(|(component, origin)| {
             let component = Arc::new(component);
             *known = Arc::downgrade(&component);
             (component, origin)
@@ -71,7 +79,12 @@ impl Components {
         result
     }
 
-    async fn read_or_compile(&self, digest: B256, bytes: Bytes) -> Result<(Component, Origin), LoadError> {
+    async fn read_or_compile(
+        &self,
+        digest: B256,
+        source: &ComponentSource,
+        memory: MemoryForCompiler,
+    ) -> Result<(Component, Origin), LoadError> {
         let loader = Arc::clone(&self.loader);
         if let Some(component) = self.run(move || Ok(loader.cached(digest))).await? {
             return Ok((component, Origin::Disk));
@@ -82,13 +95,17 @@ impl Components {
         let permit = Arc::clone(&self.compilers).acquire_owned().await;
         let permit = permit.map_err(|closed| LoadError::Internal(closed.to_string()))?;
         let loader = Arc::clone(&self.loader);
+        let source = Arc::clone(source);
         let in_use = self.in_use();
         let cancel = CancelOnDrop::default();
         let cancelled = Arc::clone(&cancel.0);
         let compiling = self.run(move || {
             // A cancelled compilation keeps its permit until it has ended.
             let _permit = permit;
-            loader.compile(digest, &bytes, &in_use, &cancelled)
+            let bytes = source().filter(|bytes| sha256(bytes) == digest);
+            let bytes =
+                bytes.ok_or_else(|| LoadError::Internal("the component's file is missing or damaged".to_owned()))?;
+            loader.compile(digest, &bytes, &in_use, &cancelled, &memory)
         });
         Ok((compiling.await?, Origin::Compiled))
     }

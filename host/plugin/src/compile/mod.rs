@@ -32,11 +32,12 @@ use eigenshift_env::Env;
 use eigenshift_env::memory::cgroup_headroom;
 use eigenshift_env::processes::{Command, Ending, Finished};
 use eigenshift_env::threads::Cores;
-use eigenshift_types::B256;
+use eigenshift_types::{B256, Bytes};
 use parking_lot::Mutex;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
+use crate::budget::Lease;
 use crate::error::LoadError;
 use crate::text::{clean, engine_error};
 
@@ -66,14 +67,21 @@ const SIGKILL: i32 = 9;
 const UNUSED_ADDRESS_BYTES: u64 = 16 * 1024 * 1024;
 const MIN_HEAP_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Returns the address space that a child may use in a cgroup with `headroom` bytes left. The child must fail before
-/// the cgroup's limit is reached, because the kernel may then kill the whole container.
-fn memory_within(headroom: u64, program_bytes: u64, component_bytes: u64) -> Result<u64, LoadError> {
-    // The rest is for the node, which keeps working, and receives the machine code.
-    let heap = headroom / 4 * 3;
+/// The memory of a first attempt: this much, and the factor times the component's size. Reserving the whole limit would slow down the
+/// calls of all AVSs during each compilation.
+const USUAL_BASE_BYTES: u64 = 192 * 1024 * 1024;
+const USUAL_FACTOR: u64 = 64;
+
+/// Reads a component's bytes. They are needed only if its code is neither in memory nor in the cache.
+pub(crate) type ComponentSource = Arc<dyn Fn() -> Option<Bytes> + Send + Sync>;
+/// Reserves up to this many bytes of the budget, and returns how many that are.
+pub(crate) type MemoryForCompiler = Box<dyn Fn(u64) -> (Lease, u64) + Send + Sync>;
+
+/// Returns the address space of a child that may allocate `heap` bytes.
+fn address_space(heap: u64, program_bytes: u64, component_bytes: u64) -> Result<u64, LoadError> {
     // With less, the child could fail while it reads its input or starts its threads, and would not name memory.
     if heap < component_bytes.saturating_mul(4).max(MIN_HEAP_BYTES) {
-        return Err(LoadError::CompilerLacksMemory { free_mib: headroom >> 20 });
+        return Err(LoadError::CompilerLacksMemory { free_mib: heap >> 20 });
     }
     // The program's own pages take address space, but the kernel can reclaim them.
     Ok(heap.saturating_add(program_bytes).saturating_add(UNUSED_ADDRESS_BYTES))
@@ -121,7 +129,7 @@ pub struct CompileLimits {
     pub time: Duration,
     /// CPU time of all threads together, in whole seconds: at least 1 s.
     pub cpu: Duration,
-    /// Address space of the compiler: at least 64 MiB. It gets less if the host's cgroup has less memory left.
+    /// Address space of the compiler: at least 64 MiB. It gets less if the host's budget or cgroup has less memory left.
     pub memory_bytes: u64,
 }
 
@@ -178,20 +186,26 @@ impl ComponentLoader {
         bytes: &[u8],
         in_use: &BTreeSet<B256>,
         cancelled: &Arc<AtomicBool>,
+        memory: &MemoryForCompiler,
     ) -> Result<Component, LoadError> {
         tracing::info!(component = %digest, bytes = bytes.len(), "compiling the plugin; a large one can take minutes");
         let failed = |error: wasmtime::Error| LoadError::Compile(engine_error(&error));
-        let code = match &self.compiler {
-            Compiler::InThisProcess => self.engine.precompile_component(bytes).map_err(failed)?,
-            Compiler::Child { program, args } => {
-                let compile = |cores| self.compile_in_child(program, args, bytes, cancelled, cores);
-                match compile(Cores::Idle)? {
-                    Some(code) => code,
-                    None => compile(Cores::Shared)?
-                        .ok_or_else(|| LoadError::CompilerUnusable("it found no idle core".into()))?,
-                }
-            }
+        let max_memory = self.limits.lock().memory_bytes;
+        let usual = USUAL_BASE_BYTES + USUAL_FACTOR * bytes.len() as u64;
+        let attempt = |wanted: u64| {
+            let (lease, reserved) = memory(wanted.min(max_memory));
+            let Compiler::Child { program, args } = &self.compiler else {
+                return Ok((self.engine.precompile_component(bytes).map_err(failed)?, lease));
+            };
+            let compile = |cores| self.compile_in_child(program, args, bytes, cancelled, cores, reserved);
+            let code = compile(Cores::Idle)?.map_or_else(|| compile(Cores::Shared), |code| Ok(Some(code)))?;
+            Ok((code.ok_or_else(|| LoadError::CompilerUnusable("it found no idle core".into()))?, lease))
         };
+        // The lease also covers this process's copies of the code.
+        let (code, _lease) = match attempt(usual) {
+            Err(LoadError::CompilerLacksMemory { free_mib }) if free_mib == usual >> 20 => attempt(max_memory),
+            outcome => outcome,
+        }?;
         #[allow(unsafe_code, reason = "machine code cannot be checked, but its origin can")]
         // SAFETY: `deserialize` needs unchanged bytes from `Component::serialize` or `Engine::precompile_component`.
         // These come from this process, or they carry a tag under a key that was created for this one compilation and
@@ -213,14 +227,16 @@ impl ComponentLoader {
         bytes: &[u8],
         cancelled: &Arc<AtomicBool>,
         cores: Cores,
+        reserved: u64,
     ) -> Result<Option<Vec<u8>>, LoadError> {
         let key = frame::Key::new(self.env.random_32());
         let mut args = args.to_vec();
         let limits = *self.limits.lock();
         let cpu = limits.cpu.as_secs().max(1);
-        let headroom = cgroup_headroom(self.env.disk.as_ref()).unwrap_or(u64::MAX);
+        // The child must fail before the cgroup's limit is reached, because the kernel may then kill the whole container.
+        let heap = cgroup_headroom(self.env.disk.as_ref()).map_or(reserved, |headroom| reserved.min(headroom / 4 * 3));
         let program_bytes = program.metadata().map_or(0, |metadata| metadata.len());
-        let memory_bytes = memory_within(headroom, program_bytes, bytes.len() as u64)?.min(limits.memory_bytes);
+        let memory_bytes = address_space(heap, program_bytes, bytes.len() as u64)?.min(limits.memory_bytes);
         let numbers = [memory_bytes, cpu, self.max_component as u64, (cores == Cores::Idle).into()];
         args.extend(numbers.map(|number| number.to_string().into()));
         let threads = threads(self.env.threads.cores());
@@ -246,7 +262,7 @@ impl ComponentLoader {
         }
         Self::check_exit_status(&limits, &finished).map_err(|error| match error {
             LoadError::CompileTooMuchMemory { max } if memory_bytes < max => {
-                LoadError::CompilerLacksMemory { free_mib: headroom >> 20 }
+                LoadError::CompilerLacksMemory { free_mib: heap >> 20 }
             }
             other => other,
         })?;
@@ -313,12 +329,11 @@ mod tests {
     }
 
     #[test]
-    fn a_compiler_gets_less_memory_than_its_cgroup_has_left() {
+    fn a_compiler_starts_only_with_enough_memory_to_report_a_shortage() {
         const MIB: u64 = 1 << 20;
-        let limit = |headroom| memory_within(headroom, 40 * MIB, 12 * MIB);
-        assert_eq!(limit(1000 * MIB), Ok(806 * MIB));
+        let limit = |heap| address_space(heap, 40 * MIB, 12 * MIB);
+        assert_eq!(limit(750 * MIB), Ok(806 * MIB));
         assert_eq!(limit(44 * MIB), Err(LoadError::CompilerLacksMemory { free_mib: 44 }));
-        assert!(limit(u64::MAX).unwrap() > CompileLimits::default().memory_bytes);
     }
 
     #[test]

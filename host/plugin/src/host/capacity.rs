@@ -1,4 +1,4 @@
-//! Fit the slots and the memory for long calls into what the process may use.
+//! Fit the slots for long calls into the process's address space.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -37,13 +37,6 @@ pub(super) fn reserve<T, E>(
     Ok((engine, Capacity { long_slots, kept_instances, permit: None }))
 }
 
-/// Returns the memory for all long calls, in bytes. A backlog keeps it in use for minutes, also after a restart, so it
-/// must leave room in the cgroup. One call of any size always fits.
-pub(super) fn long_memory(options: &HostOptions, cgroup_limit: Option<u64>) -> u64 {
-    let allowed = cgroup_limit.map_or(u64::MAX, |limit| limit / 2);
-    allowed.min(options.guest_memory_bytes).max(options.max_memory_bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -59,11 +52,5 @@ mod tests {
         assert_eq!((first.0, within(1000).unwrap().0), (192, 64));
         drop(first);
         assert_eq!(within(1000).unwrap().0, 192);
-    }
-
-    #[test]
-    fn long_calls_get_half_of_a_cgroup_but_always_room_for_one_call() {
-        let mib = |limit: Option<u64>| long_memory(&HostOptions::default(), limit.map(|mib| mib << 20)) >> 20;
-        assert_eq!([None, Some(8192), Some(1024), Some(300)].map(mib), [2048, 2048, 512, 256]);
     }
 }

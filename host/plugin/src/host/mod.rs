@@ -1,7 +1,7 @@
 //! Check, compile and load bundles. A bundle is a plugin's component together with its manifest.
 //!
 //! - `options`: the operator's settings.
-//! - `capacity`: the slots and the memory for long calls.
+//! - `capacity`: the slots for long calls.
 //! - `golden`: tasks with known results, which a plugin must pass when it is loaded.
 
 mod capacity;
@@ -10,36 +10,37 @@ mod options;
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use eigenshift_env::memory::cgroup_limit;
+use eigenshift_env::memory::memory_limit;
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::Bundle;
+use eigenshift_types::logic::BudgetUse;
+use eigenshift_types::{Bundle, sha256};
 use wasmtime::component::Linker;
 
-use crate::call::admission::{Admission, TenantLimits};
-use crate::call::reuse::{KeepLimits, KeptInstances, Reuse};
+use crate::budget::{Account, Budget, Ceilings, HostBudget, TenantLimits};
+use crate::call::code::{Code, image_bytes};
+use crate::call::reuse::{KeepLimits, KeptInstances};
 use crate::call::{CallResources, Program};
 use crate::capability::config::Config;
 use crate::capability::http::{self, Client, HttpPolicy};
 use crate::capability::keyvalue::{self, KeyValueStore};
 use crate::capability::secrets::{self, Secrets};
-use crate::capability::{self, CallState, ErrorHint, Grants, Transactions};
-use crate::compile::{Cache, CacheLimits, CompileLimits, ComponentLoader, Components};
+use crate::capability::{self, ErrorHint, Grants, Transactions};
+use crate::compile::{Cache, CacheLimits, CompileLimits, ComponentLoader, ComponentSource, Components};
 use crate::error::{HostError, LoadError};
 use crate::inspect::inspect;
 use crate::locations::Sources;
 use crate::manifest::{Import, Manifest};
-use crate::plugin::{Exports, Plugin};
+use crate::plugin::{Plugin, describe};
 use crate::sandbox::engine;
 use crate::sandbox::long::LongCalls;
-use crate::sandbox::slots::{CallSlots, SlotLimits};
 use crate::sandbox::tenant::{SandboxTenant, TenantId};
 use crate::sandbox::threads::GuestThreads;
 use crate::text::engine_error;
 use crate::usage::{PluginUsage, TenantUsage};
-use capacity::{Capacity, EXTRA_SLOTS, long_memory, reserve};
+use capacity::{Capacity, EXTRA_SLOTS, reserve};
 pub use options::HostOptions;
 
 /// Maximum number of instances kept between calls for one AVS.
@@ -65,7 +66,7 @@ pub struct Tenant {
     options: Arc<TenantOptions>,
     http: Arc<Client>,
     usage: Arc<TenantUsage>,
-    admission: Arc<Admission>,
+    account: Arc<Account>,
 }
 
 impl Tenant {
@@ -77,12 +78,18 @@ impl Tenant {
 
     #[must_use]
     pub fn limits(&self) -> TenantLimits {
-        self.admission.limits()
+        self.account.limits()
     }
 
-    /// Sets the operator's limits. Those on concurrent calls and daily requests also apply to loaded plugins.
+    /// What the AVS uses of the host's budget.
+    #[must_use]
+    pub fn budget_use(&self) -> BudgetUse {
+        self.account.usage()
+    }
+
+    /// Sets the operator's limits. Those on memory, rates, concurrent calls and daily requests also apply to loaded plugins.
     pub fn set_limits(&self, limits: TenantLimits) {
-        self.admission.set_limits(limits);
+        self.account.set_limits(limits);
         self.http.budget.set_max(limits.max_http_requests_per_day);
     }
 
@@ -112,11 +119,7 @@ struct CheckedManifest {
 struct Inner {
     options: HostOptions,
     resources: Arc<CallResources>,
-    kept_instances: Arc<KeptInstances>,
-    components: Components,
-    linker: Linker<CallState>,
-    /// For components that import WASI.
-    wasi_linker: Linker<CallState>,
+    budget: Arc<Budget>,
     next_tenant: AtomicU64,
 }
 
@@ -160,35 +163,33 @@ impl Host {
             max_component: options.max_component_bytes,
             cache,
         };
+        let short = Ceilings {
+            slots: options.call_slots.into(),
+            slots_per_tenant: options.slots_per_tenant.into(),
+            guest_bytes: options.guest_memory_bytes,
+            guest_bytes_per_tenant: options.memory_bytes_per_tenant,
+        };
+        let long = Ceilings { slots: long_slots.into(), slots_per_tenant: 2 * short.slots_per_tenant, ..short };
+        let budget = HostBudget::for_machine(memory_limit(env.disk.as_ref()));
         Ok(Self(Arc::new(Inner {
             resources: Arc::new(CallResources {
                 env: env.clone(),
                 threads,
-                slots: CallSlots::new(SlotLimits {
-                    slots: options.call_slots as usize,
-                    slots_per_tenant: options.slots_per_tenant as usize,
-                    memory: options.guest_memory_bytes,
-                    memory_per_tenant: options.memory_bytes_per_tenant,
-                }),
-                long_slots: CallSlots::with_equal_shares(SlotLimits {
-                    slots: long_slots as usize,
-                    slots_per_tenant: options.slots_per_tenant.saturating_mul(2) as usize,
-                    memory: long_memory(&options, cgroup_limit(env.disk.as_ref())),
-                    memory_per_tenant: options.memory_bytes_per_tenant,
+                components: Components::start(loader, options.compile_threads).map_err(HostError::Threads)?,
+                linker,
+                wasi_linker,
+                versions: Arc::default(),
+                kept_instances: KeptInstances::new(KeepLimits {
+                    instances: kept_instances as usize,
+                    instances_per_tenant: MAX_KEPT_PER_TENANT,
+                    bytes: options.kept_memory_bytes,
                 }),
                 slow_threads: options.guest_threads,
                 slot_wait: options.slot_wait,
                 deadline: options.call_deadline,
                 _address_space: permit,
             }),
-            kept_instances: KeptInstances::new(KeepLimits {
-                instances: kept_instances as usize,
-                instances_per_tenant: MAX_KEPT_PER_TENANT,
-                bytes: options.kept_memory_bytes,
-            }),
-            components: Components::start(loader, options.compile_threads).map_err(HostError::Threads)?,
-            linker,
-            wasi_linker,
+            budget: Budget::new(Arc::clone(&env.clock), budget, short, long),
             next_tenant: AtomicU64::new(0),
             options,
         })))
@@ -196,7 +197,23 @@ impl Host {
 
     /// Replaces [`HostOptions::compile_limits`] for later compilations.
     pub fn set_compile_limits(&self, limits: CompileLimits) {
-        self.0.components.set_limits(limits);
+        self.0.resources.components.set_limits(limits);
+    }
+
+    #[must_use]
+    pub fn budget(&self) -> HostBudget {
+        self.0.budget.limits()
+    }
+
+    /// Replaces what the plugins of all AVSs may use together. Running calls keep their memory.
+    pub fn set_budget(&self, budget: HostBudget) {
+        self.0.budget.set_limits(budget);
+    }
+
+    /// Frees the memory of versions that have had no call for a minute, except for the one that each AVS has used last. See
+    /// [`Plugin::allow_eviction`]. Blocks while it unmaps their code.
+    pub fn evict_idle_versions(&self) {
+        self.0.resources.versions.evict_idle(self.0.resources.env.clock.monotonic());
     }
 
     /// Creates a tenant for one AVS.
@@ -220,7 +237,7 @@ impl Host {
     pub fn shadow_of(&self, active: &Tenant, options: TenantOptions, reads_only: bool) -> Tenant {
         let shadow = self.shadow_tenant(options, reads_only);
         let http = Arc::new(shadow.http.with_budget_of(&active.http));
-        Tenant { http, admission: Arc::clone(&active.admission), ..shadow }
+        Tenant { http, account: Arc::clone(&active.account), ..shadow }
     }
 
     fn add_tenant(&self, new: impl FnOnce(TenantId) -> SandboxTenant, options: TenantOptions) -> Tenant {
@@ -231,7 +248,7 @@ impl Host {
             options: Arc::new(options),
             http,
             usage: Arc::default(),
-            admission: Arc::default(),
+            account: self.0.budget.open_account(id),
         }
     }
 
@@ -248,6 +265,15 @@ impl Host {
     /// 4. Checks the exports and their types, calls `describe`, and runs the golden tasks.
     #[eigenshift_env::boxed]
     pub async fn load_for(&self, tenant: &Tenant, bundle: Bundle, grants: &Grants) -> Result<Plugin, LoadError> {
+        self.load_bundle(tenant, bundle, grants).await.inspect_err(|error| {
+            if error.is_limit() {
+                tenant.account.report(error.code());
+            }
+        })
+    }
+
+    async fn load_bundle(&self, tenant: &Tenant, bundle: Bundle, grants: &Grants) -> Result<Plugin, LoadError> {
+        let resources = &self.0.resources;
         let CheckedManifest { manifest, config, keyvalue, secrets } =
             self.resolve_manifest(tenant, bundle.manifest(), grants)?;
         let is_listed = |import| manifest.imports.contains(&import);
@@ -261,14 +287,26 @@ impl Host {
             return Err(LoadError::TooLarge { len, max });
         }
         let bytes = bundle.component().clone();
-        let report = self.0.components.run(move || inspect(&bytes)).await?;
+        let (report, digest) = resources.components.run(move || Ok((inspect(&bytes)?, sha256(&bytes)))).await?;
         capability::check_imports(&report, &manifest, grants)?;
         report.check_observer(&manifest)?;
-        let (component, origin) = self.0.components.load(bundle.component().clone()).await?;
-        let wasi = capability::imports_wasi(&report);
-        let linker = if wasi { &self.0.wasi_linker } else { &self.0.linker };
-        let pre = linker.instantiate_pre(&component).map_err(|error| LoadError::WrongTypes(engine_error(&error)))?;
-        let exports = Exports::find(&pre)?;
+        let bytes = bundle.component().clone();
+        let source: ComponentSource = Arc::new(move || Some(bytes.clone()));
+        let memory = resources.versions.memory_for_compiler(&tenant.account);
+        let (component, origin) = resources.components.load(digest, &source, memory).await?;
+        let code = Arc::new(Code {
+            account: Arc::clone(&tenant.account),
+            tenant: tenant.sandbox.id,
+            digest,
+            // The component's size stands for the engine's metadata, and for its copy of the initial memory.
+            bytes: image_bytes(&component) + len as u64,
+            imports_wasi: capability::imports_wasi(&report),
+            reuse_calls: manifest.reuse_calls,
+            source: OnceLock::new(),
+            residence: parking_lot::Mutex::default(),
+        });
+        let exports = code.link(resources, component)?.exports.clone();
+        resources.versions.add(&code);
         if !manifest.triggers.is_empty() && exports.source.is_none() {
             return Err(LoadError::TriggerWithoutSource);
         }
@@ -296,26 +334,20 @@ impl Host {
             keyvalue,
             secrets,
             http,
-            wasi,
             is_go: report.is_go,
             redactor,
-            pre,
+            code,
             tenant: Arc::clone(&tenant.sandbox),
-            admission: Arc::clone(&tenant.admission),
+            needs_many_handles: Arc::default(),
             long_calls: manifest.is_slow().then(|| LongCalls::new(manifest.call_time())),
-            reuse: Reuse::new(&self.0.kept_instances, tenant.sandbox.id, manifest.reuse_calls),
             usage,
             transactions: Transactions::new(&manifest, grants, report.contract_errors),
             sources: tenant.options.sources.clone(),
         };
-        let mut descriptor = exports.describe(&program).await?;
-        // A plugin whose types are declared in avs.toml refers to them as `config.NAME`.
-        for (name, value) in manifest.config.iter().rev() {
-            let value = value.default.as_deref().unwrap_or_default();
-            descriptor.schema = descriptor.schema.replace(&format!("config.{name}"), value);
-        }
+        let mut descriptor = describe(&program).await?;
+        descriptor.schema = manifest.expand_schema(descriptor.schema, bundle.manifest())?;
         let digest = bundle.digest();
-        let plugin = Plugin::new(digest, manifest, descriptor, origin, component, program, exports);
+        let plugin = Plugin::new(digest, manifest, descriptor, origin, program, exports);
         golden::check(&plugin).await?;
         let manifest = plugin.manifest();
         tracing::info!(plugin = manifest.name, version = manifest.version, %digest, ?origin, "plugin loaded");

@@ -10,9 +10,11 @@ use crate::error::HostError;
 
 /// The operator's limits for all plugins together. The defaults suit a small machine.
 ///
-/// Long calls (`on-task-request` and `observe` of a bundle that raises `limits.time`) have their own slots and memory:
-/// four times `call_slots` up to 1,024, twice `slots_per_tenant`, and the same amounts of memory again. They get at most
-/// half of the cgroup's memory limit. If address space is short, their slots are half of `kept_instances`.
+/// The amounts of memory are ceilings within the host's [budget](crate::Host::set_budget).
+///
+/// Long calls (`on-task-request` and `observe` of a bundle that raises `limits.time`) have their own slots and ceilings:
+/// four times `call_slots` up to 1,024, twice `slots_per_tenant`, and the same amounts of memory again. If address space is short,
+/// their slots are half of `kept_instances`.
 #[derive(Clone, Debug)]
 pub struct HostOptions {
     /// Where the host keeps compiled code between starts. The host creates the directory if it is missing, and refuses a directory that

@@ -238,7 +238,10 @@ impl Pass<'_> {
             Payload::CodeSectionEntry(body) => function(body, tally),
             Payload::ComponentCanonicalSection(section) => tally.add(Limit::CanonicalFunctions, section.count().into()),
             Payload::InstanceSection(section) => self.scopes.core_instances(section, tally),
-            Payload::ComponentInstanceSection(section) => self.scopes.instances(section, tally),
+            Payload::ComponentInstanceSection(section) => {
+                self.scopes.instances(section, tally)?;
+                tally.add_interfaces(section.range().len(), section.count().into())
+            }
             Payload::ComponentAliasSection(section) => {
                 tally.add(Limit::Aliases, section.count().into())?;
                 for alias in section.clone() {
@@ -261,6 +264,10 @@ impl Pass<'_> {
                     if matches!(import.ty, ComponentTypeRef::Component(_)) {
                         tally.add(Limit::ForeignComponents, 1)?;
                     }
+                    tally.add_interfaces(
+                        import.name.name.len(),
+                        matches!(import.ty, ComponentTypeRef::Instance(_)).into(),
+                    )?;
                     if self.scopes.is_outermost() {
                         self.imports.push(import.name.name.to_owned());
                     }
@@ -274,6 +281,10 @@ impl Pass<'_> {
                     if export.kind == ComponentExternalKind::Component {
                         self.scopes.add_component(0, export.index)?;
                     }
+                    tally.add_interfaces(
+                        export.name.name.len(),
+                        (export.kind == ComponentExternalKind::Instance).into(),
+                    )?;
                     if self.scopes.is_outermost() {
                         self.exports.push(export.name.name.to_owned());
                     }

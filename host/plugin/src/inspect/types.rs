@@ -83,16 +83,20 @@ impl<'a> Cursor<'a> {
             }
             0x03 => {
                 tally.add(Limit::Imports, 1)?;
-                self.reader.read::<ComponentImport<'_>>().map(drop).map_err(malformed)
+                count_instance(self.reader.read::<ComponentImport<'_>>().map_err(malformed)?.ty, tally)
             }
             0x04 => {
                 tally.add(Limit::Exports, 1)?;
                 self.reader.read::<ComponentExternName<'_>>().map_err(malformed)?;
-                self.reader.read::<ComponentTypeRef>().map(drop).map_err(malformed)
+                count_instance(self.reader.read().map_err(malformed)?, tally)
             }
             other => Err(LoadError::Malformed(format!("a declaration cannot begin with {other:#04x}"))),
         }
     }
+}
+
+fn count_instance(declared: ComponentTypeRef, tally: &mut Tally) -> Result<(), LoadError> {
+    if matches!(declared, ComponentTypeRef::Instance(_)) { tally.add_nested_instance() } else { Ok(()) }
 }
 
 /// The nesting depth and the number of parts of a type when it is fully expanded.
@@ -193,6 +197,7 @@ pub(super) fn section(
 ) -> Result<(), LoadError> {
     let start = section.original_position();
     let body = component_bytes.get(start..section.range().end).unwrap_or_default();
+    tally.add_interfaces(body.len(), 0)?;
     let mut cursor = Cursor::new(body, start);
     for _ in 0..section.count() {
         let from = cursor.reader.current_position();

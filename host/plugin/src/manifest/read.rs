@@ -9,6 +9,8 @@ use serde_json::Value;
 use super::transactions::gas_floors;
 use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError, Trigger};
 
+const MAX_SCHEMA_BYTES: usize = 64 * 1024;
+
 impl From<TomlError> for ManifestError {
     fn from(TomlError { line, key, kind }: TomlError) -> Self {
         match kind {
@@ -49,6 +51,21 @@ impl Manifest {
             return Err(ManifestError::Value { line, key: "transactions.functions".to_owned(), fix });
         }
         Ok(manifest)
+    }
+
+    /// Replaces each `config.NAME` in a plugin's schema with that key's default. `text` is the manifest's, for the error.
+    pub fn expand_schema(&self, mut schema: String, text: &str) -> Result<String, ManifestError> {
+        // A name comes before its prefixes. A default may refer to later keys, so each step can multiply the length.
+        for (name, value) in self.config.iter().rev() {
+            let key = format!("config.{name}");
+            let value = value.default.as_deref().unwrap_or_default();
+            if schema.len() + schema.matches(&key).count() * value.len() > MAX_SCHEMA_BYTES {
+                let fix = format!("its default makes the plugin's schema exceed {MAX_SCHEMA_BYTES} bytes: shorten it");
+                return Err(ManifestError::Value { line: line_of(text, &key).unwrap_or(1), key, fix });
+            }
+            schema = schema.replace(&key, value);
+        }
+        Ok(schema)
     }
 
     /// Parses and checks the text of an `avs.toml`.

@@ -13,8 +13,9 @@ use super::bounds::{
     MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_REQUEST_BYTES, address, bad_output, bytes, check_limit,
     key, number, payload, word,
 };
-use super::{wit, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
+use super::{wit, wit_directory, wit_lifecycle, wit_rotation, wit_source, wit_submission};
 use crate::capability::ErrorFormatter;
+use crate::capability::bindings::exports::eigenshift::observation::observer as wit_observer;
 use crate::capability::chain::{from_block, from_log};
 use crate::capability::secrets::Redactor;
 

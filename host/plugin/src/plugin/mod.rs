@@ -1,12 +1,10 @@
 //! A loaded plugin: one method for each callback.
 //!
-//! - `link`: finds the exports of a component.
 //! - `convert`: converts between the host's types and those of the WIT package.
 //! - `bounds`: checks the sizes and shapes of what plugins return.
 
 mod bounds;
 mod convert;
-mod link;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,23 +17,22 @@ use convert::{
     from_trigger, plan, signables, source_error, submission_error, task_error,
 };
 use eigenshift_types::logic::{
-    AggregateKey, CallError, Candidate, Descriptor, EventFilter, Observation, ObserveSettings, PeerResponse,
+    AggregateKey, BudgetUse, CallError, Candidate, Descriptor, EventFilter, Observation, ObserveSettings, PeerResponse,
     ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
     Trigger, TriggerPlan, Usage, UsageTotals,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 use futures::FutureExt;
 use wasmtime::Store;
-use wasmtime::component::{Component, Instance};
+use wasmtime::component::Instance;
 
+use crate::call::exports::Exports;
 use crate::call::{AllowedImports, Callback, Program};
 use crate::capability::bindings::eigenshift::avs::types as wit;
 use crate::capability::bindings::exports::eigenshift::avs::{
     operator_directory as wit_directory, rotation as wit_rotation, task_lifecycle as wit_lifecycle,
     task_source as wit_source, task_submission as wit_submission,
 };
-use crate::capability::bindings::exports::eigenshift::chains::events as wit_chain_events;
-use crate::capability::bindings::exports::eigenshift::observation::observer as wit_observer;
 use crate::capability::chain::{ChainReader, from_block, from_log};
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::CallContext;
@@ -44,16 +41,14 @@ use crate::compile::Origin;
 use crate::error::LoadError;
 use crate::manifest::Manifest;
 use crate::text::engine_error;
-pub(crate) use link::Exports;
 
 struct Loaded {
     digest: B256,
     manifest: Manifest,
     descriptor: Descriptor,
     origin: Origin,
-    /// Held so that another load of the same component finds it in memory.
-    _component: Arc<Component>,
     program: Program,
+    /// Only says which interfaces exist: each call uses those of the code that is then in memory.
     exports: Exports,
 }
 
@@ -95,7 +90,7 @@ fn task_callback(export: &'static str, task: &Task, uses: AllowedImports) -> Cal
 impl Exports {
     /// Loads all exported interfaces, and thereby checks their types. Returns `task-lifecycle`, the one that every plugin has.
     fn load(&self, store: &mut Store<CallState>, instance: &Instance) -> wasmtime::Result<wit_lifecycle::Guest> {
-        let lifecycle = self.lifecycle.load(&mut *store, instance)?;
+        let lifecycle = self.lifecycle.as_ref().ok_or(CallError::Unsupported)?.load(&mut *store, instance)?;
         self.source.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.submission.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.rotation.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
@@ -104,36 +99,36 @@ impl Exports {
         self.chain_events.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         Ok(lifecycle)
     }
-
-    /// Checks the types of all exports and calls `describe`.
-    pub(crate) async fn describe(&self, program: &Program) -> Result<Descriptor, LoadError> {
-        let exports = self.clone();
-        let call_future =
-            program.call(callback("describe", None, None, AllowedImports::Nothing), move |store, instance| {
-                async move {
-                    // The inner `Result` distinguishes a type mismatch from a failed call.
-                    match exports.load(store, &instance) {
-                        Ok(guest) => guest.call_describe(store).await.map(Ok),
-                        Err(error) => Ok(Err(engine_error(&error))),
-                    }
-                }
-                .boxed()
-            });
-        let description = call_future.await.map_err(LoadError::Describe)?.map_err(LoadError::WrongTypes)?;
-        Ok(Descriptor {
-            name: program.redactor.text(&description.name),
-            version: program.redactor.text(&description.version),
-            schema: program.redactor.text(&description.schema),
-        })
-    }
 }
 
-/// Calls one export: `invoke!(plugin, indices, callback, |guest, store| guest.call_x(store, ...))`.
-macro_rules! invoke {
-    ($plugin:expr, $indices:expr, $callback:expr, |$guest:ident, $store:ident| $call:expr) => {{
-        let indices = $indices.clone();
-        $plugin.0.program.call($callback, move |$store, instance| {
+/// Checks the types of all exports and calls `describe`.
+pub(crate) async fn describe(program: &Program) -> Result<Descriptor, LoadError> {
+    let call_future =
+        program.call(callback("describe", None, None, AllowedImports::Nothing), move |store, instance, exports| {
             async move {
+                // The inner `Result` distinguishes a type mismatch from a failed call.
+                match exports.load(store, &instance) {
+                    Ok(guest) => guest.call_describe(store).await.map(Ok),
+                    Err(error) => Ok(Err(engine_error(&error))),
+                }
+            }
+            .boxed()
+        });
+    let description = call_future.await.map_err(LoadError::Describe)?.map_err(LoadError::WrongTypes)?;
+    Ok(Descriptor {
+        name: program.redactor.text(&description.name),
+        version: program.redactor.text(&description.version),
+        schema: program.redactor.text(&description.schema),
+    })
+}
+
+/// Calls one export: `invoke!(plugin, interface, callback, |guest, store| guest.call_x(store, ...))`.
+macro_rules! invoke {
+    ($plugin:expr, $interface:ident, $callback:expr, |$guest:ident, $store:ident| $call:expr) => {{
+        $plugin.0.exports.$interface.as_ref().ok_or(CallError::Unsupported)?;
+        $plugin.0.program.call($callback, move |$store, instance, exports| {
+            async move {
+                let indices = exports.$interface.as_ref().ok_or(CallError::Unsupported)?;
                 let $guest = indices.load(&mut *$store, &instance)?;
                 $call.await
             }
@@ -149,11 +144,10 @@ impl Plugin {
         manifest: Manifest,
         descriptor: Descriptor,
         origin: Origin,
-        component: Arc<Component>,
         program: Program,
         exports: Exports,
     ) -> Self {
-        Self(Arc::new(Loaded { digest, manifest, descriptor, origin, _component: component, program, exports }))
+        Self(Arc::new(Loaded { digest, manifest, descriptor, origin, program, exports }))
     }
 
     /// The bundle's digest.
@@ -187,8 +181,21 @@ impl Plugin {
     /// The size of the plugin's machine code and data in memory. Plugins with the same component share it.
     #[must_use]
     pub fn code_bytes(&self) -> u64 {
-        let image = self.0.program.pre.component().image_range();
-        image.end.addr().saturating_sub(image.start.addr()) as u64
+        self.0.program.code.resident_bytes()
+    }
+
+    /// Lets the host drop the plugin's code while it is idle. The next call reads the code from the disk cache. If the cache has lost it,
+    /// `component` must return the bundle's component; it may block. A host without a cache never drops code.
+    pub fn allow_eviction(&self, component: impl Fn() -> Option<Bytes> + Send + Sync + 'static) {
+        if self.0.program.resources.components.has_cache() {
+            self.0.program.code.source.get_or_init(|| Arc::new(component));
+        }
+    }
+
+    /// What the plugin's AVS uses of the host's budget.
+    #[must_use]
+    pub fn budget_use(&self) -> BudgetUse {
+        self.0.program.code.account.usage()
     }
 
     /// Returns the resource usage of all plugins of this plugin's tenant, and the slots and memory that their running calls hold now. A
@@ -197,14 +204,8 @@ impl Plugin {
     pub fn usage(&self) -> Usage {
         let program = &self.0.program;
         let (totals, failures) = program.usage.tenant_totals();
-        let (calls_running, memory_reserved) = program.resources.slots.held(program.tenant.id);
-        let (long_calls, long_memory) = program.resources.long_slots.held(program.tenant.id);
-        Usage {
-            totals,
-            failures,
-            calls_running: calls_running + long_calls,
-            memory_reserved: memory_reserved + long_memory,
-        }
+        let (calls_running, memory_reserved) = program.code.account.calls_of(program.tenant.id);
+        Usage { totals, failures, calls_running, memory_reserved }
     }
 
     /// Returns how many long calls this host runs at once for the plugin: at least 1. The number changes with the
@@ -290,9 +291,8 @@ impl Plugin {
         let argument = from_task(task);
         let callback = task_callback("on-task-request", task, uses);
         let formatter = self.formatter(&callback);
-        let responses = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
-            .call_on_task_request(store, &argument))
-        .await?;
+        let responses =
+            invoke!(self, lifecycle, callback, |guest, store| guest.call_on_task_request(store, &argument)).await?;
         self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
 
@@ -305,14 +305,13 @@ impl Plugin {
     /// `observe.max-bytes` bytes. Chain reads see the question's reference block.
     #[eigenshift_env::boxed]
     pub async fn observe(&self, question: &Question, chain: Arc<dyn ChainReader>) -> Result<Bytes, CallError> {
-        let indices = self.0.exports.observer.as_ref().ok_or(CallError::Unsupported)?;
         let settings = self.observe_settings().ok_or(CallError::Unsupported)?;
         let argument = from_question(question);
         let mut callback =
             callback("observe", Some(&question.service), None, AllowedImports::All(chain, question.reference_block));
         callback.context.time = question.reference_time;
         let formatter = self.formatter(&callback);
-        let value = invoke!(self, indices, callback, |guest, store| guest.call_observe(store, &argument)).await?;
+        let value = invoke!(self, observer, callback, |guest, store| guest.call_observe(store, &argument)).await?;
         let value = value.map_err(|error| task_error(error, &formatter))?;
         bytes("an observation (observe.max-bytes in avs.toml)", value, settings.max_bytes as usize)
     }
@@ -321,13 +320,12 @@ impl Plugin {
     /// [`Plugin::on_task_request`]. Deterministic across nodes.
     #[eigenshift_env::boxed]
     pub async fn combine(&self, task: &Task, observations: &[Observation]) -> Result<Vec<Bytes>, CallError> {
-        let indices = self.0.exports.observer.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
         let wit_observations: Vec<_> = observations.iter().map(from_observation).collect();
         let callback = task_callback("combine", task, AllowedImports::ManifestConfig);
         let formatter = self.formatter(&callback);
         let responses =
-            invoke!(self, indices, callback, |guest, store| guest.call_combine(store, &argument, &wit_observations))
+            invoke!(self, observer, callback, |guest, store| guest.call_combine(store, &argument, &wit_observations))
                 .await?;
         self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
@@ -340,7 +338,7 @@ impl Plugin {
         let responses: Vec<Vec<u8>> = responses.iter().map(|response| response.to_vec()).collect();
         let callback = task_callback("on-submit-task-to-leader", task, AllowedImports::ManifestConfig);
         let formatter = self.formatter(&callback);
-        let items = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
+        let items = invoke!(self, lifecycle, callback, |guest, store| guest
             .call_on_submit_task_to_leader(store, &argument, &responses))
         .await?;
         let items = items.map_err(|error| task_error(error, &formatter))?;
@@ -363,7 +361,7 @@ impl Plugin {
             extension: response.extension.to_vec(),
         };
         let callback = task_callback("on-leader-process-task-response", task, AllowedImports::ManifestConfig);
-        let verdict = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
+        let verdict = invoke!(self, lifecycle, callback, |guest, store| guest
             .call_on_leader_process_task_response(store, &argument, &response))
         .await?;
         let aggregate_key = verdict.map_err(|rejection| ProcessError::Rejected {
@@ -380,11 +378,10 @@ impl Plugin {
     /// Returns the contract events that create tasks: at most 64 filters with at most 64 topics each.
     #[eigenshift_env::boxed]
     pub async fn event_filters(&self, service: &Service) -> Result<Vec<EventFilter>, CallError> {
-        let indices = self.0.exports.source.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
         let callback = callback("event-filters", Some(service), None, AllowedImports::OperatorConfig);
         let filters =
-            invoke!(self, indices, callback, |guest, store| guest.call_event_filters(store, &argument)).await?;
+            invoke!(self, source, callback, |guest, store| guest.call_event_filters(store, &argument)).await?;
         check_limit("event filters", filters.len(), MAX_FILTERS)?;
         filters.into_iter().map(filter).collect()
     }
@@ -398,13 +395,12 @@ impl Plugin {
         trigger: &Trigger,
         chain: Arc<dyn ChainReader>,
     ) -> Result<TriggerPlan, CallError> {
-        let indices = self.0.exports.source.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
         let at = from_block(&block);
         let trigger = from_trigger(trigger);
         let callback = callback("on-trigger", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let plan_result = invoke!(self, indices, callback, |guest, store| guest
+        let plan_result = invoke!(self, source, callback, |guest, store| guest
             .call_on_trigger(store, &argument, &at, &trigger))
         .await?;
         let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
@@ -422,13 +418,12 @@ impl Plugin {
         event: &EventLog,
         chain: Arc<dyn ChainReader>,
     ) -> Result<TriggerPlan, CallError> {
-        let indices = self.0.exports.chain_events.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
         let at = from_block(&block);
         let event = from_log(event);
         let callback = callback("on-chain-event", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let plan_result = invoke!(self, indices, callback, |guest, store| guest
+        let plan_result = invoke!(self, chain_events, callback, |guest, store| guest
             .call_on_chain_event(store, &argument, &at, chain_id, &event))
         .await?;
         let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
@@ -446,13 +441,12 @@ impl Plugin {
         block: BlockRef,
         chain: Arc<dyn ChainReader>,
     ) -> Result<SubmissionDecision, CallError> {
-        let indices = self.0.exports.submission.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
         let at = from_block(&block);
         let certificates: Vec<_> = certificates.iter().map(from_certificate).collect();
         let callback = task_callback("submit", task, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let decision_result = invoke!(self, indices, callback, |guest, store| guest.call_submit(
+        let decision_result = invoke!(self, submission, callback, |guest, store| guest.call_submit(
             store,
             &argument,
             &certificates,
@@ -471,12 +465,11 @@ impl Plugin {
         block: BlockRef,
         chain: Arc<dyn ChainReader>,
     ) -> Result<bool, CallError> {
-        let indices = self.0.exports.submission.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
         let at = from_block(&block);
         let callback = task_callback("is-answered", task, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        invoke!(self, indices, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
+        invoke!(self, submission, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
             .await?
             .map_err(|error| submission_error(error, &formatter))
     }
@@ -491,13 +484,12 @@ impl Plugin {
         last: Option<OperatorId>,
         seed: B256,
     ) -> Result<usize, CallError> {
-        let indices = self.0.exports.rotation.as_ref().ok_or(CallError::Unsupported)?;
         let argument: Vec<_> = candidates.iter().map(from_candidate).collect();
         let last = last.map(|last| last.0.to_vec());
         let seed = seed.to_vec();
         let callback = callback("next", None, None, AllowedImports::Nothing);
         let chosen =
-            invoke!(self, indices, callback, |guest, store| guest.call_next(store, &argument, last.as_ref(), &seed))
+            invoke!(self, rotation, callback, |guest, store| guest.call_next(store, &argument, last.as_ref(), &seed))
                 .await?;
         // The WIT package defines that an index out of range counts as 0.
         Ok(usize::try_from(chosen).ok().filter(|chosen| *chosen < candidates.len()).unwrap_or(0))
@@ -512,13 +504,12 @@ impl Plugin {
         operator: Address,
         chain: Arc<dyn ChainReader>,
     ) -> Result<bool, CallError> {
-        let indices = self.0.exports.directory.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
         let at = from_block(&block);
         let operator = operator.to_vec();
         let callback = callback("is-registered-operator", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        invoke!(self, indices, callback, |guest, store| guest
+        invoke!(self, directory, callback, |guest, store| guest
             .call_is_registered_operator(store, &argument, &at, &operator))
         .await?
         .map_err(|error| directory_error(error, &formatter))
@@ -533,13 +524,12 @@ impl Plugin {
         operator: Address,
         chain: Arc<dyn ChainReader>,
     ) -> Result<Option<String>, CallError> {
-        let indices = self.0.exports.directory.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
         let at = from_block(&block);
         let operator = operator.to_vec();
         let callback = callback("fetch-operator-url", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let url = invoke!(self, indices, callback, |guest, store| guest
+        let url = invoke!(self, directory, callback, |guest, store| guest
             .call_fetch_operator_url(store, &argument, &at, &operator))
         .await?
         .map_err(|error| directory_error(error, &formatter))?;

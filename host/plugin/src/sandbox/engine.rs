@@ -15,7 +15,7 @@ const MAX_TABLE_ELEMENTS: usize = 20_000;
 
 fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
-    // wasmtime fails a call when the pool is full. That never happens: `CallSlots` admits no more calls than there are
+    // wasmtime fails a call when the pool is full. That never happens: the budget admits no more calls than there are
     // slots here, and `inspect` refuses components that need more than one slot has.
     pool.total_component_instances(slots);
     pool.total_stacks(slots);

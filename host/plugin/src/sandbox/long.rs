@@ -87,8 +87,9 @@ impl LongCall {
     }
 
     /// Whether the call lost so much time to older ones that its timeout says nothing about the plugin.
-    pub(super) fn was_crowded_out(&self) -> bool {
-        self.turns.lock().deferred > self.plugin.time / 10
+    pub(super) fn was_crowded_out(&self, now: Duration) -> bool {
+        let turns = self.turns.lock();
+        turns.deferred + now.saturating_sub(turns.deferred_since.unwrap_or(now)) > self.plugin.time / 10
     }
 }
 
@@ -117,10 +118,10 @@ mod tests {
     fn only_time_behind_older_calls_excuses_a_timeout() {
         let call = LongCall::new(&LongCalls::new(60 * SECOND));
         call.begin_turn(30 * SECOND);
-        assert!(!call.was_crowded_out());
+        assert!(!call.was_crowded_out(60 * SECOND));
         call.defer(30 * SECOND);
         call.defer(39 * SECOND);
         call.begin_turn(40 * SECOND);
-        assert!(call.was_crowded_out());
+        assert!(call.was_crowded_out(60 * SECOND));
     }
 }

@@ -1,9 +1,8 @@
-//! Confine guests (running plugins): limit their memory, and share threads and call slots fairly among tenants (AVSs). What a guest may
+//! Confine guests (running plugins): limit their memory, and share threads fairly among tenants (AVSs). What a guest may
 //! import is decided in `capability`.
 //!
 //! - `engine`: wasmtime's settings. `fuel`: what instructions cost.
 //! - `memory`: the memory limit of a call.
-//! - `slots`: call slots and the memory for calls.
 //! - `threads`: the threads that run guests, and timeouts.
 //! - `long`: how much long calls compute.
 //! - `queue`: which call gets the next turn on a thread.
@@ -14,6 +13,5 @@ mod fuel;
 pub(crate) mod long;
 pub(crate) mod memory;
 mod queue;
-pub(crate) mod slots;
 pub(crate) mod tenant;
 pub(crate) mod threads;

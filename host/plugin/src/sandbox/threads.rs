@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use eigenshift_env::threads::Cores;
 use eigenshift_env::{self as env, Env};
-use futures::future::{BoxFuture, select};
+use futures::future::{BoxFuture, Either, select};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 use wasmtime::Engine;
@@ -37,7 +37,7 @@ use super::tenant::{SandboxTenant, Speed};
 use crate::usage::Totals;
 
 /// Interval between epochs. A CPU-bound guest yields after one to two ticks.
-pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(1);
+const TICK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// CPU time that a call may use on the fast threads, over all its turns. A *turn* is one poll of the call's future.
 const FAST_CPU_BUDGET: Duration = Duration::from_millis(1);
@@ -98,8 +98,10 @@ struct Scheduler {
     wake_ticker: Notify,
     threads: Arc<dyn env::Threads>,
     clock: Arc<dyn env::Clock>,
-    /// Running calls, keyed by deadline. A call that ends in its first turn is never entered here.
-    timeouts: Mutex<BTreeMap<Duration, Vec<Weak<Job>>>>,
+    /// Mirrors the engine's epoch, which cannot be read.
+    epoch: Arc<AtomicU64>,
+    /// The calls whose callers wait, by [`Job::key`].
+    timeouts: Mutex<BTreeMap<(Duration, usize), Weak<Job>>>,
 }
 
 /// Keeps the ticker running. A short call holds one until it ends, and a long call only during its turns.
@@ -135,6 +137,9 @@ struct Job {
     /// One of [`IDLE`], [`QUEUED`], [`RUNNING`], [`WOKEN`].
     state: AtomicU8,
     timed_out: AtomicBool,
+    /// The ticker tells the caller about a timeout, so that the caller does not depend on a guest thread.
+    timeout: Notify,
+    has_begun: AtomicBool,
     /// Whether the caller has stopped waiting.
     is_abandoned: AtomicBool,
     progress: Mutex<Progress>,
@@ -152,8 +157,6 @@ const WOKEN: u8 = 3;
 
 struct Progress {
     speed: Speed,
-    /// Whether the first turn is over.
-    begun: bool,
     /// CPU time so far.
     used: Duration,
 }
@@ -174,6 +177,10 @@ impl Wake for Job {
 }
 
 impl Job {
+    fn key(self: &Arc<Self>) -> (Duration, usize) {
+        (self.end, Arc::as_ptr(self).addr())
+    }
+
     fn must_end(&self) -> bool {
         self.timed_out.load(Ordering::Acquire) || self.is_abandoned.load(Ordering::Acquire)
     }
@@ -232,6 +239,7 @@ impl Job {
             return false;
         }
         self.scheduler.count_time(&self.totals.cpu_around);
+        self.has_begun.store(true, Ordering::Release);
         let waker = Waker::from(Arc::clone(self));
         let before = ATTRIBUTED_CPU_TIME.get();
         // A host function that panics ends its call, not the thread.
@@ -250,11 +258,8 @@ impl Job {
     }
 
     /// Records the CPU time and wall time of a turn. Moves the job to the slow threads once it has used up its budget on the fast ones.
-    fn record_progress(self: &Arc<Self>, used: Duration, wall_time: Duration, is_pending: bool) {
+    fn record_progress(&self, used: Duration, wall_time: Duration, is_pending: bool) {
         let mut progress = self.progress.lock();
-        if is_pending && !std::mem::replace(&mut progress.begun, true) {
-            self.scheduler.timeouts.lock().entry(self.end).or_default().push(Arc::downgrade(self));
-        }
         let before = progress.used;
         progress.used = before.saturating_add(used);
         if let Some(long) = &self.long {
@@ -331,13 +336,14 @@ impl Scheduler {
         {
             let mut timeouts = self.timeouts.lock();
             while let Some(first) = timeouts.first_entry()
-                && *first.key() <= now
+                && first.key().0 <= now
             {
-                expired.extend(first.remove().iter().filter_map(Weak::upgrade));
+                expired.extend(first.remove().upgrade());
             }
         }
         for job in expired {
             job.timed_out.store(true, Ordering::Release);
+            job.timeout.notify_one();
             job.wake();
         }
     }
@@ -345,7 +351,7 @@ impl Scheduler {
 
 /// The threads that run guests. They end when this is dropped.
 ///
-/// The queues need no bound: a call acquires a [`CallSlot`](super::slots::CallSlot) before it is queued.
+/// The queues need no bound: a call gets a slot from the budget before it is queued.
 pub(crate) struct GuestThreads(Arc<Scheduler>);
 
 impl Drop for GuestThreads {
@@ -376,6 +382,7 @@ impl GuestThreads {
             wake_ticker: Notify::new(),
             threads: Arc::clone(&env.threads),
             clock: Arc::clone(&env.clock),
+            epoch: Arc::default(),
             timeouts: Mutex::default(),
         });
         // If a later thread does not start, dropping this stops the threads that have started.
@@ -394,6 +401,10 @@ impl GuestThreads {
         Ok(threads)
     }
 
+    pub(crate) fn epoch(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.0.epoch)
+    }
+
     /// Runs a tenant's work until it ends or the monotonic clock reaches `end`. The work is dropped when the caller
     /// stops waiting. `totals` counts its CPU time. `long` is set for a long call.
     pub(crate) async fn run<T: Send + 'static>(
@@ -407,7 +418,8 @@ impl GuestThreads {
         let (sender, result) = oneshot::channel();
         self.0.active.fetch_add(1, Ordering::SeqCst);
         let future = {
-            let ticking = long.is_none().then(|| Ticking::new(&self.0));
+            // A long call only wakes the ticker, which then watches its timeout.
+            let ticking = Some(Ticking::new(&self.0)).filter(|_| long.is_none());
             let scheduler = Arc::clone(&self.0);
             let totals = Arc::clone(totals);
             Box::pin(async move {
@@ -428,38 +440,41 @@ impl GuestThreads {
             future: Mutex::new(Some(future)),
             state: AtomicU8::new(QUEUED),
             timed_out: AtomicBool::new(false),
+            timeout: Notify::new(),
+            has_begun: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
-            progress: Mutex::new(Progress { speed, begun: false, used: Duration::ZERO }),
+            progress: Mutex::new(Progress { speed, used: Duration::ZERO }),
             long: long.map(LongCall::new),
         });
+        self.0.timeouts.lock().insert(job.key(), Arc::downgrade(&job));
         Arc::clone(&job).queue();
-        let abandon = AbandonOnDrop(&job);
-        let result = result.await;
-        // The job has ended, so there is nothing to abandon.
-        std::mem::forget(abandon);
-        let timed_out = job.timed_out.load(Ordering::Acquire);
-        if let Some(long) = &job.long {
-            // The entry would otherwise stay for minutes.
-            let mut timeouts = self.0.timeouts.lock();
-            if matches!(timeouts.get(&end).map(Vec::as_slice), Some([only]) if only.ptr_eq(&Arc::downgrade(&job))) {
-                timeouts.remove(&end);
-            }
-            drop(timeouts);
-            if timed_out && long.was_crowded_out() {
-                return result.map_err(|_| Unfinished::CrowdedOut);
-            }
+        let mut caller = Caller { job: &job, has_result: false };
+        if let Either::Left((Ok(result), _)) = select(result, pin!(job.timeout.notified())).await {
+            caller.has_result = true;
+            return Ok(result);
         }
-        result.map_err(|_| if timed_out { Unfinished::TimedOut } else { Unfinished::Lost })
+        if !job.timed_out.load(Ordering::Acquire) {
+            return Err(Unfinished::Lost);
+        }
+        let was_crowded_out = !job.has_begun.load(Ordering::Acquire)
+            || job.long.as_ref().is_some_and(|long| long.was_crowded_out(self.0.clock.monotonic()));
+        Err(if was_crowded_out { Unfinished::CrowdedOut } else { Unfinished::TimedOut })
     }
 }
 
 /// Wakes a job when its caller stops waiting, so that a thread drops the job even if it waits for I/O.
-struct AbandonOnDrop<'a>(&'a Arc<Job>);
+struct Caller<'a> {
+    job: &'a Arc<Job>,
+    has_result: bool,
+}
 
-impl Drop for AbandonOnDrop<'_> {
+impl Drop for Caller<'_> {
     fn drop(&mut self) {
-        self.0.is_abandoned.store(true, Ordering::Release);
-        Arc::clone(self.0).wake();
+        self.job.scheduler.timeouts.lock().remove(&self.job.key());
+        if !self.has_result {
+            self.job.is_abandoned.store(true, Ordering::Release);
+            Arc::clone(self.job).wake();
+        }
     }
 }
 
@@ -493,6 +508,7 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
                 }
                 clock.sleep(TICK_INTERVAL).await;
                 let Some(engine) = engine.upgrade() else { return };
+                scheduler.epoch.fetch_add(1, Ordering::Relaxed);
                 engine.increment_epoch();
                 scheduler.wake_timed_out_calls(clock.monotonic());
                 idle = if scheduler.ticking.load(Ordering::Acquire) == 0 { idle + 1 } else { 0 };

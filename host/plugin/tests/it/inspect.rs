@@ -67,6 +67,7 @@ fn attacks() -> Vec<(Limit, Vec<u8>)> {
             p = i - 1
         ),
     });
+    let long_name = format!("(type $t (instance (export \"{}\" (type (sub resource)))))", "a".repeat(99_000));
     let nested = |levels: usize| format!("{}{}", "(component ".repeat(levels), ")".repeat(levels));
     let instructions = |count: usize| format!("(func {})", "(drop (i32.const 1))".repeat(count));
     vec![
@@ -110,6 +111,17 @@ fn attacks() -> Vec<(Limit, Vec<u8>)> {
         (Limit::TypeNesting, nested_types(9)),
         // These types have three megabytes. A recursive reader overflows its stack after three kilobytes.
         (Limit::TypeNesting, nested_types(1_000_000)),
+        (
+            Limit::InterfaceWeight,
+            component(&format!("{long_name} {}", times(200, |i| format!("(import \"i{i}\" (instance (type $t)))")))),
+        ),
+        (
+            Limit::InterfaceWeight,
+            component(&format!(
+                "{long_name} (type (instance {}))",
+                times(200, |i| format!("(export \"i{i}\" (instance (type $t)))"))
+            )),
+        ),
         (Limit::TypeDepth, component(&lists)),
         (Limit::TypeParts, component(&tuples)),
         (

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
 use eigenshift_testing::sandbox::asking::{OUT, ask, asking};
 use eigenshift_testing::sandbox::fixtures::{chain, load, task};
-use eigenshift_testing::sandbox::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, IMPORT_LOG, manifest, result};
+use eigenshift_testing::sandbox::greedy::with_all_imports;
+use eigenshift_testing::sandbox::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, manifest, result};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 
@@ -65,11 +66,22 @@ async fn a_contracts_revert_is_named_in_words() {
 }
 
 #[tokio::test]
-async fn a_trap_is_named_with_the_last_error_that_the_plugin_logged() {
-    // The SDK logs a panic's message and its location in the source before the plugin traps.
-    let mut guest =
-        Guest::with("on-task-request", "(call $emit (i32.const 4) (i32.const 1024) (i32.const 5)) unreachable");
-    guest.imports = IMPORT_LOG.to_owned();
-    let CallError::Trap(text) = why(&guest, chain()).await else { panic!("no trap") };
-    assert!(text.contains("unreachable") && text.ends_with("; earlier in this call: probe"), "{text}");
+async fn of_all_that_a_plugin_logs_only_the_panic_of_a_trap_enters_its_error() {
+    for (line, ending, is_shown) in [
+        ("account 4711 is closed", failed(), false),
+        ("account 4711 is closed", "unreachable".to_owned(), false),
+        ("panicked at src/lib.rs:4711:5: no price", failed(), false),
+        ("panicked at src/lib.rs:4711:5: no price", "unreachable".to_owned(), true),
+        ("panicked: Error: no price (plugin.ts:4711)", "unreachable".to_owned(), true),
+    ] {
+        let text = format!("(i32.const 10000) (i32.const {})", line.len() + 1);
+        let body =
+            format!("(call $write (call $stderr) {text} (i32.const {OUT})) (call $emit (i32.const 4) {text}) {ending}");
+        let guest = Guest {
+            extra: format!("(data (i32.const 10000) \"{line}\\n\")"),
+            ..with_all_imports("on-task-request", &body)
+        };
+        let error = why(&guest, chain()).await.to_string();
+        assert_eq!(error.contains(line), is_shown, "{error}");
+    }
 }

@@ -102,6 +102,15 @@ pub(crate) enum LimitError {
     NoCalls,
     #[error("max-http-requests-per-day: give at least 1, or remove the key")]
     NoRequests,
+    #[error("max-memory-bytes: give at least {MIN_MEMORY_BYTES}; the unit is bytes")]
+    Memory,
+}
+
+const MIN_MEMORY_BYTES: u64 = 64 << 20;
+
+/// Checks the `max-memory-bytes` of the node or of an AVS.
+pub(super) fn check_memory(bytes: Option<u64>) -> Result<(), LimitError> {
+    if bytes.is_some_and(|bytes| bytes < MIN_MEMORY_BYTES) { Err(LimitError::Memory) } else { Ok(()) }
 }
 
 /// Checks `[[avs.transactions]]` and the plugin's limits. No limit may exceed the plugin host's maximum.
@@ -131,7 +140,7 @@ pub(crate) fn check(avs: &AvsConfig) -> Result<(), LimitError> {
     if avs.max_http_requests_per_day == Some(0) {
         return Err(LimitError::NoRequests);
     }
-    Ok(())
+    check_memory(avs.max_memory_bytes)
 }
 
 /// Returns the operator's caps on the plugin's work.
@@ -140,6 +149,9 @@ pub(crate) fn limits(avs: &AvsConfig) -> TenantLimits {
     limits.max_time = avs.max_time.map_or(limits.max_time, |Span(given)| given);
     limits.max_concurrent_calls = avs.max_concurrent_calls;
     limits.max_http_requests_per_day = avs.max_http_requests_per_day;
+    limits.max_memory_bytes = avs.max_memory_bytes;
+    limits.max_chain_reads_per_second = avs.max_chain_reads_per_second.map(u64::from);
+    limits.max_log_bytes_per_second = avs.max_log_bytes_per_second.map(u64::from);
     limits.strict_http_concurrency = avs.http_concurrency.is_some();
     limits
 }

@@ -198,6 +198,7 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
     if node.compile_memory_bytes.is_some_and(|bytes| bytes < MIN_COMPILE_MEMORY_BYTES) {
         found.push(format!("compile-memory-bytes: give at least {MIN_COMPILE_MEMORY_BYTES}"));
     }
+    found.extend(provided::check_memory(node.max_memory_bytes).err().map(|error| error.to_string()));
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());
     }

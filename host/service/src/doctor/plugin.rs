@@ -27,6 +27,7 @@ async fn load(
 ) -> Result<String, Box<dyn Error>> {
     let host = new_host(env)?;
     host.set_compile_limits(node.compile_limits());
+    host.set_budget(node.budget(host.budget()));
     let manifest = Manifest::parse(files.bundle.manifest()).map_err(LoadError::from)?;
     let folder = tempfile::tempdir().map_err(|error| file_error(&std::env::temp_dir(), error))?;
     let keyvalue = if manifest.imports.contains(&Import::Keyvalue) {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 pub use error::{Blame, CallError, ProcessError, TransactionError};
 use serde::{Deserialize, Serialize};
-pub use usage::{Usage, UsageTotals};
+pub use usage::{BudgetUse, Usage, UsageTotals};
 
 use crate::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, ResponseKey, Service, TaskIndex, U256};
 

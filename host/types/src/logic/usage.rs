@@ -17,6 +17,18 @@ pub struct Usage {
     pub memory_reserved: u64,
 }
 
+/// What an AVS's plugins use of their host's budget.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BudgetUse {
+    /// Compiled code, kept instances, and what running calls and the compiler have reserved.
+    pub memory_bytes: u64,
+    /// The most that the AVS may borrow.
+    pub max_memory_bytes: u64,
+    /// The limits that it has reached in the last ten minutes: configuration keys and error codes.
+    pub limits_reached: Vec<&'static str>,
+}
+
 /// Sums over calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UsageTotals {
@@ -40,7 +52,7 @@ pub struct UsageTotals {
     pub http_refused: u64,
     /// Log lines written.
     pub log_lines: u64,
-    /// Log lines dropped: over the call's limit, or in a callback that may not log.
+    /// Log lines dropped: over the call's limit or the AVS's rate, or in a callback that may not log.
     pub log_lines_dropped: u64,
     /// CPU time of the calls, including instantiation and teardown.
     pub cpu: Duration,

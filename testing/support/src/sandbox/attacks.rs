@@ -24,10 +24,23 @@ pub struct Attack {
     pub within: Duration,
     /// The response that the guest must return. Any other response means that the attack has succeeded.
     pub answers: Option<&'static [u8]>,
+    /// The limit of its budget that a backlog of its tasks reaches.
+    pub reaches: Option<&'static str>,
+    /// How much the host's heap may grow during one attempt.
+    pub heap_bytes: usize,
 }
 
-fn attack(name: &'static str, tries: &'static str, bundle: Bundle, ends: &'static str) -> Attack {
-    Attack { name, tries, bundle, ends, within: Duration::from_secs(120), answers: None }
+pub(super) fn attack(name: &'static str, tries: &'static str, bundle: Bundle, ends: &'static str) -> Attack {
+    Attack {
+        name,
+        tries,
+        bundle,
+        ends,
+        within: Duration::from_secs(120),
+        answers: None,
+        reaches: None,
+        heap_bytes: 32 << 20,
+    }
 }
 
 /// Returns a guest that runs `body` in `on-task-request`.
@@ -36,13 +49,13 @@ fn asked(body: &str) -> Guest {
 }
 
 /// Returns guest code that responds with the four bytes at [`ANSWER`].
-fn answer() -> String {
+pub fn answer() -> String {
     result(&[0, SCRATCH + 12, 1, ANSWER, 4])
 }
 
 const FOREVER: &str = "(loop $l (br $l)) unreachable";
 
-fn forever(body: &str) -> String {
+pub(super) fn forever(body: &str) -> String {
     format!("(loop $l {body} (br $l)) unreachable")
 }
 
@@ -73,7 +86,7 @@ fn bytes(component: impl Into<Vec<u8>>) -> Bundle {
     Bundle::new(component.into(), Guest::default().manifest)
 }
 
-fn text(component: &str) -> Bundle {
+pub(super) fn text(component: &str) -> Bundle {
     bytes(wat::parse_str(format!("(component {component})")).unwrap())
 }
 
@@ -121,7 +134,7 @@ fn memory() -> Vec<Attack> {
     let tables = "(block $full (loop $more
         (br_if $full (i32.eq (table.grow $t (ref.null func) (i32.const 64)) (i32.const -1))) (br $more))) unreachable";
     let touching = "(local $at i32)
-        (drop (memory.grow (i32.const 1000)))
+        (drop (memory.grow (i32.const 1000))) (drop (memory.grow (i32.const 1000)))
         (loop $l (i32.store8 (local.get $at) (i32.const 1))
           (local.set $at (i32.add (local.get $at) (i32.const 4096)))
           (br $l)) unreachable";
@@ -154,7 +167,7 @@ fn memory() -> Vec<Attack> {
             asked(&format!("{all} unreachable")).limits(small).bundle(),
             "plugin-memory",
         ),
-        attack("touching", "to touch all memory", asked(touching).bundle(), "plugin-trap"),
+        attack("touching", "to touch all memory", asked(touching).bundle(), "plugin-memory"),
         Attack {
             answers: Some(&[16, 0, 0, 0]),
             ..attack(
@@ -223,13 +236,19 @@ fn imports() -> Vec<Attack> {
     );
     let utf8 = "(i32.store8 (i32.const 1024) (i32.const 0xff))";
     vec![
-        attack("flood of lines", "to fill the disk", importing(IMPORT_LOG, &forever(emit)), "plugin-host-calls"),
-        attack(
-            "flood of reads",
-            "to keep the endpoint busy",
-            importing(IMPORT_HEADER, &forever(header)),
-            "plugin-host-calls",
-        ),
+        Attack {
+            reaches: Some("max-log-bytes-per-second"),
+            ..attack("flood of lines", "to fill the disk", importing(IMPORT_LOG, &forever(emit)), "plugin-host-calls")
+        },
+        Attack {
+            reaches: Some("max-chain-reads-per-second"),
+            ..attack(
+                "flood of reads",
+                "to keep the endpoint busy",
+                importing(IMPORT_HEADER, &forever(header)),
+                "plugin-host-calls",
+            )
+        },
         attack(
             "large line",
             "to make the host copy 48 MB",
@@ -430,7 +449,7 @@ fn leftovers() -> Vec<Attack> {
     ]
 }
 
-const IMPORT_WASI: &str = r#"
+pub(super) const IMPORT_WASI: &str = r#"
     (import "wasi:http/types@0.2.0" "[constructor]fields" (func $fields (result i32)))
     (import "wasi:http/types@0.2.0" "[method]fields.append" (func $append (param i32 i32 i32 i32 i32 i32)))
     (import "wasi:http/types@0.2.0" "[constructor]request-options" (func $options (result i32)))
@@ -516,5 +535,8 @@ fn hoarding() -> Vec<Attack> {
 }
 
 pub fn attacks() -> Vec<Attack> {
-    [time(), memory(), imports(), hoarding(), compiling(), foreign_code(), leftovers()].into_iter().flatten().collect()
+    [time(), memory(), imports(), hoarding(), compiling(), foreign_code(), leftovers(), super::greedy::rows()]
+        .into_iter()
+        .flatten()
+        .collect()
 }

@@ -3,6 +3,7 @@
 pub mod asking;
 pub mod attacks;
 pub mod fixtures;
+pub mod greedy;
 pub mod guest;
 pub mod stage;
 

@@ -18,6 +18,8 @@ use crate::usage::Totals;
 
 /// Maximum size of one write to a request body. The host buffers up to three writes until the request is sent.
 const CHUNK_BYTES: usize = 16 * 1024;
+/// The buffers of one connection, for TLS, HTTP and gzip. A response body is never held whole.
+const CONNECTION_BYTES: u64 = 256 * 1024;
 
 /// What one call needs to send requests.
 #[derive(Clone)]
@@ -34,6 +36,12 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// The most that the host buffers for the open requests of one call.
+    pub(crate) fn buffer_bytes(&self) -> u64 {
+        let requests = self.limits.concurrency.min(self.limits.requests_per_call);
+        u64::from(requests) * (self.limits.request_bytes + CONNECTION_BYTES)
+    }
+
     /// Counts and logs a refused request, and returns the error for the guest.
     fn explain(&self, failure: SendError) -> Error {
         let why = failure.to_string();
@@ -83,6 +91,10 @@ impl Hooks {
             (access, Arc::new(call))
         });
         Self { access, hint }
+    }
+
+    pub(crate) fn denies_all(&self) -> bool {
+        self.access.is_none()
     }
 
     /// Returns how many requests the call has sent. Some may still be in flight.

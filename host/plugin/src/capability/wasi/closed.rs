@@ -14,7 +14,6 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError};
 use wasmtime_wasi::{HostMonotonicClock, HostWallClock};
 
 use super::crash::CrashReport;
-use crate::capability::ErrorHint;
 use crate::capability::log::{Level, Log};
 
 /// A frozen clock that holds a Unix time in seconds. Clones share the time.
@@ -81,10 +80,6 @@ impl Lines {
         } else if !line.is_empty() {
             let line = String::from_utf8_lossy(&line);
             self.crash.add(&line, |line| self.log.redactor.text(line));
-            if self.crash.cause().is_some() {
-                // Detach from the call's hint: the stack would overwrite the refusal that may have led to the crash.
-                self.log.hint = ErrorHint::default();
-            }
             self.log.write(self.level, &line);
         }
     }
@@ -161,7 +156,10 @@ impl Pollable for Output {
 
 impl OutputStream for Output {
     fn write(&mut self, bytes: Bytes) -> Result<(), StreamError> {
-        self.0.lock().add(&bytes);
+        let mut lines = self.0.lock();
+        lines.add(bytes.get(..MAX_WRITE_BYTES).unwrap_or(&bytes));
+        // The excess is dropped. WASI would have the call trap, but nodes of release 0.4 complete it.
+        lines.too_long |= bytes.len() > MAX_WRITE_BYTES;
         Ok(())
     }
 

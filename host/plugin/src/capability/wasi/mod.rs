@@ -9,7 +9,8 @@
 //! - `closed`: the frozen clock, and the output streams that write to the log.
 //! - `crash`: finds a panic's message in stderr.
 //! - `random`: the random bytes.
-//! - `requests`: length limits on the strings of an HTTP request.
+//! - `requests`: length limits on the strings of an HTTP request, and its refusal.
+//! - `timers`: virtual timers.
 //! - `waits`: ends a Go call that waits for the frozen clock.
 //! - this module: the interfaces and the state of a call.
 
@@ -17,6 +18,7 @@ mod closed;
 mod crash;
 mod random;
 mod requests;
+mod timers;
 mod waits;
 
 use eigenshift_types::{Address, AvsId, B256, TaskIndex, keccak256};
@@ -36,6 +38,7 @@ use super::log::{Level, Log};
 use super::{CallState, ErrorHint};
 use closed::{FrozenClock, Output};
 use random::Random;
+use timers::VirtualTime;
 pub(crate) use waits::ClockWait;
 use waits::Waits;
 
@@ -80,6 +83,7 @@ pub(crate) struct CallContext {
     pub time: u64,
     /// Whether the guest has Go's runtime, whose sleeps never end.
     pub is_go: bool,
+    pub has_real_timers: bool,
 }
 
 impl CallContext {
@@ -107,6 +111,8 @@ pub(crate) struct WasiState {
     ctx: WasiCtx,
     random: Random,
     waits: Waits,
+    has_real_timers: bool,
+    virtual_time: VirtualTime,
     http: WasiHttpCtx,
     pub hooks: Hooks,
     /// `ctx` has clones of the clock and the outputs. These handles are kept to reconfigure them for the next call.
@@ -134,6 +140,8 @@ impl WasiState {
             ctx,
             random: Random::new(seed),
             waits: Waits::new(context.is_go),
+            has_real_timers: context.has_real_timers,
+            virtual_time: VirtualTime::default(),
             http,
             hooks,
             clock,
@@ -146,9 +154,22 @@ impl WasiState {
     /// Prepares the state for the next call in the same instance. The guest's handles stay valid and belong to that
     /// call.
     pub(crate) fn start_next_call(&mut self, next: Self) {
-        let Self { ctx: _, random, waits, http: _, hooks, clock, stdout: _, stderr: _, log } = next;
+        let Self {
+            ctx: _,
+            random,
+            waits,
+            has_real_timers,
+            virtual_time: _,
+            http: _,
+            hooks,
+            clock,
+            stdout: _,
+            stderr: _,
+            log,
+        } = next;
         self.random = random;
         self.waits = waits;
+        self.has_real_timers = has_real_timers;
         self.hooks = hooks;
         self.clock.set(clock.time());
         self.stdout.start_next_call(log.with_own_line_limit());
@@ -203,7 +224,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<CallState>) -> wasmtime::Result<
     type Call = CallState;
     let l = linker;
     io::error::add_to_linker::<Call, Io>(l, |state| &mut state.table)?;
-    io::poll::add_to_linker::<Call, Io>(l, |state| &mut state.table)?;
+    io::poll::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;
     io::streams::add_to_linker::<Call, Io>(l, |state| &mut state.table)?;
     clocks::wall_clock::add_to_linker::<Call, WasiClocks>(l, Call::clocks)?;
     clocks::monotonic_clock::add_to_linker::<Call, HasSelf<Call>>(l, |state| state)?;
@@ -225,7 +246,9 @@ pub(crate) fn add_to_linker(linker: &mut Linker<CallState>) -> wasmtime::Result<
     let options = wasmtime_wasi_http::p2::bindings::LinkOptions::default();
     http::outgoing_handler::add_to_linker::<Call, WasiHttp>(l, Call::http)?;
     http::types::add_to_linker::<Call, WasiHttp>(l, &(&options).into(), Call::http)?;
-    requests::limit_string_lengths(l)
+    l.allow_shadowing(true);
+    requests::limit_string_lengths(l)?;
+    requests::deny_at_once(l)
 }
 
 struct Io;

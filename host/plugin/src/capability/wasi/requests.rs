@@ -1,7 +1,9 @@
-//! Limit the strings of an HTTP request. wasmtime would keep them, at any length, until the guest drops the request.
+//! Replace some of wasmtime's functions for HTTP requests.
 
 use wasmtime::component::{ComponentNamedList, Lift, Linker, Resource};
-use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as Setters, Method, Scheme};
+use wasmtime_wasi::p2::Pollable;
+use wasmtime_wasi_http::p2::bindings::http::outgoing_handler::Host as Handler;
+use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as Setters, Method, RequestOptions, Scheme};
 use wasmtime_wasi_http::p2::types::HostOutgoingRequest;
 use wasmtime_wasi_http::{WasiHttpCtxView, WasiHttpView};
 
@@ -11,9 +13,28 @@ use crate::egress::MAX_URL_BYTES;
 
 type Request = Resource<HostOutgoingRequest>;
 
-/// Replaces wasmtime's setters with ones that reject strings longer than [`MAX_URL_BYTES`].
+/// Completes a request at once if the call may send none. wasmtime refuses it on another thread, and a deterministic callback could
+/// count how long that takes.
+pub(super) fn deny_at_once(linker: &mut Linker<CallState>) -> wasmtime::Result<()> {
+    let mut handler = linker.instance(&format!("wasi:http/outgoing-handler@{VERSION}"))?;
+    handler.func_wrap_async("handle", |mut store, (request, options): (Request, Option<Resource<RequestOptions>>)| {
+        Box::new(async move {
+            let state = store.data_mut();
+            let handled = Handler::handle(&mut state.http(), request, options);
+            let response = match handled {
+                Ok(response) => response,
+                Err(error) => return Ok((Err(error.downcast()?),)),
+            };
+            if state.wasi.as_ref().is_none_or(|wasi| wasi.hooks.denies_all()) {
+                state.table.get_mut(&response)?.ready().await;
+            }
+            Ok((Ok(response),))
+        })
+    })
+}
+
+/// Rejects strings longer than [`MAX_URL_BYTES`]. wasmtime would keep them, at any length, until the guest drops the request.
 pub(super) fn limit_string_lengths(linker: &mut Linker<CallState>) -> wasmtime::Result<()> {
-    linker.allow_shadowing(true);
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     setter(linker, "set-path-with-query", text, |http, request, path| {
         Setters::set_path_with_query(http, request, path)
@@ -29,7 +50,6 @@ pub(super) fn limit_string_lengths(linker: &mut Linker<CallState>) -> wasmtime::
         _ => 0,
     };
     setter(linker, "set-method", method, |http, request, method| Setters::set_method(http, request, method))?;
-    linker.allow_shadowing(false);
     Ok(())
 }
 

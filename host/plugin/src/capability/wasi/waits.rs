@@ -59,6 +59,17 @@ impl Waits {
     }
 }
 
+impl CallState {
+    fn timer(&mut self, nanoseconds: u64) -> wasmtime::Result<Resource<DynPollable>> {
+        let state = wasi(&mut self.wasi, &self.log);
+        if state.has_real_timers {
+            Host::subscribe_duration(&mut self.clocks(), nanoseconds)
+        } else {
+            state.virtual_time.subscribe(&mut self.table, nanoseconds)
+        }
+    }
+}
+
 impl Host for CallState {
     fn now(&mut self) -> wasmtime::Result<u64> {
         wasi(&mut self.wasi, &self.log).waits.has_read_clock = true;
@@ -70,14 +81,15 @@ impl Host for CallState {
     }
 
     fn subscribe_instant(&mut self, when: u64) -> wasmtime::Result<Resource<DynPollable>> {
-        Host::subscribe_instant(&mut self.clocks(), when)
+        let now = Host::now(&mut self.clocks())?;
+        self.timer(when.saturating_sub(now))
     }
 
     fn subscribe_duration(&mut self, nanoseconds: u64) -> wasmtime::Result<Resource<DynPollable>> {
         let host_calls = self.host_calls();
         let state = wasi(&mut self.wasi, &self.log);
         state.waits.sleep(Duration::from_nanos(nanoseconds), host_calls)?;
-        Host::subscribe_duration(&mut self.clocks(), nanoseconds)
+        self.timer(nanoseconds)
     }
 }
 

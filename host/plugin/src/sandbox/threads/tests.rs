@@ -154,3 +154,20 @@ async fn heavy_calls_run_oldest_first_and_delay_neither_other_calls_nor_cancella
         tokio::time::sleep(TICK_INTERVAL).await;
     }
 }
+
+#[tokio::test]
+async fn a_caller_times_out_while_all_guest_threads_are_blocked() {
+    let env = Env::real();
+    // The ticker ends with the engine.
+    let engine = Engine::default();
+    let threads = GuestThreads::start(&env, &engine, 1).unwrap();
+    let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
+    let totals = Arc::default();
+    let (release, released) = std::sync::mpsc::channel();
+    let mut blocking = pin!(threads.run(&tenant, None, Duration::MAX, &totals, async move { released.recv() }));
+    assert!(blocking.as_mut().now_or_never().is_none());
+    let end = env.clock.monotonic() + TICK_INTERVAL;
+    assert_eq!(threads.run(&tenant, None, end, &totals, async {}).await, Err(Unfinished::CrowdedOut));
+    release.send(()).unwrap();
+    assert_eq!(blocking.await, Ok(Ok(())));
+}

@@ -2,7 +2,12 @@
 
 use wasmtime::component::{Component, InstancePre};
 
-use super::{wit_chain_events, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
+use crate::capability::bindings::exports::eigenshift::avs::{
+    operator_directory as wit_directory, rotation as wit_rotation, task_lifecycle as wit_lifecycle,
+    task_source as wit_source, task_submission as wit_submission,
+};
+use crate::capability::bindings::exports::eigenshift::chains::events as wit_chain_events;
+use crate::capability::bindings::exports::eigenshift::observation::observer as wit_observer;
 use crate::capability::{AVS_VERSION, CHAINS_VERSION, CallState};
 use crate::error::LoadError;
 use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
@@ -31,7 +36,7 @@ const CHAINS: Package = ("eigenshift:chains", CHAINS_VERSION);
 /// The interfaces that a component exports. Only `task-lifecycle` is required.
 #[derive(Clone)]
 pub(crate) struct Exports {
-    pub lifecycle: wit_lifecycle::GuestIndices,
+    pub lifecycle: Option<wit_lifecycle::GuestIndices>,
     pub source: Option<wit_source::GuestIndices>,
     pub submission: Option<wit_submission::GuestIndices>,
     pub rotation: Option<wit_rotation::GuestIndices>,
@@ -82,7 +87,7 @@ impl Exports {
             };
         }
         Ok(Self {
-            lifecycle: wit_lifecycle::GuestIndices::new(pre).map_err(wrong_types)?,
+            lifecycle: optional!(AVS, LIFECYCLE, wit_lifecycle),
             source: optional!(AVS, SOURCE, wit_source),
             submission: optional!(AVS, SUBMISSION, wit_submission),
             rotation: optional!(AVS, ROTATION, wit_rotation),

@@ -1,0 +1,154 @@
+//! Who gets slots and memory, and in which order.
+
+use eigenshift_env::Env;
+use eigenshift_types::B256;
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::Class::{Long, Short};
+use super::*;
+
+fn accounts<const N: usize>(slots: u64, memory_bytes: u64) -> [Arc<Account>; N] {
+    let ceilings = Ceilings { slots, slots_per_tenant: slots, guest_bytes: u64::MAX, guest_bytes_per_tenant: u64::MAX };
+    let limits = HostBudget { memory_bytes, ..HostBudget::for_machine(None) };
+    let budget = Budget::new(Env::real().clock, limits, ceilings, ceilings);
+    std::array::from_fn(|id| budget.open_account(TenantId(id as u64)))
+}
+
+fn claim(account: &Account, class: Class, guest_bytes: u64) -> Claim {
+    Claim {
+        avs: account.id,
+        tenant: account.id,
+        class,
+        guest_bytes,
+        host_bytes: 0,
+        component: B256::ZERO,
+        code_bytes: 0,
+    }
+}
+
+type Call = Result<Lease, oneshot::Receiver<Lease>>;
+
+fn call(account: &Account, class: Class, bytes: u64) -> Call {
+    account.admit(claim(account, class, bytes))
+}
+
+fn has_started(call: &Call) -> bool {
+    call.as_ref().err().is_none_or(|receiver| !receiver.is_empty())
+}
+
+fn take_all(account: &Account, claim: Claim) -> Vec<Call> {
+    std::iter::repeat_with(|| account.admit(claim)).take_while(has_started).collect()
+}
+
+#[test]
+fn an_avs_borrows_what_is_unused_but_leaves_enough_for_others() {
+    let count = |account: &Account, class| take_all(account, claim(account, class, 10)).len();
+    assert_eq!(count(&accounts::<1>(8, 800)[0], Short), 6, "a quarter of the slots is kept");
+    assert_eq!(count(&accounts::<1>(100, 800)[0], Short), 60, "and of the memory");
+    assert_eq!(count(&accounts::<1>(100, 800)[0], Long), 30);
+    let [hog, second, third] = accounts(100, 800);
+    let held = [&hog, &second].map(|account| take_all(account, claim(account, Short, 10)));
+    assert_eq!(held.each_ref().map(Vec::len), [40, 20]);
+    assert_eq!(hog.shortage(&claim(&hog, Short, 10)), MEMORY);
+    assert!(has_started(&call(&third, Short, 200)));
+    drop(held);
+    for (max, calls) in [(1, 1), (50, 5), (550, 55)] {
+        hog.set_limits(TenantLimits { max_memory_bytes: Some(max), ..TenantLimits::default() });
+        assert_eq!(count(&hog, Short), calls);
+    }
+}
+
+#[test]
+fn one_call_of_each_class_fits_the_smallest_budget() {
+    let [account] = accounts(8, 1);
+    let calls = [Short, Short, Long, Long].map(|class| call(&account, class, 1000));
+    assert_eq!(calls.each_ref().map(has_started), [true, false, true, false]);
+}
+
+#[test]
+fn small_calls_do_not_starve_a_large_one() {
+    let [hog, other] = accounts(100, 80);
+    let mut held = take_all(&hog, claim(&hog, Short, 10));
+    let backlog = call(&hog, Short, 10);
+    let large = call(&other, Short, 60);
+    held.pop();
+    assert!(!has_started(&large) && !has_started(&backlog));
+    held.pop();
+    assert!(has_started(&large));
+}
+
+#[test]
+fn tenants_are_served_in_turn_and_a_call_that_stops_waiting_takes_nothing() {
+    let [hog, other] = accounts(1, 1000);
+    let [first, cancelled, second, fourth, third] = [&hog, &hog, &hog, &hog, &other].map(|avs| call(avs, Short, 1));
+    assert_eq!(hog.shortage(&claim(&hog, Short, 1)), CALLS);
+    drop(cancelled);
+    for next in [first, second, third, fourth] {
+        assert!(has_started(&next));
+        assert_eq!(hog.memory_bytes() + other.memory_bytes(), 1);
+    }
+}
+
+#[test]
+fn a_tenant_that_came_first_falls_back_to_an_equal_share_as_its_long_calls_end() {
+    for (slots, memory) in [(16, 1000), (1000, 32)] {
+        let [hog, other] = accounts(slots, memory);
+        let running = || [&hog, &other].map(|account| account.calls_of(account.id).0);
+        assert_eq!(hog.capacity(&claim(&hog, Long, 1)), 12);
+        let first = take_all(&hog, claim(&hog, Long, 1));
+        let _backlog: Vec<_> = [&hog, &other].repeat(20).into_iter().map(|account| call(account, Long, 1)).collect();
+        assert_eq!(running(), [12, 1]);
+        drop(first);
+        assert_eq!(running(), [6, 6]);
+        assert_eq!(other.capacity(&claim(&other, Long, 1)), 6);
+    }
+}
+
+#[test]
+fn calls_pay_for_their_code_once_and_give_way_to_a_compiler_but_not_to_caches() {
+    let [account] = accounts(100, 800);
+    let _cached = account.cache(800);
+    assert!(!account.is_overdrawn());
+    let with_code = Claim { code_bytes: 100, ..claim(&account, Short, 10) };
+    let held = take_all(&account, with_code);
+    assert_eq!((held.len(), account.is_overdrawn()), (50, true));
+    assert_eq!(account.reserve_for_compiler(400).1, 150);
+    drop(held);
+    let _compiler = account.reserve_for_compiler(400);
+    assert_eq!(take_all(&account, with_code).len(), 20);
+}
+
+#[test]
+fn a_call_grows_only_within_its_share() {
+    let [account, _neighbour] = accounts(100, 800);
+    let mut first = call(&account, Short, 100).ok().unwrap();
+    let _second = call(&account, Short, 100);
+    assert_eq!([201, 200].map(|bytes| first.try_grow(bytes)), [false, true]);
+    assert_eq!(account.memory_bytes(), 400);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(64) })]
+
+    #[test]
+    fn limits_hold_and_every_call_starts_once_the_others_end(
+        steps in proptest::collection::vec((0..4_usize, 1..16_u64, 0..3_u8), 1..100),
+    ) {
+        let accounts = accounts::<4>(3, 60);
+        let memory = || accounts.iter().map(|account| account.memory_bytes()).sum::<u64>();
+        let mut calls = Vec::new();
+        for (avs, bytes, what) in steps {
+            match what {
+                0 if avs < calls.len() => drop(calls.remove(avs)),
+                1 => calls.push(call(&accounts[avs], Long, bytes)),
+                _ => calls.push(call(&accounts[avs], Short, bytes)),
+            }
+            prop_assert!(memory() <= 60 && calls.iter().filter(|call| has_started(call)).count() <= 6);
+        }
+        while let Some(running) = calls.iter().position(has_started) {
+            drop(calls.remove(running));
+        }
+        prop_assert_eq!((calls.len(), memory()), (0, 0));
+    }
+}
