@@ -1,4 +1,4 @@
-//! Run the fuzz targets in `host/bls/fuzz`, which parse keys, signatures and key files from generated inputs.
+//! Run the fuzz targets in `testing/fuzz/libfuzzer`, which parse keys, signatures and bundles from generated inputs.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -61,7 +61,7 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
 
 /// The step `fuzz-lock`. Each new dependency of the crates that the targets use outdates their lock file.
 pub fn check_lock_file(workspace: &Workspace) -> Result<()> {
-    let what = "checking host/bls/fuzz/Cargo.lock (run `cargo update --workspace` there)";
+    let what = "checking testing/fuzz/libfuzzer/Cargo.lock (run `cargo update --workspace` there)";
     let mut update = workspace.cargo(&folder(workspace));
     workspace::run_quietly(update.args(["update", "--workspace", "--locked"]), what).map(drop)
 }
@@ -111,7 +111,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<()> {
 
 /// The crate of the targets, which is a workspace of its own.
 pub fn folder(workspace: &Workspace) -> PathBuf {
-    workspace.root.join("host/bls/fuzz")
+    workspace.root.join("testing/fuzz/libfuzzer")
 }
 
 /// The fuzz target binaries, built with the address sanitizer.

@@ -106,7 +106,7 @@ enum Command {
     Sim(sim::Options),
     /// Run four nodes in network namespaces, inject faults from a seed, and check the answers on chain; needs root
     Chaos(chaos::Options),
-    /// Fuzz the targets of host/bls/fuzz
+    /// Fuzz the targets of testing/fuzz/libfuzzer
     Fuzz {
         /// [TARGET] [SECONDS] fuzzes one target or each, by default for 600 seconds; TARGET FILE runs one input
         #[arg(num_args = ..=2)]

@@ -1,12 +1,12 @@
-//! Every input in `host/bls/fuzz/corpus` passes the check of its target.
+//! Every input in `testing/fuzz/libfuzzer/corpus` passes the check of its target.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Lists a folder of `host/bls/fuzz`.
+/// Lists a folder of `testing/fuzz/libfuzzer`.
 fn list(folder: &str) -> io::Result<BTreeSet<PathBuf>> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../host/bls/fuzz").join(folder);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer").join(folder);
     let entries = std::fs::read_dir(&path);
     let entries = entries.map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
     entries.map(|entry| entry.map(|entry| entry.path())).collect()
@@ -14,7 +14,10 @@ fn list(folder: &str) -> io::Result<BTreeSet<PathBuf>> {
 
 fn replay(target: &str, check: fn(&[u8])) -> io::Result<()> {
     let files = list(&format!("corpus/{target}"))?;
-    assert!(!files.is_empty(), "the corpus of {target} is empty: run `cargo run --example seeds` in host/bls/fuzz");
+    assert!(
+        !files.is_empty(),
+        "the corpus of {target} is empty: run `cargo run --example seeds` in testing/fuzz/libfuzzer"
+    );
     for file in files {
         let input = std::fs::read(&file)?;
         let outcome = std::panic::catch_unwind(|| check(&input));
@@ -36,7 +39,7 @@ macro_rules! targets {
     };
 }
 
-targets!(any_points, bls12381_points, bn254_points, evidence, keystores, secrets);
+targets!(any_points, bls12381_points, bn254_points, components, evidence, keystores, manifests, releases, secrets);
 
 #[test]
 fn every_target_and_every_corpus_is_replayed() -> io::Result<()> {
@@ -44,7 +47,7 @@ fn every_target_and_every_corpus_is_replayed() -> io::Result<()> {
     for folder in ["fuzz_targets", "corpus"] {
         let paths = list(folder)?;
         let names: BTreeSet<&str> = paths.iter().filter_map(|path| path.file_stem()?.to_str()).collect();
-        assert_eq!(names, replayed, "host/bls/fuzz/{folder}");
+        assert_eq!(names, replayed, "testing/fuzz/libfuzzer/{folder}");
     }
     Ok(())
 }

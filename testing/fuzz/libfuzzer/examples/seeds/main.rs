@@ -1,7 +1,7 @@
 //! Write the seeds of the corpus: valid inputs, and inputs that are wrong in one way each.
 //!
 //! Run `cargo run --release --example seeds` in this crate's folder. It writes the same bytes each time. It does not
-//! touch other files in the corpus; people add those after a fuzz run found something.
+//! touch other files in the corpus: the samples of manifests, components and releases, and what fuzz runs have found.
 
 mod evidence;
 mod keystores;
