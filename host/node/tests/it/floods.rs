@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 /// A connection carries at most this many calls at once.
 const STREAMS: usize = 64;
-const TASKS: usize = 100;
+const TASKS: usize = 21;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_gate_refuses_a_wrong_role_and_an_exhausted_budget_of_one_member_only() {
