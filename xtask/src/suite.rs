@@ -23,8 +23,7 @@ pub const ONLY_VARIABLE: &str = "EIGENSHIFT_ONLY";
 
 /// If more test binaries run in parallel, plugins starve on two busy cores, because their compilation and long calls run at idle priority.
 const PROGRAMS_AT_ONCE: usize = 2;
-/// A cluster uses CPU time for as long as its test runs, so more threads than needed to fill the cores only add work.
-const THREADS_PER_PROGRAM: usize = 3;
+const THREADS_PER_PROGRAM: usize = 4;
 /// The same for ignored tests. At most two of them run a cluster of processes.
 const TESTS_AT_ONCE: usize = 4;
 
