@@ -156,11 +156,11 @@ async fn a_short_sleep_works_and_a_long_one_ends_at_the_deadline() {
     plugin.unwrap().on_task_request(&task(), chain()).await.unwrap();
     let (env, clock) = DeadlineClock::env();
     let host = Host::new(options(), &env).unwrap();
-    let sleeper = guest("(call $block (call $after (i64.const 0x7fffffffffffffff))) unreachable");
+    let print = format!("(call $write (call $stdout) (i32.const 9000) (i32.const 11) (i32.const {OUT}))");
+    let sleeper = guest(&format!("{print} (call $block (call $after (i64.const 0x7fffffffffffffff))) unreachable"));
     let plugin = host.load(sleeper.bundle(), &Grants::all()).await.unwrap();
-    let calls = plugin.totals().calls;
-    let error =
-        clock.expire(plugin.on_task_request(&task(), chain()), || plugin.totals().calls > calls).await.unwrap_err();
+    let has_begun = || plugin.totals().log_lines > 0;
+    let error = clock.expire(plugin.on_task_request(&task(), chain()), has_begun).await.unwrap_err();
     assert_eq!(error, CallError::Deadline);
 }
 
