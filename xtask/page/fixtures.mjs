@@ -288,6 +288,7 @@ function overviewRow(index) {
     cpu_ms: 47_000 * index,
     memory_bytes: 9_000_000 * (index + 1),
     disk_bytes: 31_000_000 * (index + 1),
+    max_memory_bytes: 1_610_612_736,
     since_ms: Date.now() - 86_400_000,
   };
 }
