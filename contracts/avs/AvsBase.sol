@@ -42,6 +42,8 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @notice There is no such question, or it has other values.
     error UnknownRequest(uint32 index);
+    /// @notice The question was asked under another `avsSchemaHash`, so this implementation would misread it.
+    error AskedUnderOtherSchema(uint32 index);
     /// @notice The question has an answer already.
     error AlreadyAnswered(uint32 index);
     /// @notice The question could only be answered until `deadline`, in unix seconds.
@@ -62,6 +64,8 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @dev Pays for the call itself, with cold access to an EIP-7702 delegate (2,700 gas), and for ending the answer
     /// after a consumer has burnt its gas. The rest is a margin for repriced opcodes.
     uint256 private constant CALLBACK_OVERHEAD_GAS = 20_000;
+    /// @dev The bytes of a question's hash that `avsSchemaHash` replaces. A second slot would cost 22,100 gas.
+    bytes32 private constant AVS_SCHEMA_MASK = bytes32(uint256(type(uint32).max));
 
     /// @notice Knows the operators and checks their signatures.
     ICertificateChecker public immutable registry;
@@ -78,7 +82,8 @@ abstract contract AvsBase is Batches, NotesTables {
     function answer(Question calldata question, bytes calldata response, bytes calldata proof) external {
         uint256 startGas = gasleft();
         if (_swapAnswerLock(true)) revert ReentrantAnswer();
-        bytes32 questionHash = _requireUnanswered(question);
+        bytes32 questionHash = _withAvsSchema(_requireUnanswered(question));
+        if (_avsStorage().unanswered[question.index] != questionHash) revert AskedUnderOtherSchema(question.index);
         // forge-lint: disable-next-line(block-timestamp)
         if (block.timestamp > question.deadline) revert ResponseWindowClosed(question.index, question.deadline);
         _requireThreshold(_answerDigest(questionHash, response), question.createdBlock, proof);
@@ -90,9 +95,10 @@ abstract contract AvsBase is Batches, NotesTables {
         _swapAnswerLock(false);
     }
 
-    /// @notice Returns what operators sign. It covers the chain, this contract, the question and the response.
+    /// @notice Returns what operators sign. It covers the chain, this contract, the question, the schema and the
+    /// response.
     function digest(Question calldata question, bytes calldata response) public view returns (bytes32) {
-        return _answerDigest(keccak256(abi.encode(question)), response);
+        return _answerDigest(_withAvsSchema(keccak256(abi.encode(question))), response);
     }
 
     /// @notice Returns whether a question has an answer. It stays false for one that missed its deadline.
@@ -105,7 +111,24 @@ abstract contract AvsBase is Batches, NotesTables {
         return _avsStorage().count;
     }
 
+    /// @notice Identifies the types and field names of request and response. Only a plugin that was built for them can
+    /// answer. Zero, the default, accepts any plugin.
+    /// @dev Override it as `pure`, and return `Schema.selector ^ keccak256("(number) -> (square)")` with your fields'
+    /// names. `eigenshift plugin build` checks them, and prints the right line.
+    function avsSchemaHash() public view virtual returns (bytes32) {
+        return 0;
+    }
+
+    /// @notice Nodes call this before they work on a question.
+    /// @return hash `avsSchemaHash()`
+    /// @return isCurrent false if the question is unanswered, and was asked under another schema
+    function avsSchemaOf(uint32 index) external view returns (bytes32 hash, bool isCurrent) {
+        bytes32 stored = _avsStorage().unanswered[index];
+        return (avsSchemaHash(), stored == 0 || stored == _withAvsSchema(stored));
+    }
+
     /// @notice The share of each quorum's stake that must sign. The cluster's tasks must require at least as much.
+    /// @dev New contracts should return 67. With 66, two of three equal operators can answer.
     function thresholdPercentage() public view virtual returns (uint8) {
         return 66;
     }
@@ -150,7 +173,7 @@ abstract contract AvsBase is Batches, NotesTables {
             callbackGas: callbackGas,
             request: request
         });
-        _avsStorage().unanswered[index] = keccak256(abi.encode(question));
+        _avsStorage().unanswered[index] = _withAvsSchema(keccak256(abi.encode(question)));
         emit Asked(index, question);
         _afterAsk(question);
     }
@@ -182,10 +205,11 @@ abstract contract AvsBase is Batches, NotesTables {
     /// @param startGas `gasleft()` when `answer` began
     function _afterAnswer(Question calldata question, uint256 startGas) internal virtual {}
 
-    /// @dev Reverts unless exactly this question was asked and has no answer. It may have expired.
+    /// @dev Reverts unless exactly this question was asked and has no answer. It may have expired, or have another
+    /// schema: its fee must remain reclaimable.
     function _requireUnanswered(Question calldata question) internal view returns (bytes32 questionHash) {
         questionHash = keccak256(abi.encode(question));
-        if (_avsStorage().unanswered[question.index] != questionHash) {
+        if ((_avsStorage().unanswered[question.index] ^ questionHash) & ~AVS_SCHEMA_MASK != 0) {
             if (isAnswered(question.index)) revert AlreadyAnswered(question.index);
             revert UnknownRequest(question.index);
         }
@@ -240,6 +264,11 @@ abstract contract AvsBase is Batches, NotesTables {
             }
         }
         if (!delivered) emit CallbackFailed(question.index, consumer);
+    }
+
+    function _withAvsSchema(bytes32 questionHash) private view returns (bytes32) {
+        bytes32 schema = avsSchemaHash();
+        return schema == 0 ? questionHash : (questionHash & ~AVS_SCHEMA_MASK) | (schema & AVS_SCHEMA_MASK);
     }
 
     /// @dev The chain id comes first, so that no response's digest can equal a batch's.

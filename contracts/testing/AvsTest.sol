@@ -16,6 +16,8 @@ abstract contract AvsTest {
     error QuestionNotRecorded(address avs, uint32 index);
 
     Cheats internal constant cheats = Cheats(address(uint160(uint256(keccak256("hevm cheat code")))));
+    /// @dev The location of `AvsStorage.unanswered`.
+    bytes32 private constant UNANSWERED_SLOT = 0xa916474cbf5e65844b33b46400eeec599b94258e81fb7228e887c0ba6815ea01;
     TestChecker internal checker = _startKit();
 
     mapping(address avs => mapping(uint256 index => bytes)) private _questions;
@@ -77,13 +79,17 @@ abstract contract AvsTest {
         }
     }
 
-    /// @dev Computes a digest as the SDKs do, without calling the contract.
+    /// @dev Computes an open question's digest, without calling the contract.
     function digestOf(AvsBase avs, AvsBase.Question memory question, bytes memory response)
         internal
         view
         returns (bytes32)
     {
-        return keccak256(abi.encode(block.chainid, avs, keccak256(abi.encode(question)), keccak256(response)));
+        bytes32 questionHash = keccak256(abi.encode(question));
+        // The stored hash ends with the contract's schema, if it states one.
+        bytes32 stored = cheats.load(address(avs), keccak256(abi.encode(question.index, UNANSWERED_SLOT)));
+        if (stored >> 32 == questionHash >> 32) questionHash = stored;
+        return keccak256(abi.encode(block.chainid, avs, questionHash, keccak256(response)));
     }
 
     function _batchDigest(AvsBase avs, uint32 referenceBlock, bytes32[] memory digests) private view returns (bytes32) {

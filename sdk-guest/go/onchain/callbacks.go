@@ -1,8 +1,10 @@
 package onchain
 
 import (
+	"encoding/hex"
 	"fmt"
 	"slices"
+	"strings"
 
 	"eigenshift/abi"
 	"eigenshift/avs"
@@ -31,9 +33,15 @@ func (c callbacks[Req, Resp]) Respond(task avs.Task[Question[Req]]) ([]Resp, err
 	return []Resp{response}, err
 }
 
-func (callbacks[Req, Resp]) Digest(task avs.Task[Question[Req]], response Resp) avs.Hash {
+func (c callbacks[Req, Resp]) Digest(task avs.Task[Question[Req]], response Resp) avs.Hash {
 	hash := func(values ...any) avs.Hash { return avs.Keccak256(abi.MustEncode(values...)) }
-	return hash(task.Service.ChainID, task.Request.Origin.Contract, hash(task.Request.base()), hash(response))
+	question := hash(task.Request.base())
+	// A stated schema hash replaces the last four bytes of the question's hash.
+	_, digits, _ := strings.Cut(c.plugin.Schema, " // 0x")
+	if stated, err := hex.DecodeString(digits); err == nil && len(stated) == len(question) {
+		copy(question[28:], stated[28:])
+	}
+	return hash(task.Service.ChainID, task.Request.Origin.Contract, question, hash(response))
 }
 
 // contracts returns the contracts that ask, and whether the plugin has listed them.

@@ -23,7 +23,7 @@ import (
 type Plugin[Req, Resp any] struct {
 	Name    string
 	Version string
-	Schema  string // The Solidity types of a task's request, which is a [Question], and of the response.
+	Schema  string // The Solidity types of a task's request, which is a [Question], and of the response; then any avsSchemaHash.
 
 	// Contracts returns the contracts whose questions are answered; avs.toml must allow answer for each. Their indexes
 	// overlap, so the cluster numbers the tasks. An empty list, the default, stands for the service manager. A task

@@ -68,7 +68,7 @@ IS_ANSWERED = abi.Function("isAnswered", abi.Uint32, returns=abi.codec(bool))
 
 
 class Schema(Generic[RequestT, ResponseT]):
-    """The types of a contract's event `Schema`."""
+    """The types of a contract's event `Schema`. If the contract states an `avsSchemaHash`, `text` ends with it."""
 
     def __init__(self, request: type[RequestT], response: type[ResponseT], text: str) -> None:
         self.request = abi.codec(request)
@@ -111,6 +111,9 @@ class Callbacks(TaskSource[Asked[RequestT], ResponseT], TaskSubmission[Asked[Req
 
     def digest(self, task: Task[Asked[RequestT]], response: ResponseT) -> bytes:
         question = keccak256(_QUESTION.encode(self._question(task)))
+        # A stated schema hash replaces the last four bytes of the question's hash.
+        if " // " in self.schema:
+            question = question[:-4] + bytes.fromhex(self.schema[-8:])
         answer = keccak256(self.response.encode(response))
         return keccak256(_DIGEST.encode((task.service.chain_id, task.request[0].contract, question, answer)))
 

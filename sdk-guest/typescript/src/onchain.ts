@@ -2,7 +2,7 @@
 // contract's `digest`, and a transaction calls `answer`.
 
 import * as abi from './abi.js';
-import { type Address, keccak256, toBytes, toHex } from './bytes.js';
+import { type Address, type Hex, keccak256, toBytes, toHex } from './bytes.js';
 import { type Codec, NonCanonical, decodeCanonical } from './codec.js';
 import type { Observed } from './combine.js';
 import type { Common, Options, Source } from './definition.js';
@@ -15,6 +15,7 @@ import type { EventLog, Question, Service, Transaction, Trigger } from './types.
 export interface Contract<Request, Response> {
   request: abi.Type<Request>;
   response: abi.Type<Response>;
+  /** If the contract states an `avsSchemaHash`, it follows the types after ` // `. */
   schema: string;
 }
 
@@ -96,6 +97,11 @@ function context({ request, service, referenceBlock, referenceTime }: Question<A
   return { question: request, service, referenceBlock, referenceTime };
 }
 
+/** A stated schema hash replaces the last four bytes of a question's hash. */
+function withSchema(question: Hex, schema: string): Hex {
+  return schema.includes(' // ') ? `0x${question.slice(2, -8)}${schema.slice(-8)}` : question;
+}
+
 function common<Q, R>(contract: Contract<Q, R>, hooks: Hooks): Common<Asked<Q>, R, unknown> {
   const questionOf = (asked: Asked<Q>) => ({ ...asked, request: toHex(contract.request.encode(asked.request)) });
   const { name, version, rotation, directory } = hooks;
@@ -110,7 +116,7 @@ function common<Q, R>(contract: Contract<Q, R>, hooks: Hooks): Common<Asked<Q>, 
     digest: (task, response) => keccak256(SIGNED.encode({
       chainId: task.service.chainId,
       service: task.request.service,
-      question: keccak256(QUESTION.encode(questionOf(task.request))),
+      question: withSchema(keccak256(QUESTION.encode(questionOf(task.request))), contract.schema),
       response: keccak256(contract.response.encode(response)),
     })),
     source: source(contract.request, hooks),

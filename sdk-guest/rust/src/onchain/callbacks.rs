@@ -37,7 +37,7 @@ impl<L: Logic> Avs for Callbacks<L> {
     }
 
     fn digest(task: &Task<Self::Request>, response: &Self::Response) -> B256 {
-        task.request.digest(task.service.chain_id, &response.encode())
+        task.request.digest(task.service.chain_id, L::SCHEMA, &response.encode())
     }
 }
 

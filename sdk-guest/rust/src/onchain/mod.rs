@@ -59,7 +59,8 @@ pub trait Contract {
     const NAME: &'static str;
     /// Version of the plugin. Operators see it.
     const VERSION: &'static str;
-    /// The Solidity types of a task's request, which starts with its [`Origin`], and of the response.
+    /// The Solidity types of a task's request, which starts with its [`Origin`], and of the response. If the contract
+    /// states an `avsSchemaHash`, it follows after ` // `.
     const SCHEMA: &'static str;
 }
 

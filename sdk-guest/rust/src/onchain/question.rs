@@ -24,6 +24,9 @@ pub(super) mod base {
     }
 }
 
+/// The bytes of a question's hash that the contract's `avsSchemaHash` replaces.
+const SCHEMA_MASK: B256 = B256::new(U256::from_limbs([0xffff_ffff, 0, 0, 0]).to_be_bytes());
+
 /// What a contract records about a question, beside the request. The digest covers all of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -108,8 +111,11 @@ impl<R: Payload> Envelope<R> {
     }
 
     /// Equals `AvsBase.digest`.
-    pub(super) fn digest(&self, chain_id: u64, response: &[u8]) -> B256 {
-        let question = keccak256(abi_encode::<base::Question>(&self.question()));
+    pub(super) fn digest(&self, chain_id: u64, schema: &str, response: &[u8]) -> B256 {
+        let mut question = keccak256(abi_encode::<base::Question>(&self.question()));
+        if let Some(stated) = schema.rsplit_once(" // ").and_then(|(_, hash)| hash.parse::<B256>().ok()) {
+            question = (question & !SCHEMA_MASK) | (stated & SCHEMA_MASK);
+        }
         let preimage = (U256::from(chain_id), self.origin.contract, question, keccak256(response));
         keccak256(alloy_sol_types::SolValue::abi_encode(&preimage))
     }

@@ -19,7 +19,7 @@ type Response struct {
 	Square *big.Int
 }
 
-const schema = "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint256) request) -> (uint256 square)"
+const schema = "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint256) request) -> (uint256 square) // 0x037fceae62b6fd132cda5957a84586d49dc6f28be1cdfd136cb338d1b7f047c3"
 
 // Plugin describes a plugin for the contract. Operators see its name and version.
 func Plugin(name, version string) onchain.Plugin[Request, Response] {

@@ -23,7 +23,7 @@ class Contract(onchain.Responder[Request, Response]):
     schema = onchain.Schema(
         Request,
         Response,
-        "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint256) request) -> (uint256 square)",
+        "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint256) request) -> (uint256 square) // 0x037fceae62b6fd132cda5957a84586d49dc6f28be1cdfd136cb338d1b7f047c3",
     )
 
 

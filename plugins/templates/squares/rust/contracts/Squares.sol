@@ -26,6 +26,16 @@ contract Squares is AvsBase {
         return _ask(abi.encode(Request(number)));
     }
 
+    /// @dev Only a plugin that was built for these types and field names can answer.
+    function avsSchemaHash() public pure override returns (bytes32) {
+        return Schema.selector ^ keccak256("(number) -> (square)");
+    }
+
+    /// @dev More than two thirds of the stake, like a cluster's default threshold.
+    function thresholdPercentage() public pure override returns (uint8) {
+        return 67;
+    }
+
     function _onAnswer(Question calldata question, bytes calldata response) internal override {
         answers[question.index] = abi.decode(response, (Response)).square;
     }

@@ -22,5 +22,5 @@ export const contract = {
   schema:
     '(address service, uint32 index, uint32 createdBlock, uint64 deadline, ' +
     'address consumer, uint32 callbackGas, (uint256) request) -> ' +
-    '(uint256 square)',
+    '(uint256 square) // 0x037fceae62b6fd132cda5957a84586d49dc6f28be1cdfd136cb338d1b7f047c3',
 };

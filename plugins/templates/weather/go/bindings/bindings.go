@@ -17,7 +17,7 @@ type Response struct {
 	Tenths int16
 }
 
-const schema = "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint32) request) -> (int16 tenths)"
+const schema = "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint32) request) -> (int16 tenths) // 0x3d40d25e496f725a1e78ebd953aa8925fee118ca2487f9be9173641a46886570"
 
 // Plugin describes a plugin for the contract. Operators see its name and version.
 func Plugin(name, version string) onchain.Plugin[Request, Response] {

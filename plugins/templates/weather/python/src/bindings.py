@@ -23,7 +23,7 @@ class Contract(onchain.Responder[Request, Response]):
     schema = onchain.Schema(
         Request,
         Response,
-        "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint32) request) -> (int16 tenths)",
+        "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, (uint32) request) -> (int16 tenths) // 0x3d40d25e496f725a1e78ebd953aa8925fee118ca2487f9be9173641a46886570",
     )
 
 

@@ -14,12 +14,12 @@ contract SquaresTest is AvsTest {
     }
 
     function test_anAnswerWithEnoughStakeIsStored() public {
-        answer(avs, index, abi.encode(Squares.Response(144)), 66);
+        answer(avs, index, abi.encode(Squares.Response(144)), 67);
         cheats.assertEq(avs.answers(index), 144);
     }
 
     function test_anAnswerWithTooLittleStakeIsRefused() public {
         cheats.expectPartialRevert(AvsBase.ThresholdNotMet.selector);
-        answer(avs, index, abi.encode(Squares.Response(144)), 65);
+        answer(avs, index, abi.encode(Squares.Response(144)), 66);
     }
 }

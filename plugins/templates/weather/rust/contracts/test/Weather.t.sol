@@ -14,12 +14,12 @@ contract WeatherTest is AvsTest {
     }
 
     function test_anAnswerWithEnoughStakeIsStored() public {
-        answer(avs, index, abi.encode(Weather.Response(-35)), 66);
+        answer(avs, index, abi.encode(Weather.Response(-35)), 67);
         cheats.assertEq(avs.answers(index), -35);
     }
 
     function test_anAnswerWithTooLittleStakeIsRefused() public {
         cheats.expectPartialRevert(AvsBase.ThresholdNotMet.selector);
-        answer(avs, index, abi.encode(Weather.Response(-35)), 65);
+        answer(avs, index, abi.encode(Weather.Response(-35)), 66);
     }
 }
