@@ -27,5 +27,5 @@ impl eigenshift_guest::onchain::Contract for Plugin {
     const VERSION: &'static str = env!("CARGO_PKG_VERSION");
     const SCHEMA: &'static str =
         "(address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas, \
-         (string,string[]) request) -> (string label)";
+         (string,string[]) request) -> (string label) // 0xe65bbdedd63a9618b74c6f488ebf3d090f2457121d93b37664231b0217496933";
 }

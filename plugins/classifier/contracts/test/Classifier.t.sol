@@ -12,13 +12,13 @@ contract ClassifierTest is AvsTest {
         uint32 id = avs.classify("Where is my parcel?", labels);
         cheats.expectRevert(abi.encodeWithSelector(Classifier.UnknownLabel.selector));
         answer(avs, id, abi.encode(Classifier.Response("other")), 100);
-        answer(avs, id, abi.encode(Classifier.Response("delivery")), 66);
+        answer(avs, id, abi.encode(Classifier.Response("delivery")), 67);
         assert(keccak256(bytes(avs.labelOf(id))) == keccak256("delivery"));
     }
 
     function test_anEmptyLabelSettlesTheQuestion() public {
         uint32 id = avs.classify("Hello", labels);
-        answer(avs, id, abi.encode(Classifier.Response("")), 66);
+        answer(avs, id, abi.encode(Classifier.Response("")), 67);
         assert(avs.isAnswered(id));
     }
 

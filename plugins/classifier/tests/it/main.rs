@@ -31,7 +31,8 @@ fn the_text_is_sent_as_data_and_the_key_is_optional() {
         assert_eq!(authorization.map(|(_, value)| value.as_slice()), expected);
         let body: Value = serde_json::from_slice(&sent.body).unwrap();
         assert_eq!(body["model"], "small");
-        assert_eq!(body["max_completion_tokens"], 100);
+        assert_eq!(body["max_tokens"], 100);
+        assert_eq!(body["temperature"], 0);
         let prompt: Value = serde_json::from_str(body["messages"][1]["content"].as_str().unwrap()).unwrap();
         assert_eq!(prompt, json!({ "text": request().text, "labels": request().labels }));
     }
@@ -48,14 +49,56 @@ fn every_completion_is_a_vote_and_only_a_whole_label_counts() {
         (Some("<think>spam"), "stop", 0),
         (Some("not spam"), "stop", 0),
         (Some("yes"), "stop", 0),
-        (Some(""), "stop", 0),
-        (None, "stop", 0),
+        (None, "length", 0),
         (Some("spam"), "length", 0),
         (Some("spam"), "content_filter", 0),
     ] {
         let message = json!({ "content": content, "reasoning": "spam", "reasoning_content": "spam" });
         let body = json!({ "choices": [{ "message": message, "finish_reason": finish_reason }] });
         assert_eq!(observe("key", 200, &body).0, Ok(Text(vote)), "{body}");
+    }
+}
+
+#[test]
+fn parts_and_refusals_are_votes_but_no_failure_of_a_provider_is() {
+    let parts = json!([{ "type": "thinking", "text": "spam" }, { "type": "text", "text": "h" }, { "type": "text", "text": "am" }]);
+    for (choice, vote) in [
+        (json!({ "message": { "content": parts, "refusal": null }, "finish_reason": "stop", "error": null }), Some(2)),
+        (json!({ "message": { "content": null, "refusal": "No." }, "finish_reason": "stop" }), Some(0)),
+        (json!({ "message": { "content": "ham" }, "finish_reason": "stop", "error": { "code": 502 } }), None),
+        (json!({ "message": { "content": "ha" }, "finish_reason": "error" }), None),
+        (json!({ "message": { "content": "ha" }, "finish_reason": "abort" }), None),
+        (json!({ "message": { "content": "ha" }, "finish_reason": null }), None),
+        (json!({ "message": { "content": "" }, "finish_reason": "stop" }), None),
+        (json!({ "message": { "content": null }, "finish_reason": "stop" }), None),
+    ] {
+        match observe("key", 200, &json!({ "choices": [choice] })).0 {
+            Err(error) => assert!(vote.is_none() && matches!(error, TaskError::Other(_)), "{choice}"),
+            Ok(Text(found)) => assert_eq!(Some(found), vote, "{choice}"),
+        }
+    }
+}
+
+#[test]
+fn a_refused_parameter_is_left_out_of_one_further_request() {
+    for (error, parameter, advice) in [
+        (
+            json!({ "error": { "param": "max_tokens", "code": "unsupported_parameter" } }),
+            "max_completion_tokens",
+            "`model`",
+        ),
+        (
+            json!({ "message": "This model's maximum context length is 4096 tokens.", "code": 400 }),
+            "temperature",
+            "`max-tokens`",
+        ),
+        (json!({ "error": { "type": "exceed_context_size_error", "code": 400 } }), "temperature", "`max-tokens`"),
+    ] {
+        let (vote, outside) = observe("key", 400, &error);
+        assert!(matches!(vote, Err(TaskError::Other(why)) if why.contains(advice)), "{error}");
+        assert_eq!(outside.requests().len(), 2, "{error}");
+        let second: serde_json::Map<_, _> = serde_json::from_slice(&outside.requests()[1].body).unwrap();
+        assert!(second.len() == 3 && second.contains_key(parameter), "{second:?}");
     }
 }
 
