@@ -8,6 +8,25 @@ use crate::revert::explain;
 /// The JSON-RPC code with which geth refuses expired history (EIP-4444).
 pub(crate) const PRUNED_HISTORY: i64 = 4444;
 
+/// How endpoints name an exceptional halt of the EVM, in lower case and without separators. They share no error code for it.
+const HALTS: [&str; 15] = [
+    "badinstruction",
+    "evmerror",
+    "executionhalted",
+    "gasuintoverflow",
+    "invalidjump",
+    "invalidopcode",
+    "maxcalldepth",
+    "outofgas",
+    "returndataoutofbounds",
+    "revert",
+    "stacklimit",
+    "stackoverflow",
+    "stackunderflow",
+    "vmexecutionerror",
+    "writeprotection",
+];
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The contract reverted, with this data: the ABI-encoded error, or nothing. The same call fails again.
@@ -101,6 +120,20 @@ impl Error {
         matches!(self, Self::Unavailable(_) | Self::Timeout { .. } | Self::NotFinalized)
     }
 
+    /// Returns whether a read failed because of what it asked for, as it would at any endpoint: the contract reverted or
+    /// halted, or the request or its result is too large. Any other error says nothing about the chain.
+    #[must_use]
+    pub fn is_deterministic(&self) -> bool {
+        match self {
+            Self::Reverted(_) | Self::InvalidInput(_) | Self::TooLarge { .. } => true,
+            Self::Refused { message, .. } | Self::Unavailable(message) => {
+                let letters: String = message.to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
+                HALTS.iter().any(|halt| letters.contains(halt))
+            }
+            _ => false,
+        }
+    }
+
     /// Returns whether [`Chain::logs`](crate::Chain::logs) failed because the endpoint has pruned the range's logs.
     #[must_use]
     pub const fn is_pruned_logs(&self) -> bool {
@@ -129,4 +162,25 @@ impl From<HttpError> for Error {
 /// Truncates untrusted text to 256 characters and replaces control characters, so that it is safe to log.
 pub(crate) fn sanitize_message(text: &str) -> String {
     text.chars().take(256).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_evm_reports_is_a_fact_about_the_chain() {
+        for message in
+            ["out of gas", "invalid opcode: INVALID", "execution reverted", "execution halted: OutOfGas(Basic)"]
+        {
+            assert!(Error::refused(-32000, message).is_deterministic(), "{message}");
+        }
+        assert!(Error::Unavailable("code -32603: EVM error InvalidFEOpcode".to_owned()).is_deterministic());
+        for message in
+            ["execution aborted (timeout = 5s)", "missing trie node", "monthly quota exceeded", "Unauthorized", ""]
+        {
+            assert!(!Error::refused(-32000, message).is_deterministic(), "{message}");
+        }
+        assert!(!Error::Malformed("null".to_owned()).is_deterministic());
+    }
 }

@@ -12,6 +12,7 @@ use crate::error::sanitize_message;
 
 /// Errors of EigenLayer's contracts and of this project's registries, each with its cause or fix.
 const KNOWN_ERRORS: &[(&str, &str)] = &[
+    ("AskedUnderOtherSchema(uint32)", "the contract's structs have changed since the question was asked: ask it again"),
     // Registering.
     ("AlreadyRegisteredForQuorums()", "the operator is already registered"),
     ("BelowMinimumStakeRequirement()", "the operator has less stake than a quorum requires"),

@@ -310,6 +310,13 @@ pub struct BundlesStatus {
     /// The plugin's description of how the active bundle encodes requests and results.
     #[serde(default)]
     pub schema: Option<String>,
+    /// For a plugin of `AvsBase`: the `avsSchemaHash` that it was built for, which is zero if its contract states none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schemas::Hex32>)]
+    pub schema_hash: Option<B256>,
+    /// For a plugin of `AvsBase`: the types and field names of the contract's structs, if its build has recorded them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_fields: Option<String>,
     /// Whether the plugin turns user input into tasks. Otherwise users send the task's request directly.
     #[serde(default)]
     pub reads_input: bool,

@@ -130,6 +130,7 @@ pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
         | LoadError::SourceChainIsOwn { .. }
         | LoadError::ObserveWithoutObserver
         | LoadError::ObserverWithoutObserve
+        | LoadError::AgreeWithoutBase
         | LoadError::TooLarge { .. }
         | LoadError::NotWasm
         | LoadError::CoreModule

@@ -627,6 +627,10 @@ impl BundleStore for BundleFiles {
         Some(parse_manifest(&self.read(digest).await.ok()?).ok()?.call_time())
     }
 
+    async fn allows_rollback(&self, digest: B256) -> Option<bool> {
+        Some(parse_manifest(&self.read(digest).await.ok()?).ok()?.rollback)
+    }
+
     async fn source_events(&self, digest: B256, chain_id: u64) -> Option<SourceEvents> {
         let manifest = parse_manifest(&self.read(digest).await.ok()?).ok()?;
         let lag = manifest.source_chain(chain_id)?.lag;

@@ -59,6 +59,11 @@ pub enum LoadError {
     /// nodes of release 0.1 refuse the bundle. Otherwise those nodes would call `on-task-request`.
     #[error("the component exports `observer`, but avs.toml has no [observe]: add the line [observe] at its end")]
     ObserverWithoutObserve,
+    /// Operators agree before the task has an index, and on one response. Only the plugins for `AvsBase` are known to allow that.
+    #[error(
+        "operators can agree only for a plugin with the bindings of AvsBase: set `agree = false`, or write `observe`"
+    )]
+    AgreeWithoutBase,
     /// The component has more bytes than the host accepts (`HostOptions::max_component_bytes`).
     #[error(
         "the component has {len} bytes, but this host accepts at most {max}: remove debug information with `wasm-tools strip`, or make it smaller; no setting of a node raises the limit"
@@ -258,6 +263,7 @@ impl LoadError {
             Self::SourceChainIsOwn { .. } => "source-chain-is-own",
             Self::ObserveWithoutObserver => "observe-without-observer",
             Self::ObserverWithoutObserve => "observer-without-observe",
+            Self::AgreeWithoutBase => "agree-without-base",
             Self::TooLarge { .. } => "component-too-large",
             Self::NotWasm => "component-not-wasm",
             Self::CoreModule => "component-core-module",

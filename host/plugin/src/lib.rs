@@ -20,6 +20,7 @@
 //! - `usage`: counts the resources that plugins use.
 //! - `locations`: maps a trap to a line in the plugin's sources.
 //! - `error`: why a host does not start and why a bundle is refused.
+//! - [`base`]: what the host knows about plugins for `AvsBase`.
 //! - [`manifest`]: reads and checks `avs.toml`.
 //! - [`files`]: reads the files of a bundle.
 //! - [`egress`]: decides where HTTP requests may go.
@@ -37,7 +38,8 @@
 //! - A guest uses only imports that its manifest lists, the operator grants, and the running callback may use.
 //! - An HTTP request goes only to servers that both the manifest and the operator allow, and only to an address that was
 //!   checked. The same holds for each redirect, if the manifest asks the host to follow them.
-//! - A call that fails after a source chain was unavailable is blamed on the node, never on the plugin or the task.
+//! - A failure of this node's endpoint, storage or HTTP policy ends the call, except in `observe`, or if the manifest opts out.
+//!   It is never blamed on the plugin or the task.
 //! - Logs and errors about a guest do not contain its secrets. Errors contain nothing that it has logged, except a panic.
 //! - The host checks the sizes of what a plugin returns: response keys have 1 to 64 bytes, digests have 32, and there
 //!   are no more items than the manifest allows.
@@ -49,6 +51,7 @@
 //! Deciding which bundle a task needs and when the active bundle changes (`eigenshift-ledger`), retries and signing (`eigenshift-engine`),
 //! reading a real chain (`eigenshift-chain`), parsing TOML and URLs (`eigenshift-config`).
 
+pub mod base;
 mod budget;
 mod call;
 pub mod capability;

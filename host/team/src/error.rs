@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use eigenshift_artifact::ArtifactError;
 use eigenshift_env::files::FileError;
 use eigenshift_release::DescriptorError;
 use eigenshift_types::Address;
@@ -100,9 +101,15 @@ pub enum TeamError {
         "the owner already has an operator set with the registrar {0}: restore the lock file of that launch, or choose another owner"
     )]
     OtherRegistrar(Address),
-    /// The artifact has no deployable bytecode, or the arguments do not suit its constructor.
+    /// The artifact is missing or invalid, or has no deployable bytecode.
+    #[error(transparent)]
+    InvalidArtifact(ArtifactError),
+    /// The arguments do not suit the constructor in the artifact.
     #[error(transparent)]
     Artifact(FileError),
+    /// The artifact does not match its sources or its structs. The code is that of the underlying error.
+    #[error(transparent)]
+    StaleArtifact(ArtifactError),
     /// The contract's constructor gives authority to `msg.sender`, which is the CREATE2 factory.
     #[error(
         "the CREATE2 factory, not you, is the owner of the contract at {0}: let its constructor take the owner as an argument"
@@ -155,6 +162,15 @@ pub enum TeamError {
     Descriptor(#[from] DescriptorError),
 }
 
+impl From<ArtifactError> for TeamError {
+    fn from(error: ArtifactError) -> Self {
+        match error {
+            ArtifactError::Stale { .. } | ArtifactError::SchemaHash { .. } => Self::StaleArtifact(error),
+            error => Self::InvalidArtifact(error),
+        }
+    }
+}
+
 impl TeamError {
     /// Returns the stable, machine-readable name of the error.
     #[must_use]
@@ -181,7 +197,8 @@ impl TeamError {
             Self::Verifier { .. } => "launch-verifier",
             Self::SetDiffers { .. } => "launch-set-differs",
             Self::OtherRegistrar(_) => "launch-other-registrar",
-            Self::Artifact(_) => "launch-artifact",
+            Self::InvalidArtifact(_) | Self::Artifact(_) => "launch-artifact",
+            Self::StaleArtifact(error) => error.code(),
             Self::FactoryOwns(_) => "launch-factory-owns",
             Self::OriginOwns(_) => "launch-origin-owns",
             Self::OtherChecker { .. } => "launch-other-checker",

@@ -28,6 +28,8 @@ pub struct Lock {
     /// The table checker, or this project's registry.
     pub checker: Option<Address>,
     pub service_manager: Option<Address>,
+    /// The structs with which the launch has deployed the service manager. A contract need not state them itself.
+    pub schema: Option<String>,
     /// A block of the AVS's chain from before the first deployment. Scans for events start there.
     pub first_block: Option<u64>,
     /// The same for the chain where operators register.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use alloy_sol_types::SolCall;
+use eigenshift_artifact::{Artifact, ArtifactError};
 use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::proxy::{self, Proxies};
@@ -30,6 +31,12 @@ pub struct Team {
 }
 
 impl Team {
+    /// Reads the artifact that the launch file names, if it names one.
+    pub(crate) fn artifact(&self) -> Option<Result<Artifact, ArtifactError>> {
+        let path = self.path.parent().unwrap_or(Path::new("")).join(self.file.contract.artifact.as_ref()?);
+        Some(block_in_place(|| Artifact::read(&path)))
+    }
+
     /// Reads a launch file, and checks that the endpoints serve its chains. `source_rpc` is needed if operators register on another chain.
     pub async fn connect(
         env: &Env,

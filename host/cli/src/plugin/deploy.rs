@@ -25,6 +25,7 @@ use super::members::Members;
 use super::preview::{Preview, warn_of_left_behind};
 use super::release::{PublisherArgs, ShadowArgs, open_key};
 use super::rollout::{self, WaitArgs};
+use super::schema::{Former, SchemaArgs};
 use super::verdict::Target;
 use crate::CliError;
 use crate::client::{AvsArgs, NodeClient};
@@ -49,6 +50,8 @@ pub struct DeployArgs {
     password: PasswordArgs,
     #[command(flatten)]
     shadow: ShadowArgs,
+    #[command(flatten)]
+    schema: SchemaArgs,
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
@@ -97,6 +100,7 @@ pub(super) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
     };
     let Some(Deployment { release, node, avs, status }) = deployment else { return Ok(()) };
     let Publication { sequence, shadow, signature } = &release.publication;
+    args.schema.check(&release.bundle, *sequence, async { Vec::from_iter(Former::of_status(&status.bundles)) }).await?;
     let mut path = format!("/v1/avs/{avs}/bundles?sequence={sequence}&signature={signature}");
     if let Some(Shadow { tasks, differences }) = shadow {
         path += &format!("&shadow_tasks={tasks}&shadow_differences={differences}");

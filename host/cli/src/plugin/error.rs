@@ -20,6 +20,15 @@ pub(crate) enum PluginError {
         "the signer {account} is not a publisher of this AVS, or signed another bundle, AVS, sequence or shadow run: sign this release's typed data with a publisher's key"
     )]
     NotAPublisher { account: Address },
+    /// The version was built for other structs than the one that it replaces, and its contract states no `avsSchemaHash`.
+    #[error(
+        "the structs have changed from {old} to {new}, so the deployed contract would store wrong answers: restore them, or upgrade the \
+         contract as in docs/teams/contracts.md, \"Change the structs\", and pass --accept-schema-change"
+    )]
+    SchemaChanged { old: String, new: String },
+    /// After a change of the structs, the former version would put wrong answers on chain.
+    #[error("the structs have changed, so the former version must not come back: set `rollback = false` in avs.toml")]
+    SchemaRollback,
     /// The cluster would refuse the shadow test.
     #[error("--shadow must be 1 to {max}, and --differences at most as many")]
     Shadow { max: u32 },
@@ -55,6 +64,8 @@ impl PluginError {
             Self::Unsigned => "no-release",
             Self::OneKey { .. } => "release-undersigned",
             Self::NotAPublisher { .. } => "release-untrusted",
+            Self::SchemaChanged { .. } => "schema-changed",
+            Self::SchemaRollback => "schema-rollback",
             Self::Shadow { .. } => "shadow-invalid",
             Self::Future { .. } => "release-future",
             Self::SequenceUnknown { .. } => "sequence-unknown",

@@ -14,6 +14,7 @@ mod members;
 mod preview;
 mod release;
 mod rollout;
+mod schema;
 mod sign;
 mod text;
 mod transfer;

@@ -18,6 +18,7 @@ use tokio::task::block_in_place;
 use super::PluginError;
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::{Members, Replies, View};
+use super::schema::{Former, SchemaArgs};
 use super::text::show;
 use crate::keys::PasswordArgs;
 use crate::{CliError, join, logs};
@@ -62,6 +63,8 @@ pub struct ReleaseArgs {
     unsigned: bool,
     #[command(flatten)]
     shadow: ShadowArgs,
+    #[command(flatten)]
+    schema: SchemaArgs,
     /// The file to write. An earlier release in it is replaced.
     #[arg(long, value_name = "FILE", default_value = RELEASE_FILE)]
     out: PathBuf,
@@ -117,13 +120,18 @@ struct Destination {
     /// Whether a member reports a ledger version without format 2.
     refuses_typed: bool,
     deployment: Deployment,
+    /// The active version's schema, as each member reports it.
+    active: Vec<Former>,
 }
 
 pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let shadow = args.shadow.checked()?;
     artifact::check_replaceable(&args.out)?;
     let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
-    let Destination { service, sequence, publishers, refuses_typed, deployment } = destination(args).await?;
+    let Destination { service, sequence, publishers, refuses_typed, deployment, active } = destination(args).await?;
+    let earlier = Source::File(args.out.clone());
+    let former = Former::or_release(active, &earlier, &service, &args.registry);
+    args.schema.check(&bundle, sequence, former).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
     for ask in manifest.uses() {
         show(&format!("asks for         {ask}"));
@@ -209,6 +217,7 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
             publishers: None,
             refuses_typed: false,
             deployment: Deployment::default(),
+            active: Vec::new(),
         });
     }
     // The parser demands --for unless all of the above are given.
@@ -230,7 +239,7 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     let deployment = replies.views.iter().find_map(|(_, view)| cluster_limits(view)).unwrap_or_default();
     let publishers = Some(current_publishers(&descriptor, &replies));
     let refuses_typed = replies.views.iter().any(|(_, view)| view.refuses_typed_releases());
-    Ok(Destination { service, sequence, publishers, refuses_typed, deployment })
+    Ok(Destination { service, sequence, publishers, refuses_typed, deployment, active: Former::of_members(&replies) })
 }
 
 fn cluster_limits(view: &View) -> Option<Deployment> {

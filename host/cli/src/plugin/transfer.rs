@@ -13,6 +13,7 @@ use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::Members;
 use super::preview::Preview;
 use super::rollout::{self, WaitArgs};
+use super::schema::{Former, SchemaArgs};
 use crate::{CliError, join};
 
 #[derive(Args, Debug)]
@@ -29,6 +30,8 @@ pub struct PushArgs {
     descriptor: Option<String>,
     #[command(flatten)]
     waiting: WaitArgs,
+    #[command(flatten)]
+    schema: SchemaArgs,
 }
 
 #[derive(Args, Debug)]
@@ -64,6 +67,14 @@ pub(super) async fn push(args: &PushArgs) -> Result<(), CliError> {
         release.verify_threshold(&descriptor.service(), &descriptor.publishers, descriptor.publisher_threshold)?;
     }
     let target = rollout::target(&release, members.as_ref().and_then(|members| members.service.as_ref()))?;
+    let former = async {
+        let active = match &members {
+            Some(members) => Former::of_members(&members.ask().await),
+            None => Vec::new(),
+        };
+        Former::or_release(active, &args.reference, &release.service, &args.registry).await
+    };
+    args.schema.check(&release.bundle, release.publication.sequence, former).await?;
     let pinned = args.registry.client(&args.reference)?.push(&release, &args.reference).await?;
     println!("{pinned}");
     match members {

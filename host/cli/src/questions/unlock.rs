@@ -12,7 +12,8 @@ use crate::client::AvsArgs;
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("scope").required(true)))]
 pub struct UnlockArgs {
-    /// Replace the answers that this plugin version gave. `eigenshift task questions` shows its digest.
+    /// Replace the answers that this plugin version gave. `eigenshift task questions` shows its digest. Name the active
+    /// version, from `eigenshift plugin list`, to resolve a split.
     #[arg(long, value_name = "BUNDLE", group = "scope", value_parser = B256::from_text)]
     from: Option<B256>,
     /// Sign under the operator table with this reference timestamp, although the contract still accepts an older one.

@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 21] = [
+const ORDER: [&str; 22] = [
     "types",
     "config",
     "env",
@@ -30,6 +30,7 @@ const ORDER: [&str; 21] = [
     "sim",
     "release",
     "service",
+    "artifact",
     "team",
     "build",
     "eigenlayer",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use eigenshift_chain::Wallet;
 use eigenshift_chain::ethereum::anvil::development_wallet;
 use eigenshift_ledger::Settings;
+use eigenshift_plugin::base::{EmbeddedSchema, QUESTION_FIELDS};
 use eigenshift_release::{Release, Shadow};
 use eigenshift_testing::process::{Finished, finish, private_folder};
 use eigenshift_testing::registry::{Reply, Request, Server};
@@ -452,4 +453,50 @@ fn two_of_three_publishers_sign_a_release_before_anybody_accepts_it() {
     team.serve(&current);
     team.run(deploy).success();
     assert!(team.admin_requests()[0].path.contains(&read().publication.signature.to_string()));
+}
+
+#[test]
+fn changed_structs_are_refused_until_the_team_confirms_them_and_forbids_a_rollback() {
+    const OLD: &str = "(uint8 home, uint8 away) -> (string winner)";
+    const SWAPPED: &str = "(uint8 away, uint8 home) -> (string winner)";
+    let team = Team::new();
+    let code = team.read("plugin.wasm");
+    let described = format!("({QUESTION_FIELDS}, (uint8,uint8) request) -> (string winner)");
+    let build = |fields: &str, described: &str| {
+        let text = EmbeddedSchema { fields: fields.to_owned(), described: described.to_owned() }.encode();
+        let section =
+            [&[EmbeddedSchema::SECTION.len() as u8], EmbeddedSchema::SECTION.as_bytes(), text.as_bytes()].concat();
+        let header = [0, section.len() as u8 | 0x80, (section.len() >> 7) as u8];
+        team.write("plugin.wasm", [&code[..], &header, &section].concat());
+    };
+    let push = format!("plugin push release.wasm oci://{}/team/avs:stable", team.members[0].address());
+    // Members of release 0.4 report only this.
+    let mut active = status(FIRST_BUNDLE, 3);
+    active["bundles"]["schema"] = json!(described);
+    team.serve(&active);
+    build(OLD, &described.replace("(string", "(bool extraTime, string"));
+    team.fails(RELEASE, "schema-changed");
+    build(OLD, &described);
+    team.release("");
+    team.run(&push).success();
+
+    active["bundles"]["schema_fields"] = json!(OLD);
+    team.serve(&active);
+    build(SWAPPED, &described);
+    assert!(team.fails(RELEASE, "schema-changed").contains(&format!("from {OLD} to {SWAPPED}")));
+    let offline = format!(
+        "plugin release --id price-oracle --chain-id 8453 --service-manager {MANAGER} --sequence 3 --publisher-key key"
+    );
+    team.fails(&offline, "schema-changed");
+    team.fails(&format!("{RELEASE} --accept-schema-change"), "schema-rollback");
+    team.write("avs.toml", [b"rollback = false\n".to_vec(), team.read("avs.toml")].concat());
+    team.release("--accept-schema-change");
+    team.fails(&push, "schema-changed");
+    team.fails(&format!("{push}-2 --for avs.join.toml"), "schema-changed");
+    team.run(&format!("{push} --accept-schema-change")).success();
+
+    // A contract that states its hash protects itself.
+    build(SWAPPED, &format!("{described} // {CLUSTER}"));
+    let finished = team.run(RELEASE);
+    assert!(finished.code == Some(0) && finished.err.contains("another schema hash"), "{finished:#?}");
 }

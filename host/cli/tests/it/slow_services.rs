@@ -90,6 +90,7 @@ impl SlowAvs {
             Callback::Observe if delay.is_zero() => manifest["observe"]["wait"] = "300ms".into(),
             Callback::Observe => {}
             Callback::OnTaskRequest => {
+                manifest["agree"] = false.into();
                 let limits = manifest["limits"].as_table_mut().unwrap();
                 limits.insert("time".to_owned(), "5m".into());
                 limits.insert("memory-bytes".to_owned(), toml::Value::Integer(16 << 20));

@@ -1,6 +1,6 @@
 //! `eigenshift plugin build`: build a project into `plugin.wasm`, and check the component against `avs.toml`.
 
-mod errors;
+mod embed;
 mod go;
 mod npm;
 mod rust;
@@ -56,7 +56,10 @@ pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
         Language::Go => go::build(&folder)?,
     }
     if let Some(artifact) = artifact {
-        errors::embed(&folder, &artifact.errors())?;
+        embed::embed(&folder, &artifact)?;
+        for warning in artifact.warnings() {
+            eprintln!("warning: {warning}");
+        }
     }
     show(&folder, language)
 }

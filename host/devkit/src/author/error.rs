@@ -11,7 +11,7 @@ use eigenshift_types::logic::CallError;
 
 use eigenshift_env::files::FileError;
 
-use super::bindings::BindingsError;
+use super::bindings::{ArtifactError, BindingsError};
 
 /// Why a command for plugin authors failed. Printed as `eigenshift: CODE: MESSAGE`, with exit code 1.
 #[derive(Debug, thiserror::Error)]
@@ -174,6 +174,12 @@ pub enum AuthorError {
     /// The program cannot find its own executable, which it runs as a child process to compile plugins.
     #[error("cannot find the path of this program: {0}")]
     OwnPath(std::io::Error),
+}
+
+impl From<ArtifactError> for AuthorError {
+    fn from(error: ArtifactError) -> Self {
+        Self::Bindings(error.into())
+    }
 }
 
 impl AuthorError {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use eigenshift_env::files::{FileError, file_error};
+use eigenshift_plugin::base::MAX_AGREED_BYTES;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::inspect::{Interface, Report, inspect};
 use eigenshift_plugin::{Grants, Import, Manifest, files};
@@ -86,6 +87,9 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
         (Ok(()), Some(observe)) => println!(
             "  observations: at most {} bytes each; the leader waits {:?} for more",
             observe.max_bytes, observe.wait
+        ),
+        (Ok(()), None) if report.agrees(manifest) => println!(
+            "  agreement: operators compare responses of at most {MAX_AGREED_BYTES} bytes before they sign; needs nodes of release 0.5"
         ),
         (Ok(()), None) => {}
     }

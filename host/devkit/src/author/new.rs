@@ -123,7 +123,6 @@ fn relative_path(folder: &Path, file: &Path) -> Result<String, AuthorError> {
 /// Creates the project for a team's own contract. Returns the end of the sentence "The project is …".
 fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) -> Result<&'static str, AuthorError> {
     let artifact = Artifact::read(contract)?;
-    artifact.check_fresh()?;
     let path = relative_path(folder, contract)?;
     let starter = Starter { artifact: &artifact, path: &path, observes: args.template.contains(&Template::Observe) };
     write(folder, &starter.project(args.lang, &args.name, ruint)?)?;

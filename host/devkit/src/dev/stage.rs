@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use alloy_sol_types::SolCall;
 use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY};
 use eigenshift_chain::{Chain, Wallet};
 use eigenshift_engine::{AvsHandle, Publication, Triggered};
@@ -33,8 +34,19 @@ use crate::{Error, note};
 
 const AVS: &str = "dev";
 
-/// Share of the stake that must sign a result, in percent. Two of three operators meet it, so one may disagree.
+/// Share of the stake that must sign a result, in percent, unless the contract needs more. Two of three operators meet it, so
+/// one may disagree.
 const THRESHOLD: u8 = 66;
+
+alloy_sol_types::sol! {
+    function thresholdPercentage() returns (uint8);
+}
+
+async fn threshold_of(chain: &dyn Chain, contract: Address) -> Option<u8> {
+    let call = thresholdPercentageCall {}.abi_encode().into();
+    let reply = chain.call(contract, call, chain.head().await.ok()?.block.hash).await.ok()?;
+    thresholdPercentageCall::abi_decode_returns_validate(&reply).ok()
+}
 
 /// How long the aggregator waits for the last operator's signature after the threshold is met, in milliseconds.
 const WINDOW_MS: u64 = 500;
@@ -162,7 +174,8 @@ impl Stage {
         note(&format!("registry {registry}, service manager {service_manager} ({what})"));
         let mut settings = local_settings(registry);
         settings.expiry = Expiry::Ms(EXPIRY_MS);
-        settings.quorums.thresholds = vec![THRESHOLD];
+        let threshold = threshold_of(chain.as_ref(), service_manager).await.unwrap_or_default();
+        settings.quorums.thresholds = vec![threshold.clamp(THRESHOLD, 100)];
         settings.window_ms = WINDOW_MS;
         settings.publishers = vec![self.publisher.address()];
         // The defaults of `[avs.cluster]`. They allow batches of any size.

@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::AvsHandle;
-use crate::logic::answer;
-use crate::logic::signer::DryRunSigner;
+use crate::logic::dry_run;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
@@ -29,6 +28,7 @@ const MAX_QUESTIONS_PER_AUDIT_LINE: usize = 100;
 #[serde(rename_all = "kebab-case")]
 pub enum UnlockScope {
     /// Those answered under this bundle, or before ledger version 5. The active bundle may replace each answer once.
+    /// If this is the active bundle itself, only the questions without a certificate, on which operators may be split.
     #[schema(value_type = schemas::Hex32)]
     From(B256),
     /// Those with an older operator table. They may be signed under the table with this reference timestamp.
@@ -107,6 +107,7 @@ struct Candidate {
     /// None without operator tables. Zero without a task, because only the chain knows its table then.
     table_time: Option<u32>,
     has_waited: bool,
+    is_certified: bool,
     has_lost_guard: bool,
 }
 
@@ -122,14 +123,11 @@ impl UnlockScope {
         }
     }
 
-    fn permit(self, active: B256) -> Result<Permit, RequestError> {
+    fn permit(self, active: B256) -> Permit {
         match self {
-            Self::From(bundle) if bundle == active => {
-                Err(refused("that bundle is the active one: deploy the fix first, then unlock the faulty bundle"))
-            }
-            Self::From(_) => Ok(Permit { bundle: Some(active), ..Permit::default() }),
-            Self::Table(time) => Ok(Permit { table_time: Some(time), ..Permit::default() }),
-            Self::LostGuard => Ok(Permit { accepts_lost_guard: true, ..Permit::default() }),
+            Self::From(bundle) => Permit { bundle: Some(active), answers_again: bundle == active, ..Permit::default() },
+            Self::Table(time) => Permit { table_time: Some(time), ..Permit::default() },
+            Self::LostGuard => Permit { accepts_lost_guard: true, ..Permit::default() },
         }
     }
 }
@@ -210,13 +208,18 @@ impl AvsHandle {
         if !ctx.rules().locks_answers() {
             return Err(refused("unlocking needs ledger version 5: run `eigenshift cluster upgrade`"));
         }
-        let (bundle, candidates) = self.read(|state| (state.bundle, self.unlock_candidates(state)));
-        let permit = scope.permit(bundle)?;
+        let (bundle, mut candidates) = self.read(|state| (state.bundle, self.unlock_candidates(state)));
+        let permit = scope.permit(bundle);
+        candidates.retain(|candidate| !(permit.answers_again && candidate.is_certified));
         let guard = ctx.guard.clone();
         let read = ctx.io_pool.run(move || select(&guard, scope, candidates)).await.map_err(RequestError::not_now)?;
         let (selected, listed) = read.map_err(RequestError::not_now)?;
         let first = selected.first().ok_or_else(|| {
-            refused("no open question needs this unlock on this node: see `eigenshift task questions`")
+            refused(if permit.answers_again {
+                "that bundle is the active one, and no question is split: deploy the fix first, then unlock the faulty bundle"
+            } else {
+                "no open question needs this unlock on this node: see `eigenshift task questions`"
+            })
         })?;
         if let UnlockScope::Table(time) = scope {
             self.check_unlocked_table(first, time).await?;
@@ -254,6 +257,7 @@ impl AvsHandle {
             table_time: task.spec.table_time,
             has_waited: task.created_at != task.first_created_at
                 || QuestionId::of_task(task).is_some_and(|id| state.queue.waiting.contains_key(&id)),
+            is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
             has_lost_guard: is_lost(task.first_created_at),
         });
         let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
@@ -264,6 +268,7 @@ impl AvsHandle {
             task: None,
             table_time: has_tables.then_some(0),
             has_waited: true,
+            is_certified: false,
             has_lost_guard: waiting.former.is_some_and(|former| is_lost(former.first_created_at)),
         });
         with_task.chain(without_task).collect()
@@ -306,12 +311,12 @@ impl AvsHandle {
         let spec = self.read(|state| state.tasks.get(&index?).map(|task| task.spec.clone()));
         let spec = spec.ok_or_else(|| RequestError::not_now("the question has no task at the moment"))?;
         let logic = ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded"))?;
-        if !ctx.response_time(logic.bundle_digest()).is_zero() {
+        if !ctx.extra_time(logic.bundle_digest()).is_zero() {
             return Err(RequestError::not_now("a slow bundle gets no preview, because each call may cost money"));
         }
         let task = ctx.task(&spec);
         let observations = ctx.observations(&spec);
-        let call = answer(logic.as_ref(), &task, &observations, &DryRunSigner);
+        let call = dry_run(logic.as_ref(), &task, &observations);
         let output = ctx.env.timeout(ctx.timeouts.request / 2, call).await;
         let output = output.ok_or_else(|| RequestError::not_now("the plugin did not answer in time"))?;
         let describe =
@@ -328,7 +333,7 @@ mod tests {
     use crate::signing::guard::locks::Lock;
 
     #[test]
-    fn an_unlock_covers_only_the_questions_of_its_scope_and_never_the_active_bundle() {
+    fn an_unlock_covers_only_the_questions_of_its_scope() {
         let broken = B256::repeat_byte(1);
         let candidate = Candidate {
             name: String::new(),
@@ -336,6 +341,7 @@ mod tests {
             task: Some(7),
             table_time: Some(10),
             has_waited: false,
+            is_certified: false,
             has_lost_guard: true,
         };
         let lock = Lock { index: 7, reference_block: block(1), bundle: Some(broken), messages: Vec::new() };
@@ -350,6 +356,9 @@ mod tests {
             assert_eq!(scope.covers(&candidate, &locked), if_locked, "{scope:?}");
             assert_eq!(scope.covers(&candidate, &Stored::default()), if_unsigned, "{scope:?}");
         }
-        assert!(UnlockScope::From(broken).permit(broken).is_err());
+        assert_eq!(
+            [broken, B256::ZERO].map(|active| UnlockScope::From(broken).permit(active).answers_again),
+            [true, false]
+        );
     }
 }

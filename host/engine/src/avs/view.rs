@@ -133,6 +133,8 @@ impl AvsHandle {
         let channel = self.channel.lock().clone();
         let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
+            schema_hash: logic.as_ref().and_then(|logic| logic.schema_hash()),
+            schema_fields: logic.as_ref().and_then(|logic| logic.schema_fields()),
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
             active_ms: self.times.since_swap(now),
             active_why: self.bundles.reason.lock().clone(),

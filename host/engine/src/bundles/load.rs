@@ -121,6 +121,9 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
             if let Some(time) = store.call_time(digest).await {
                 ctx.slow.note_fetched(digest, time);
             }
+            if let Some(allows) = store.allows_rollback(digest).await {
+                ctx.versions.allows_rollback.put(digest, allows);
+            }
             if !store.is_approved(digest)
                 && let Some(asks) = store.review(digest, last_approved(bundles, store)).await?
             {

@@ -7,13 +7,16 @@
 //! - [`observed`]: signed observations and their validation.
 //! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
-//! - `wasm`: implements the callbacks with a plugin, and `reader` serves its chain reads. Both need the feature `wasm`.
+//! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, and `schema` compares its types with the
+//!   contract's. These need the feature `wasm`.
 
 pub(crate) mod long_calls;
 pub mod observed;
 #[cfg(feature = "wasm")]
 mod reader;
 pub(crate) mod refusals;
+#[cfg(feature = "wasm")]
+mod schema;
 pub mod signer;
 pub mod versions;
 #[cfg(feature = "wasm")]
@@ -33,10 +36,10 @@ use eigenshift_types::logic::{
     SubmissionDecision, Task, Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
 pub use eigenshift_types::logic::{Numbering, Subscription};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex, U256};
 use futures::FutureExt;
 
-use signer::Signer;
+use signer::{DryRunSigner, Signer};
 
 /// The AVS's logic. The engine may make many calls concurrently.
 #[async_trait]
@@ -51,6 +54,16 @@ pub trait Callbacks: Send + Sync + 'static {
 
     /// The plugin's human-readable description of how requests and results are encoded. None for native logic.
     fn schema(&self) -> Option<String> {
+        None
+    }
+
+    /// For a plugin of `AvsBase`: the `avsSchemaHash` that it was built for, which is zero if its contract states none.
+    fn schema_hash(&self) -> Option<B256> {
+        None
+    }
+
+    /// For a plugin of `AvsBase`: the types and field names of the contract's structs, if its build has recorded them.
+    fn schema_fields(&self) -> Option<String> {
         None
     }
 
@@ -149,7 +162,8 @@ pub trait Callbacks: Send + Sync + 'static {
         0
     }
 
-    /// Whether the cluster may roll this version back automatically. False marks the earlier versions as faulty.
+    /// Whether the cluster may roll this version back automatically. False marks the earlier versions as faulty, and
+    /// operators sign nothing new under them.
     fn allows_rollback(&self) -> bool {
         true
     }
@@ -191,6 +205,12 @@ pub trait Observer: Send + Sync {
     /// Returns the observation settings, which must be the same on all nodes.
     fn settings(&self) -> ObserveSettings {
         ObserveSettings::default()
+    }
+
+    /// Whether a task needs equal values from the threshold's stake. [`Observer::combine`] then gets only those. While
+    /// the values differ, nobody signs, and the operators observe again.
+    fn requires_agreement(&self) -> bool {
+        false
     }
 
     /// Returns this operator's observation.
@@ -316,6 +336,26 @@ pub(crate) async fn answer(
         None => catch_panic(logic.on_task_request(task)).await?,
     };
     catch_panic(logic.on_submit_task_to_leader(task, &responses, signer)).await
+}
+
+/// Like [`answer`], but signs nothing. The logic observes for itself if there are no observations, or if it requires
+/// agreement: `seen` then holds the response of another version.
+pub(crate) async fn dry_run(
+    logic: &dyn Callbacks,
+    task: &Task,
+    seen: &[Observation],
+) -> Result<Vec<Signable>, CallError> {
+    let Some(observer) = logic.observer().filter(|observer| observer.requires_agreement() || seen.is_empty()) else {
+        return answer(logic, task, seen, &DryRunSigner).await;
+    };
+    let value = catch_panic(observer.observe(&question_of(task))).await?;
+    let own = Observation { operator_id: OperatorId::default(), stakes: vec![U256::from(1)], value };
+    answer(logic, task, &[own], &DryRunSigner).await
+}
+
+fn question_of(task: &Task) -> Question {
+    let Task { request, service, reference_block, reference_time, .. } = task.clone();
+    Question { request, service, reference_block, reference_time }
 }
 
 /// Asks the logic for the response key and the digest of a certified payload.

@@ -163,6 +163,8 @@ pub(crate) struct Rules<'a> {
     pub set: &'a OperatorSet,
     pub quorums: &'a Quorums,
     pub max_bytes: u32,
+    /// See [`Observer::requires_agreement`](super::Observer::requires_agreement).
+    pub requires_agreement: bool,
     /// The current time, in Unix milliseconds.
     pub now: u64,
     pub oldest: Duration,
@@ -193,6 +195,15 @@ impl Rules<'_> {
         missing_stake(self.set, self.quorums, operators)
     }
 
+    /// The entries that may stand in one task with `entry`.
+    pub fn compatible_with(&self, entry: &Entry, entries: &[Entry]) -> Vec<Entry> {
+        entries
+            .iter()
+            .filter(|other| !self.requires_agreement || other.given.value == entry.given.value)
+            .cloned()
+            .collect()
+    }
+
     /// Validates all observations of a task.
     pub fn check(
         &self,
@@ -201,6 +212,9 @@ impl Rules<'_> {
     ) -> Result<(), InvalidObservations> {
         if !entries.is_sorted_by(|one, next| one.position < next.position) {
             return Err(InvalidObservations::Order);
+        }
+        if entries.first().is_some_and(|first| self.compatible_with(first, entries).len() < entries.len()) {
+            return Err(InvalidObservations::Differ);
         }
         if let Some(missing) = self.missing(entries) {
             return Err(InvalidObservations::TooLittleStake(missing));
@@ -237,6 +251,8 @@ pub enum ObservationError {
 pub enum InvalidObservations {
     #[error("an operator is listed twice, or out of order")]
     Order,
+    #[error("their values differ, but the plugin requires agreement")]
+    Differ,
     /// Describes the quorum that lacks stake.
     #[error("there are too few observers: {0}")]
     TooLittleStake(String),
@@ -267,11 +283,24 @@ mod tests {
         let sim = Sim::with(|_| {});
         let set = &sim.set;
         let quorums = &sim.spec(0).quorums;
-        let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: MAX_LOGGED_AGE };
+        let rules = Rules {
+            question: B256::ZERO,
+            set,
+            quorums,
+            max_bytes: 8,
+            requires_agreement: false,
+            now: NOW,
+            oldest: MAX_LOGGED_AGE,
+        };
         let author = |node| sim.state().members.get(&node).map(|member| (member.operator(), *member.key()));
         let valid = |position| entry(&sim, position, 0, 120_000, 8);
         let changed = |given| Entry { given, ..valid(2) };
         assert_eq!(rules.check(&[valid(0), valid(1), valid(2)], author), Ok(()));
+        let differing = [valid(0), valid(1), entry(&sim, 2, 0, 0, 1)];
+        let agreeing = Rules { requires_agreement: true, ..rules };
+        assert_eq!(rules.check(&differing, author), Ok(()));
+        assert_eq!(agreeing.check(&differing, author), Err(InvalidObservations::Differ));
+        assert_eq!(agreeing.check(&[valid(0), valid(1), valid(2)], author), Ok(()));
         for (third, why) in [
             (vec![], "too few observers"),
             (vec![valid(2), entry(&sim, 2, 0, 0, 1)], "twice"),

@@ -20,9 +20,8 @@ fn read_error(error: Error) -> ChainReadError {
         Error::Reverted(ref data) => ChainReadError::Reverted { data: data.clone(), why: error.to_string() },
         Error::UnknownBlock(_) | Error::NotFinalized => ChainReadError::UnknownBlock,
         Error::TooLarge { .. } | Error::InvalidInput(_) => ChainReadError::InvalidArgument(error.to_string()),
-        Error::Unusable(_) => ChainReadError::Unavailable(error.to_string()),
-        error if error.is_transient() => ChainReadError::Unavailable(error.to_string()),
-        error => ChainReadError::Other(error.to_string()),
+        error if error.is_deterministic() => ChainReadError::Other(error.to_string()),
+        error => ChainReadError::Unavailable(error.to_string()),
     }
 }
 
@@ -96,7 +95,9 @@ impl ChainReader for Reader {
         let (source, reader) = self.sources.iter().find(|(source, _)| source.id() == chain_id).ok_or_else(|| {
             ChainReadError::Unavailable(format!("this node has no `[[avs.chain]]` with `id = {chain_id}`"))
         })?;
-        let time = self.header(None, bound).await?.timestamp;
+        // Here, `UnknownBlock` would claim that the source chain began later.
+        let time =
+            self.header(None, bound).await.map_err(|error| ChainReadError::Unavailable(error.to_string()))?.timestamp;
         let anchor = source.anchor(time).await.map_err(|error| ChainReadError::Unavailable(error.to_string()))?;
         Ok((Arc::clone(reader), anchor.ok_or(ChainReadError::UnknownBlock)?.block))
     }

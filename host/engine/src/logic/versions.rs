@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use eigenshift_ledger::State;
 use eigenshift_types::logic::{CallError, EventFilter, Observation, Signable, Subscription, Task};
 use eigenshift_types::{B256, Bytes, schemas};
 use parking_lot::{Mutex, RwLock};
@@ -29,6 +30,8 @@ pub(crate) struct LoadedVersions {
     pub rolled_back: Mutex<BTreeSet<B256>>,
     /// For a new version and the active one: a source chain whose events the new one would read again with another lag.
     pub lag_conflicts: Cache<(B256, B256), u64, 32>,
+    /// [`Callbacks::allows_rollback`] of the bundles that this process has fetched or loaded.
+    pub allows_rollback: Cache<B256, bool, 128>,
 }
 
 /// Minimum time between two comparisons.
@@ -56,7 +59,17 @@ impl LoadedVersions {
     }
 
     pub fn insert(&self, logic: Arc<dyn Callbacks>) {
+        self.allows_rollback.put(logic.bundle_digest(), logic.allows_rollback());
         self.loaded.write().insert(logic.bundle_digest(), logic);
+    }
+
+    /// Whether a later version has `rollback = false`, and so bars operators from signing anything new under `bundle`.
+    pub fn is_barred(&self, state: &State, bundle: B256) -> bool {
+        let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
+        state.rules().has_durable_questions()
+            && newest_first
+                .take_while(|later| **later != bundle)
+                .any(|later| self.allows_rollback.get(later) == Some(false))
     }
 
     /// Unloads a version. Calls in progress still finish.
@@ -176,6 +189,11 @@ pub trait BundleStore: Send + Sync + 'static {
         None
     }
 
+    /// The [`Callbacks::allows_rollback`] that a stored bundle declares. Runs none of its code.
+    async fn allows_rollback(&self, _digest: B256) -> Option<bool> {
+        None
+    }
+
     /// What a stored bundle's manifest says about a source chain. Runs none of its code.
     async fn source_events(&self, _digest: B256, _chain_id: u64) -> Option<SourceEvents> {
         None
@@ -204,4 +222,28 @@ pub trait BundleStore: Send + Sync + 'static {
 
     /// Deletes a bundle and the operator's approval.
     async fn remove(&self, digest: B256) -> Result<(), LoadFailure>;
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    #[test]
+    fn a_version_is_barred_by_any_later_one_until_its_publisher_restores_it() {
+        let [faulty, fix, next] = [1, 2, 3].map(B256::repeat_byte);
+        let versions = LoadedVersions::default();
+        versions.allows_rollback.put(fix, false);
+        for (ledger_version, former, active, expected) in [
+            (5, [faulty, fix], next, [true, false, false]),
+            (5, [fix, next], faulty, [false; 3]),
+            (4, [faulty, fix], next, [false; 3]),
+        ] {
+            let mut state = Sim::with(|settings| settings.ledger_version = ledger_version).state().clone();
+            state.former_bundles = former.into();
+            state.bundle = active;
+            assert_eq!([faulty, fix, next].map(|bundle| versions.is_barred(&state, bundle)), expected);
+        }
+    }
 }

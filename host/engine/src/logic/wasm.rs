@@ -9,6 +9,7 @@ use eigenshift_chain::Chain;
 use eigenshift_chain::revert::{self, ContractErrors};
 use eigenshift_chain::source::SourceChain;
 use eigenshift_env::Clock;
+use eigenshift_plugin::base::{self, MAX_AGREED_BYTES};
 use eigenshift_plugin::{ChainReader, HostOptions, Plugin, manifest};
 use eigenshift_types::logic::{
     AggregateKey, ApplicationSettings, BatchSettings, BudgetUse, CallError, Candidate, EventFilter, Observation,
@@ -19,11 +20,11 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Ser
 use tokio::sync::Semaphore;
 
 use super::reader::Reader;
-use super::signer::{DryRunSigner, Signer};
+use super::signer::Signer;
 use super::versions::ShadowLogic;
 use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
-    Timer, answer, is_slow,
+    Timer, dry_run, is_slow, question_of, schema,
 };
 
 /// A plugin, the AVS it works for, and the chain it reads.
@@ -63,6 +64,29 @@ impl WasmCallbacks {
         let sources: Vec<_> = self.plugin.manifest().chains.iter().filter_map(connect).collect();
         Self { reader: Arc::new(Reader::new(Arc::clone(&self.chain), &sources)), sources, ..self }
     }
+
+    /// Why the plugin cannot answer this question of `AvsBase`, which is given as contract and index.
+    async fn schema_mismatch(
+        &self,
+        question: Option<(Address, u32)>,
+        block: BlockRef,
+    ) -> Result<Option<String>, CallError> {
+        let Some((base, question)) = self.plugin.base().zip(question) else { return Ok(None) };
+        schema::mismatch(&*self.chain, base.schema_hash, question, block).await
+    }
+
+    /// A mismatch is retried, because an upgrade of the contract or of the plugin may end it.
+    async fn check_schema(&self, request: &[u8], block: BlockRef) -> Result<(), CallError> {
+        self.schema_mismatch(base::origin(request), block).await?.map_or(Ok(()), |why| Err(CallError::Guest(why)))
+    }
+
+    /// Runs `on-task-request` before the task exists, under the index of the contract's question.
+    async fn propose_response(&self, question: &Question) -> Result<Bytes, CallError> {
+        let Question { request, service, reference_block, reference_time } = question.clone();
+        let index = base::origin(&request).map_or(0, |(_, index)| index);
+        let task = Task { index, request, service, reference_block, reference_time };
+        Ok(self.plugin.on_task_request(&task, Arc::clone(&self.reader)).await?.pop().unwrap_or_default())
+    }
 }
 
 #[async_trait]
@@ -80,6 +104,14 @@ impl Callbacks for WasmCallbacks {
         Some(self.plugin.descriptor().schema.clone())
     }
 
+    fn schema_hash(&self) -> Option<B256> {
+        Some(self.plugin.base()?.schema_hash)
+    }
+
+    fn schema_fields(&self) -> Option<String> {
+        self.plugin.base()?.fields.clone()
+    }
+
     fn max_keys(&self) -> usize {
         self.plugin.manifest().limits.keys_per_task as usize
     }
@@ -93,6 +125,7 @@ impl Callbacks for WasmCallbacks {
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        self.check_schema(&task.request, task.reference_block).await?;
         self.plugin.on_task_request(task, Arc::clone(&self.reader)).await
     }
 
@@ -126,7 +159,7 @@ impl Callbacks for WasmCallbacks {
     }
 
     fn observer(&self) -> Option<&dyn Observer> {
-        self.plugin.observe_settings().is_some().then_some(self)
+        (self.plugin.observe_settings().is_some() || self.plugin.agrees()).then_some(self)
     }
 
     fn source(&self) -> Option<&dyn TaskSource> {
@@ -196,37 +229,38 @@ impl ShadowLogic for WasmCallbacks {
     /// to check that its `combine` can decode the value. If the task has no observations, because the active version does not export
     /// `observe`, this version's own observed value is used instead.
     async fn answers_to_observed(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
-        let mut own_observations = Vec::new();
-        if let Some(observer) = self.observer() {
-            let Task { request, service, reference_block, reference_time, .. } = task.clone();
-            let value = observer.observe(&Question { request, service, reference_block, reference_time }).await?;
-            if !seen.is_empty() {
-                let same: Vec<_> =
-                    seen.iter().map(|seen| Observation { value: value.clone(), ..seen.clone() }).collect();
-                observer.combine(task, &same).await?;
-            }
-            own_observations.push(Observation {
-                operator_id: OperatorId::default(),
-                stakes: vec![U256::from(1)],
-                value,
-            });
+        if self.plugin.observe_settings().is_some() && !seen.is_empty() {
+            let value = self.observe(&question_of(task)).await?;
+            let same: Vec<_> = seen.iter().map(|seen| Observation { value: value.clone(), ..seen.clone() }).collect();
+            self.combine(task, &same).await?;
         }
-        answer(self, task, if seen.is_empty() { &own_observations } else { seen }, &DryRunSigner).await
+        dry_run(self, task, seen).await
     }
 }
 
 #[async_trait]
 impl Observer for WasmCallbacks {
     fn settings(&self) -> ObserveSettings {
-        self.plugin.observe_settings().unwrap_or_default()
+        self.plugin.observe_settings().unwrap_or(ObserveSettings { max_bytes: MAX_AGREED_BYTES, wait: Duration::ZERO })
+    }
+
+    fn requires_agreement(&self) -> bool {
+        self.plugin.agrees()
     }
 
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.check_schema(&question.request, question.reference_block).await?;
         let _slot = if is_slow(self) { None } else { self.observe_permits.acquire().await.ok() };
+        if self.plugin.agrees() {
+            return self.propose_response(question).await;
+        }
         self.plugin.observe(question, Arc::clone(&self.reader)).await
     }
 
     async fn combine(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Bytes>, CallError> {
+        if self.plugin.agrees() {
+            return Ok(seen.iter().take(1).map(|agreed| agreed.value.clone()).collect());
+        }
         self.plugin.combine(task, seen).await
     }
 }
@@ -281,7 +315,16 @@ impl TaskSource for WasmCallbacks {
     }
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
-        self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader)).await
+        let plan = self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader)).await;
+        // Other types are the likeliest reason why a request cannot be decoded.
+        if let (Err(CallError::InvalidTrigger(_)), Trigger::Event(asked)) = (&plan, trigger) {
+            let question =
+                asked.topics.get(1).map(|index| (asked.address, U256::from_be_bytes(index.0).saturating_to()));
+            if let Ok(Some(why)) = self.schema_mismatch(question, block).await {
+                return Err(CallError::InvalidTrigger(why));
+            }
+        }
+        plan
     }
 
     fn chain_event_filters(&self, chain_id: u64) -> Vec<EventFilter> {

@@ -267,10 +267,7 @@ impl Circumstances {
 
 /// Recognizes a cause in the leader's reason for a failed attempt, which is all that the ledger stores.
 pub(crate) fn cause_in(reason: &str) -> Option<Cause> {
-    if reason.contains(Cause::IndexTaken.name()) {
-        return Some(Cause::IndexTaken);
-    }
-    reason.contains("too few operators have joined").then_some(Cause::DepartedStake)
+    Cause::named_in(reason).or_else(|| reason.contains("too few operators have joined").then_some(Cause::DepartedStake))
 }
 
 /// Diagnoses one open question. Without reports of other members, it takes constant time.

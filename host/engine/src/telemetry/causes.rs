@@ -89,6 +89,8 @@ macro_rules! causes {
 
 // Among causes with equal stake, the earlier one is named.
 causes! {
+    SchemaMismatch = "schema-mismatch", Team, "the plugin was built for other structs than the question has",
+        "run `eigenshift team status`, and finish or undo the upgrade of contract and plugin";
     Panic = "panic", Team, "the plugin panics",
         "replay the question with `eigenshift task explain`, and ship a fixed version";
     ResourceLimit = "resource-limit", Team, "the plugin runs out of fuel or memory",
@@ -101,9 +103,11 @@ causes! {
         "if the question is valid, ship a version that answers it";
     PluginError = "plugin-error", Team, "the plugin returns an error",
         "check the services that the plugin calls, and replay the question with `eigenshift task explain`";
-    Disagreement = "disagreement", Team, "the operators sign different responses",
-        "compare them with `eigenshift task explain`; make the plugin deterministic or combine observations, then \
-         operators run `eigenshift task unlock`";
+    ResultsDiffer = "results-differ", Team, "the operators get different results, and have signed none",
+        "they ask again; if the value never settles, ship a version that rounds it or combines observations";
+    Disagreement = "disagreement", Team, "the operators are split between different signed responses",
+        "compare them with `eigenshift task explain`; once the value has settled or the plugin is fixed, operators run \
+         `eigenshift task unlock --from BUNDLE`";
     Revert = "revert", Team, "the contract reverts the answer",
         "replay the question with `eigenshift task explain`, and fix the contract or the plugin";
     IndexTaken = "index-taken", Team, "another question has the task index",
@@ -118,7 +122,7 @@ causes! {
         "run `eigenshift task unlock --lost-guard`";
     MissingConfiguration = "missing-configuration", Operators,
         "the plugin lacks a secret, a setting or a permission",
-        "add what `eigenshift plugin list` names to the configuration, and run `eigenshift plugin approve`";
+        "add what the error or `eigenshift plugin list` names to the configuration, and run `eigenshift plugin approve`";
     Unapproved = "unapproved", Operators, "operators have not approved or loaded the plugin version",
         "read `eigenshift plugin list`, and run `eigenshift plugin approve`";
     PrunedState = "pruned-state", Operators, "the chain endpoints have pruned the question's state",
@@ -126,7 +130,7 @@ causes! {
     Endpoint = "endpoint", Operators, "a chain endpoint fails or lags",
         "check the endpoints with `eigenshift doctor`, or add another to `rpc`";
     Overloaded = "overloaded", Operators, "nodes lack the capacity or the quota to run the plugin",
-        "check the machine's load, `max-concurrent-calls` and `max-http-requests-per-day`";
+        "check the machine's load and disk, `http-timeout`, `max-concurrent-calls` and `max-http-requests-per-day`";
     TaskRefused = "task-refused", Operators, "operators cannot verify or sign the task",
         "read the node's log for the task, and run `eigenshift doctor`";
     OperatorsDown = "operators-down", Operators, "too many operators are down",
@@ -163,11 +167,22 @@ impl Cause {
 
     /// Whether the same input has this effect on every node.
     pub(crate) const fn is_deterministic(self) -> bool {
-        matches!(self, Self::Panic | Self::ResourceLimit | Self::InvalidOutput)
+        matches!(self, Self::SchemaMismatch | Self::Panic | Self::ResourceLimit | Self::InvalidOutput)
     }
 
-    pub(crate) const fn of_call(error: &CallError) -> Self {
+    /// Finds a cause that only the text of an error or of the ledger's reason can carry.
+    pub(crate) fn named_in(text: &str) -> Option<Self> {
+        [Self::IndexTaken, Self::SchemaMismatch, Self::ResultsDiffer]
+            .into_iter()
+            .find(|cause| text.contains(cause.name()))
+    }
+
+    pub(crate) fn of_call(error: &CallError) -> Self {
         match error {
+            CallError::Guest(why) | CallError::InvalidTrigger(why) if why.starts_with(Self::SchemaMismatch.name()) => {
+                Self::SchemaMismatch
+            }
+            CallError::Internal(why) if why.starts_with("egress-") => Self::MissingConfiguration,
             CallError::RetryAfter(_) => Self::Delayed,
             CallError::NotApplicable(_) | CallError::InvalidTask(_) | CallError::InvalidTrigger(_) => Self::Rejected,
             CallError::Unavailable(_) => Self::Endpoint,

@@ -18,7 +18,7 @@ use crate::earnings::PAID_SQUARES;
 
 const RESPONSE_WINDOW_SECONDS: u64 = 86_400;
 
-fn calldata(signature: &str, arguments: &[u8]) -> Vec<u8> {
+pub fn calldata(signature: &str, arguments: &[u8]) -> Vec<u8> {
     [&keccak256(signature).as_slice()[..4], arguments].concat()
 }
 

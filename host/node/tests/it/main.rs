@@ -54,6 +54,7 @@ mod reconfiguration;
 mod responses;
 mod retirement;
 mod schedules;
+mod schemas;
 mod shadows;
 mod signers;
 mod skipping_clock;

@@ -95,6 +95,8 @@ pub(crate) struct Program {
     pub http: Option<http::Access>,
     /// Whether the component has Go's runtime.
     pub is_go: bool,
+    /// See [`Manifest::handles_node_errors`](crate::Manifest::handles_node_errors).
+    pub handles_node_errors: bool,
     /// Redacts secrets from all text that comes from the guest.
     pub redactor: Arc<Redactor>,
     pub code: Arc<Code>,
@@ -255,6 +257,10 @@ impl Program {
         let export = callback.export;
         let task = callback.task;
         let hint = callback.hint.clone();
+        // `combine` outvotes an observer's fallback.
+        if self.handles_node_errors || export == "observe" {
+            hint.allow_fallback();
+        }
         // A golden task gets the bundle's time, but is scheduled as a short call: a new version must load while the
         // active one has a backlog.
         let long = self.long_calls.as_ref().filter(|_| is_work || export == "on-task-request");
@@ -284,6 +290,7 @@ impl Program {
             Either::Right((Err(Unfinished::CrowdedOut), _)) => Err(CallError::Busy),
             Either::Right((Err(lost), _)) => Err(CallError::Internal(lost.to_string())),
         };
+        let result = hint.aborted().map_or(result, Err);
         if let Err(error) = &result {
             self.usage.totals.failed.fetch_add(1, Ordering::Relaxed);
             self.usage.count_failure(error.code());
@@ -372,6 +379,9 @@ async fn run(
             setup.totals.reused.fetch_add(1, Ordering::Relaxed);
             reuse.keep(kept);
             return Ok(result);
+        }
+        if let Some(error) = setup.log.hint.aborted() {
+            return Err(error);
         }
         setup = setup.for_retry(kept.store.data());
     }

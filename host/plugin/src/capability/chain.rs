@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
@@ -29,7 +30,7 @@ const MAX_BLOCKS: u64 = 1_000;
 /// Fixed size charged for each event log, in addition to its topics and data.
 const LOG_BYTES: usize = 128;
 
-/// Why a chain read failed.
+/// Why a chain read failed. `UnknownBlock` and `Unavailable` are failures of this node, and usually end the plugin's call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainReadError {
     /// The contract reverted with this data. `why` is the readable reason.
@@ -84,7 +85,7 @@ pub trait ChainReader: Send + Sync {
     async fn at_number(&self, number: u64, bound: BlockRef) -> Result<BlockRef, ChainReadError>;
 
     /// Returns a reader of a source chain, and that chain's anchor for the block `bound` of this chain. The host asks only for chains that
-    /// the manifest lists, and once for each of them in a call.
+    /// the manifest lists, and once for each of them in a call. [`ChainReadError::UnknownBlock`] means that the source chain began later.
     async fn source(&self, chain_id: u64, bound: BlockRef) -> Result<(Arc<dyn ChainReader>, BlockRef), ChainReadError> {
         let _ = bound;
         Err(ChainReadError::Unavailable(format!("there is no endpoint for chain {chain_id}")))
@@ -143,11 +144,17 @@ impl BoundReader {
         let result = match &self.runtime {
             Some(runtime) => AbortOnDropHandle::new(runtime.spawn(read))
                 .await
-                .unwrap_or_else(|_| Err(ChainReadError::Other("the chain reader failed".to_owned()))),
+                .unwrap_or_else(|_| Err(ChainReadError::Unavailable("the chain reader failed".to_owned()))),
             None => read.await,
         };
-        if let (Some(id), Err(ChainReadError::Unavailable(why))) = (self.source, &result) {
-            self.hint.set_source_unavailable(clean(&format!("source chain {id}: {why}"), MAX_TEXT_BYTES));
+        let local_failure = match &result {
+            Err(ChainReadError::Unavailable(why)) => Some(why.clone()),
+            Err(error @ ChainReadError::UnknownBlock) => Some(error.to_string()),
+            _ => None,
+        };
+        if let Some(why) = local_failure {
+            let chain = self.source.map(|id| format!("source chain {id}: ")).unwrap_or_default();
+            self.hint.fail_locally(CallError::Unavailable(clean(&format!("{chain}{why}"), MAX_TEXT_BYTES)));
         }
         result.inspect_err(|error| self.hint.set(&clean(&error.to_string(), MAX_TEXT_BYTES)))
     }
@@ -157,7 +164,14 @@ impl BoundReader {
         let own = Arc::clone(&self.reader);
         let bound = self.bound;
         let lookup = Self { source: Some(chain_id), ..self.clone() };
-        let (reader, anchor) = lookup.read(async move { own.source(chain_id, bound).await }).await?;
+        let find = async move {
+            match own.source(chain_id, bound).await {
+                // The source chain began later, which holds on every node.
+                Err(ChainReadError::UnknownBlock) => Ok(None),
+                found => found.map(Some),
+            }
+        };
+        let (reader, anchor) = lookup.read(find).await?.ok_or(ChainReadError::UnknownBlock)?;
         Ok(Self { reader, bound: anchor, ..lookup })
     }
 

@@ -91,6 +91,12 @@ impl CallHookHandler<CallState> for Hook {
         mut store: StoreContextMut<'_, CallState>,
         event: CallHook,
     ) -> wasmtime::Result<()> {
+        // The caller learns of an abort on another thread. Until then, the guest must not store or send anything.
+        if matches!(event, CallHook::ReturningFromHost)
+            && let Some(error) = store.data().log.hint.aborted()
+        {
+            return Err(error.into());
+        }
         if matches!(event, CallHook::CallingHost) {
             let handle_bytes = store.data_mut().handle_bytes();
             let Some(gate) = &store.data_mut().gate else { return Err(BudgetExhausted.into()) };

@@ -19,8 +19,10 @@ pub(crate) struct ErrorHint(Arc<Mutex<Notes>>);
 #[derive(Default)]
 struct Notes {
     text: String,
-    /// Why a source chain could not be read in this call.
-    unavailable_source: Option<String>,
+    /// Whether the guest may go on after a failure of this node.
+    allows_fallback: bool,
+    /// The last such failure.
+    local_failure: Option<CallError>,
     /// Why the host ends the call.
     abort: Option<CallError>,
     caller: Option<Waker>,
@@ -32,25 +34,37 @@ impl ErrorHint {
         text.clone_into(&mut self.0.lock().text);
     }
 
-    /// Records that this node could not read a source chain. `why` must already be cleaned.
-    pub(crate) fn set_source_unavailable(&self, why: String) {
-        self.0.lock().unavailable_source = Some(why);
+    pub(crate) fn allow_fallback(&self) {
+        self.0.lock().allows_fallback = true;
     }
 
-    /// Blames this node for a call that failed after a source chain was unavailable. Otherwise a halted source chain could make a plugin
+    /// Records a failure of this node's endpoint, storage or own limits. Unless the guest may fall back, that ends the call: a
+    /// guest that saw the error could take it for a fact, and respond with it, store it, or reject the question.
+    pub(crate) fn fail_locally(&self, error: CallError) {
+        let mut notes = self.0.lock();
+        if notes.allows_fallback {
+            notes.local_failure = Some(error);
+        } else {
+            drop(notes);
+            self.abort(error);
+        }
+    }
+
+    /// Blames this node for a call that failed after a local failure. Otherwise a provider's outage could make a plugin
     /// that mishandles the error trap on every operator, and be rolled back, or drop a question as invalid.
     pub(crate) fn blame(&self, error: CallError) -> CallError {
-        let why = self.0.lock().unavailable_source.clone();
-        match why {
-            Some(why) if !error.is_transient() => CallError::Unavailable(why),
-            _ => error,
-        }
+        self.0.lock().local_failure.clone().filter(|_| !error.is_transient()).unwrap_or(error)
+    }
+
+    /// Why the host has ended the call, if it has.
+    pub(crate) fn aborted(&self) -> Option<CallError> {
+        self.0.lock().abort.clone()
     }
 
     /// Ends the call with `error`, whatever the guest does.
     pub(crate) fn abort(&self, error: CallError) {
         let mut notes = self.0.lock();
-        notes.abort = Some(error);
+        notes.abort.get_or_insert(error);
         let caller = notes.caller.take();
         drop(notes);
         if let Some(caller) = caller {
@@ -62,7 +76,7 @@ impl ErrorHint {
     pub(crate) fn poll_abort(&self, context: &Context<'_>) -> Poll<CallError> {
         let mut notes = self.0.lock();
         notes.caller = Some(context.waker().clone());
-        notes.abort.take().map_or(Poll::Pending, Poll::Ready)
+        notes.abort.clone().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Records that the plugin used an import that it may not use.

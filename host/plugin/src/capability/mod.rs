@@ -153,6 +153,7 @@ fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grant
     let Some((interface, version)) = name.split_once('@') else { return Verdict::Unknown };
     let (verdict, host_version) = match interface {
         "eigenshift:avs/types" => (Verdict::Types, AVS_VERSION),
+        _ if name == crate::base::AGREEMENT_IMPORT => return Verdict::Types,
         // A component that reads only source chains imports this interface for its types.
         "eigenshift:avs/chain" if functions.is_empty() => (Verdict::Types, AVS_VERSION),
         "eigenshift:avs/chain" => (granted(Import::Chain), AVS_VERSION),
@@ -173,10 +174,14 @@ fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grant
 }
 
 impl Report {
+    #[must_use]
+    pub fn exports_observer(&self) -> bool {
+        self.exports.iter().any(|export| export.name.starts_with("eigenshift:observation/observer@"))
+    }
+
     /// Refuses a bundle that has the `[observe]` table without the `observer` export, or the reverse.
     pub fn check_observer(&self, manifest: &Manifest) -> Result<(), LoadError> {
-        let is_exported = self.exports.iter().any(|export| export.name.starts_with("eigenshift:observation/observer@"));
-        match (manifest.observe.is_some(), is_exported) {
+        match (manifest.observe.is_some(), self.exports_observer()) {
             (true, false) => Err(LoadError::ObserveWithoutObserver),
             (false, true) => Err(LoadError::ObserverWithoutObserve),
             _ => Ok(()),

@@ -318,6 +318,7 @@ impl Host {
         let http = is_listed(Import::Http).then(|| http::Access {
             client: if has_own_slots { Arc::new(tenant.http.for_long_calls()) } else { Arc::clone(&tenant.http) },
             limits: Arc::new(tenant.http.limits(&manifest.http)),
+            declared: Arc::new(manifest.http.clone()),
             plugin: Arc::clone(&name),
             redactor: Arc::clone(&redactor),
             totals: Arc::clone(&usage.totals),
@@ -335,19 +336,23 @@ impl Host {
             secrets,
             http,
             is_go: report.is_go,
+            handles_node_errors: manifest.handles_node_errors,
             redactor,
             code,
             tenant: Arc::clone(&tenant.sandbox),
             needs_many_handles: Arc::default(),
             long_calls: manifest.is_slow().then(|| LongCalls::new(manifest.call_time())),
             usage,
-            transactions: Transactions::new(&manifest, grants, report.contract_errors),
+            transactions: Transactions::new(&manifest, grants, report.contract_errors.clone()),
             sources: tenant.options.sources.clone(),
         };
-        let mut descriptor = describe(&program).await?;
+        let (mut descriptor, base) = describe(&program, &report, &manifest).await?;
+        if base.is_none() && report.agrees(&manifest) {
+            return Err(LoadError::AgreeWithoutBase);
+        }
         descriptor.schema = manifest.expand_schema(descriptor.schema, bundle.manifest())?;
         let digest = bundle.digest();
-        let plugin = Plugin::new(digest, manifest, descriptor, origin, program, exports);
+        let plugin = Plugin::new(digest, manifest, descriptor, base, origin, program, exports);
         golden::check(&plugin).await?;
         let manifest = plugin.manifest();
         tracing::info!(plugin = manifest.name, version = manifest.version, %digest, ?origin, "plugin loaded");

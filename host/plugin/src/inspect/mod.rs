@@ -25,6 +25,7 @@ use wasmparser::{
 };
 use wasmtime::Engine;
 
+use crate::base::EmbeddedSchema;
 use crate::error::LoadError;
 pub use crate::limits::Limit;
 use crate::text::{MAX_TEXT_BYTES, clean};
@@ -39,8 +40,9 @@ const CORE_MODULE: [u8; 4] = [1, 0, 0, 0];
 const COMPONENT_LAYER: [u8; 2] = [1, 0];
 
 /// The custom section in which `plugin build` lists the errors of the plugin's contract.
-const ERRORS_SECTION: &str = "eigenshift:errors";
-const MAX_ERRORS_BYTES: usize = 64 * 1024;
+pub const ERRORS_SECTION: &str = "eigenshift:errors";
+/// A longer custom section is ignored.
+const MAX_SECTION_BYTES: usize = 64 * 1024;
 
 /// An interface, or a single function outside of one, that a component imports or exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +64,9 @@ pub struct Report {
     /// Whether Go's own compiler built one of its modules.
     pub(crate) is_go: bool,
     pub(crate) contract_errors: String,
+    pub schema: Option<EmbeddedSchema>,
+    /// The index that a further type of the outermost component would get.
+    pub next_type_index: u32,
     tally: Tally,
 }
 
@@ -133,6 +138,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         exports: Vec::new(),
         is_go: false,
         contract_errors: String::new(),
+        schema: None,
     };
     let mut types = None;
     for payload in Parser::new(0).parse_all(bytes) {
@@ -154,6 +160,8 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
         exports: interfaces(&pass.exports, false),
         is_go: pass.is_go,
         contract_errors: pass.contract_errors,
+        schema: pass.schema,
+        next_type_index: types.as_ref().component_type_count(),
         tally: pass.tally,
     })
 }
@@ -190,6 +198,7 @@ struct Pass<'a> {
     exports: Vec<String>,
     is_go: bool,
     contract_errors: String,
+    schema: Option<EmbeddedSchema>,
 }
 
 impl Pass<'_> {
@@ -198,13 +207,16 @@ impl Pass<'_> {
     fn take(&mut self, payload: &Payload<'_>) -> Result<Option<Types>, LoadError> {
         self.count(payload)?;
         self.is_go |= names_go_compiler(payload);
-        // Earlier releases load a component whatever this section has, so an invalid one is ignored.
+        // Earlier releases load a component whatever these sections have, so an invalid one is ignored.
         if let Payload::CustomSection(section) = payload
-            && section.name() == ERRORS_SECTION
-            && section.data().len() <= MAX_ERRORS_BYTES
+            && section.data().len() <= MAX_SECTION_BYTES
             && let Ok(text) = std::str::from_utf8(section.data())
         {
-            text.clone_into(&mut self.contract_errors);
+            match section.name() {
+                ERRORS_SECTION => text.clone_into(&mut self.contract_errors),
+                EmbeddedSchema::SECTION => self.schema = EmbeddedSchema::decode(text),
+                _ => {}
+            }
         }
         if let Payload::ComponentTypeSection(section) = payload {
             types::section(section, self.component_bytes, &mut self.validator, &mut self.extents, &mut self.tally)?;

@@ -440,9 +440,19 @@ pub struct Manifest {
     #[serde(default, rename = "first-index", with = "Number::<0, 2_147_483_647>")]
     pub first_index: TaskIndex,
     /// Whether the cluster may roll this version back automatically. Set it to false if the earlier versions are
-    /// faulty. Nodes of release 0.3 refuse this key.
+    /// faulty: once it is active, operators sign nothing new under them. Nodes of release 0.3 refuse this key.
     #[serde(default = "default_rollback")]
     pub rollback: bool,
+    /// Whether operators compare the results of `respond` first, and sign only one that the threshold's stake has reported.
+    /// A response may then have 4,096 bytes. Only for plugins of `AvsBase`. It is the default for those that use `http` or
+    /// `keyvalue`, unless their SDK is older than release 0.5. Nodes of release 0.4 refuse this key, and plugins that agree.
+    #[serde(default)]
+    #[schemars(with = "bool", extend("default" = null))]
+    pub agree: Option<bool>,
+    /// Whether the plugin gets the errors of the operator's endpoint, storage and HTTP policy, so that it can fall back.
+    /// By default, the node discards such a call and retries it, except in `observe`. Nodes of release 0.4 refuse this key.
+    #[serde(default, rename = "handles-node-errors")]
+    pub handles_node_errors: bool,
     #[serde(default)]
     pub limits: Limits,
     /// The interfaces that the plugin uses. The operator has to grant all of them. Calls to any other interface return access-denied.

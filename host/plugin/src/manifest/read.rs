@@ -124,6 +124,9 @@ impl Manifest {
             let fix = "a golden task has no observations: remove [[golden]], and record the task in tasks.toml";
             return refuse("observe", fix.to_owned());
         }
+        if manifest.observe.is_some() && manifest.agree == Some(true) {
+            return refuse("agree", "with [observe], `combine` decides: remove agree".to_owned());
+        }
         let value = manifest.keyvalue.value_bytes;
         let total_bytes = manifest.keyvalue.bytes;
         if value > total_bytes {

@@ -26,6 +26,7 @@ use futures::FutureExt;
 use wasmtime::Store;
 use wasmtime::component::Instance;
 
+use crate::base::{Base, MAX_AGREED_BYTES, split_hash};
 use crate::call::exports::Exports;
 use crate::call::{AllowedImports, Callback, Program};
 use crate::capability::bindings::eigenshift::avs::types as wit;
@@ -39,6 +40,7 @@ use crate::capability::wasi::CallContext;
 use crate::capability::{CallState, ErrorFormatter, ErrorHint};
 use crate::compile::Origin;
 use crate::error::LoadError;
+use crate::inspect::Report;
 use crate::manifest::Manifest;
 use crate::text::engine_error;
 
@@ -46,6 +48,7 @@ struct Loaded {
     digest: B256,
     manifest: Manifest,
     descriptor: Descriptor,
+    base: Option<Base>,
     origin: Origin,
     program: Program,
     /// Only says which interfaces exist: each call uses those of the code that is then in memory.
@@ -102,7 +105,11 @@ impl Exports {
 }
 
 /// Checks the types of all exports and calls `describe`.
-pub(crate) async fn describe(program: &Program) -> Result<Descriptor, LoadError> {
+pub(crate) async fn describe(
+    program: &Program,
+    report: &Report,
+    manifest: &Manifest,
+) -> Result<(Descriptor, Option<Base>), LoadError> {
     let call_future =
         program.call(callback("describe", None, None, AllowedImports::Nothing), move |store, instance, exports| {
             async move {
@@ -115,11 +122,12 @@ pub(crate) async fn describe(program: &Program) -> Result<Descriptor, LoadError>
             .boxed()
         });
     let description = call_future.await.map_err(LoadError::Describe)?.map_err(LoadError::WrongTypes)?;
-    Ok(Descriptor {
+    let descriptor = Descriptor {
         name: program.redactor.text(&description.name),
         version: program.redactor.text(&description.version),
-        schema: program.redactor.text(&description.schema),
-    })
+        schema: program.redactor.text(split_hash(&description.schema).0),
+    };
+    Ok((descriptor, Base::of(&description.schema, report, manifest)))
 }
 
 /// Calls one export: `invoke!(plugin, interface, callback, |guest, store| guest.call_x(store, ...))`.
@@ -143,11 +151,12 @@ impl Plugin {
         digest: B256,
         manifest: Manifest,
         descriptor: Descriptor,
+        base: Option<Base>,
         origin: Origin,
         program: Program,
         exports: Exports,
     ) -> Self {
-        Self(Arc::new(Loaded { digest, manifest, descriptor, origin, program, exports }))
+        Self(Arc::new(Loaded { digest, manifest, descriptor, base, origin, program, exports }))
     }
 
     /// The bundle's digest.
@@ -165,6 +174,19 @@ impl Plugin {
     #[must_use]
     pub fn descriptor(&self) -> &Descriptor {
         &self.0.descriptor
+    }
+
+    /// None unless the plugin answers a contract on `AvsBase`.
+    #[must_use]
+    pub fn base(&self) -> Option<&Base> {
+        self.0.base.as_ref()
+    }
+
+    /// Whether operators agree on the result of [`Plugin::on_task_request`] before they sign it. It then returns one response of
+    /// at most [`MAX_AGREED_BYTES`].
+    #[must_use]
+    pub fn agrees(&self) -> bool {
+        self.base().is_some_and(|base| base.agrees)
     }
 
     #[must_use]
@@ -298,6 +320,11 @@ impl Plugin {
 
     fn check_responses(&self, responses: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
         check_limit("responses", responses.len(), self.0.program.limits.keys_per_task as usize)?;
+        if self.agrees() && !matches!(responses.as_slice(), [only] if only.len() <= MAX_AGREED_BYTES as usize) {
+            return Err(CallError::BadOutput(format!(
+                "operators agree on one response of at most {MAX_AGREED_BYTES} bytes: shorten it, or set `agree = false` in avs.toml"
+            )));
+        }
         responses.into_iter().map(|response| payload("a response", response)).collect()
     }
 

@@ -8,7 +8,7 @@ use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, load, options,
 use eigenshift_testing::sandbox::guest::{
     ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_HEADER, IMPORT_LOGS, KEY, SCRATCH, manifest, result,
 };
-use eigenshift_types::logic::CallError;
+use eigenshift_types::logic::{CallError, Question, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -244,13 +244,16 @@ impl ChainReader for Fixed {
     }
 }
 
-fn fixed(answer: Result<Bytes, ChainReadError>) -> Arc<dyn ChainReader> {
+pub(crate) fn fixed(answer: Result<Bytes, ChainReadError>) -> Arc<dyn ChainReader> {
     Arc::new(Fixed(Mutex::new(Some(answer)), Mutex::default()))
 }
 
 #[tokio::test]
-async fn a_readers_errors_keep_their_meaning() {
-    let plugin: Plugin = load(&caller(None, 4)).await.unwrap();
+async fn a_guest_gets_the_endpoints_own_failures_only_if_its_manifest_asks_for_them() {
+    let mut guest = caller(None, 4);
+    let protected = load(&guest).await.unwrap();
+    guest.manifest = format!("handles-node-errors = true\n{}", guest.manifest);
+    let plugin: Plugin = load(&guest).await.unwrap();
     for (error, number) in [
         (ChainReadError::Reverted { data: Bytes::from_static(b"no"), why: "no".into() }, 1),
         (ChainReadError::UnknownBlock, 2),
@@ -258,11 +261,30 @@ async fn a_readers_errors_keep_their_meaning() {
         (ChainReadError::Unavailable("x".into()), 4),
         (ChainReadError::Other("x".into()), 5),
     ] {
-        let answers = plugin.on_task_request(&task(), fixed(Err(error))).await.unwrap();
+        let answers = plugin.on_task_request(&task(), fixed(Err(error.clone()))).await.unwrap();
         assert_eq!(answers[0][..], [1, number]);
+        let result = protected.on_task_request(&task(), fixed(Err(error))).await;
+        if [2, 4].contains(&number) {
+            assert!(matches!(result, Err(CallError::Unavailable(_))), "{result:?}");
+        } else {
+            assert_eq!(result, Ok(answers));
+        }
     }
     let huge = fixed(Ok(vec![0; 1024 * 1024 + 1].into()));
     assert_eq!(plugin.on_task_request(&task(), huge).await.unwrap()[0][..], [1, 5], "too large for the guest");
+}
+
+#[tokio::test]
+async fn an_observer_may_fall_back_but_its_failure_is_then_the_nodes() {
+    let Task { request, service, reference_block, reference_time, .. } = task();
+    let question = Question { request, service, reference_block, reference_time };
+    for (then, expected) in [("", Ok(4)), ("unreachable", Err("plugin-chain-unavailable"))] {
+        let mut guest = Guest::observing(&format!("{} {then}", call(None, 4)), "");
+        guest.imports = IMPORT_CALL.to_owned();
+        guest.manifest = manifest("imports = [\"chain\"]", "[observe]");
+        let value = load(&guest).await.unwrap().observe(&question, fixed(Err(ChainReadError::UnknownBlock))).await;
+        assert_eq!(value.map(|value| value.len()).map_err(|error| error.code()), expected);
+    }
 }
 
 #[tokio::test]

@@ -86,20 +86,37 @@ async fn a_guest_reads_the_response_of_a_host_that_manifest_and_operator_allow()
 }
 
 #[tokio::test]
+async fn the_operators_own_limits_end_the_call_unless_the_manifest_asks_for_their_errors() {
+    for (authority, policy, key, case, dials) in [
+        ("inside.example.org", HttpPolicy::default(), "`http-addresses`", PROHIBITED, 0),
+        ("api.example.org", HttpPolicy { allow: Some(Vec::new()), ..HttpPolicy::default() }, "`http-allow`", DENIED, 0),
+        (
+            "api.example.org",
+            HttpPolicy { response_bytes: 2, ..HttpPolicy::default() },
+            "`http-response-bytes`",
+            TOO_LARGE,
+            2,
+        ),
+    ] {
+        let net = Echo::default();
+        let mut guest = asking(authority);
+        let error =
+            load(&guest, &net, policy.clone()).await.unwrap().on_task_request(&task(), chain()).await.unwrap_err();
+        assert!(error.is_transient() && error.to_string().contains(key), "{error}");
+        guest.manifest = format!("handles-node-errors = true\n{}", guest.manifest);
+        assert_eq!(requested(&load(&guest, &net, policy).await.unwrap()).await, case, "{key}");
+        assert_eq!(net.0.lock().unwrap().len(), dials, "{key}");
+    }
+}
+
+#[tokio::test]
 async fn a_denied_request_dials_nothing() {
     let net = Echo::default();
-    for (authority, case) in [
-        ("evil.example.org", DENIED),
-        ("api.example.org:81", DENIED),
-        ("inside.example.org", PROHIBITED),
-        ("127.0.0.1", DENIED),
-    ] {
+    for (authority, case) in [("evil.example.org", DENIED), ("api.example.org:81", DENIED), ("127.0.0.1", DENIED)] {
         let plugin = load(&asking(authority), &net, HttpPolicy::default()).await.unwrap();
         assert_eq!(requested(&plugin).await, case, "{authority}");
         assert_eq!((plugin.totals().http_requests, plugin.totals().http_refused), (1, 1), "{authority}");
     }
-    let narrow = HttpPolicy { allow: Some(Vec::new()), ..HttpPolicy::default() };
-    assert_eq!(requested(&load(&asking("api.example.org"), &net, narrow).await.unwrap()).await, DENIED);
 
     // The pure callbacks may not send requests, and neither may a bundle whose manifest does not list `http`.
     let plugin = load(&asking("api.example.org"), &net, HttpPolicy::default()).await.unwrap();

@@ -18,6 +18,8 @@ publisher = "Probe Labs"
 numbering = "contract"
 first-index = 7
 rollback = false
+agree = false
+handles-node-errors = true
 imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains"]
 secrets = ["api-key", "other"]
 

@@ -136,7 +136,10 @@ async fn all_chains_share_the_limit_on_reads_and_each_anchor_is_found_once_in_a_
 #[tokio::test]
 async fn a_call_that_fails_after_an_unavailable_source_chain_is_blamed_on_the_node() {
     // The fixture's chain has no source chains.
-    assert_eq!(respond(&echo(&call(40, None)), chain()).await.unwrap(), UNAVAILABLE);
+    let mut guest = echo(&call(40, None));
+    assert!(matches!(respond(&guest, chain()).await, Err(CallError::Unavailable(_))));
+    guest.manifest = format!("handles-node-errors = true\n{}", guest.manifest);
+    assert_eq!(respond(&guest, chain()).await.unwrap(), UNAVAILABLE);
     // A trap, and the error `invalid-task`.
     for (failure, blame) in [("unreachable".to_owned(), Blame::Plugin), (result(&[1, 2, ANSWER, 0]), Blame::Input)] {
         let guest = reader(&format!("{} {failure}", call(40, None)));

@@ -1,10 +1,10 @@
 //! Checks a launch file against the chains, and derives the missing transactions.
 //!
 //! `state` reads a snapshot, from which `plan` and `admission` derive the steps. `outcome` simulates them, and checks the result.
-//! `factory` and `artifact` prepare deployments, `eigenlayer` has the core contracts' functions, and `descriptor` writes the descriptor.
+//! `factory` and `constructor` prepare deployments, `eigenlayer` has the core contracts' functions, and `descriptor` writes the descriptor.
 
 mod admission;
-mod artifact;
+mod constructor;
 mod descriptor;
 mod eigenlayer;
 mod factory;
@@ -12,6 +12,7 @@ mod outcome;
 mod plan;
 mod state;
 
+use eigenshift_artifact::Artifact;
 use eigenshift_chain::{Chain, Error, EthereumChain};
 use eigenshift_types::{Address, Service};
 use serde_json::json;
@@ -40,6 +41,11 @@ async fn survey(team: &Team) -> Result<(Lock, State, Vec<Step>), TeamError> {
 pub async fn missing_steps(team: &Team) -> Result<Vec<Step>, TeamError> {
     let (_, _, steps) = survey(team).await?;
     Ok(steps)
+}
+
+/// Whether the launch's contract is the one that the present artifact and arguments give.
+pub(crate) async fn matches_artifact(team: &Team, lock: &Lock, checker: Address) -> bool {
+    matches!(state::locate_contract(team, lock, checker, &mut Vec::new()).await, Ok((_, Some(_))))
 }
 
 /// Checks and simulates the whole launch, records its addresses in the lock, and delivers the missing transactions.
@@ -139,6 +145,9 @@ async fn updated_lock(team: &Team, lock: &Lock, state: &State) -> Result<Lock, E
         superseded: lock.superseded_by(&state.pending()),
         ..lock.clone()
     };
+    if state.artifact.is_some() || updated.service_manager != lock.service_manager {
+        updated.schema = state.artifact.as_ref().and_then(|artifact| Some(artifact.schema()?.fields()));
+    }
     // Also replaces the numbers of a development chain that was reset. After a lost lock, they stay unknown.
     if !state.checker.exists() {
         updated.first_block = Some(team.chain.head().await?.block.number);
@@ -158,6 +167,10 @@ fn report(team: &Team, state: &State) {
     say(format!("{:<17}{}", if state.set.is_some() { "checker" } else { "registry" }, state.checker.address));
     if let Some(contract) = &state.contract {
         say(format!("service manager  {}", contract.address));
+    }
+    let is_pending = state.contract.as_ref().is_some_and(|contract| !contract.exists());
+    for warning in state.artifact.iter().filter(|_| is_pending).flat_map(Artifact::warnings) {
+        say(format!("warning: {warning}"));
     }
     for key in &state.kept {
         let lock = Lock::path(&team.path);

@@ -213,6 +213,7 @@ mod tests {
             contract: Some(Deployment::new(file, &[3], &[])),
             operators: file.operators.iter().map(|entry| (*entry, standing)).collect(),
             without_factory: Vec::new(),
+            artifact: None,
             kept: Vec::new(),
         }
     }

@@ -1,14 +1,13 @@
 //! Reads a snapshot of what a launch has done so far.
 
-use std::path::Path;
-
 use alloy_sol_types::{SolCall, sol};
+use eigenshift_artifact::Artifact;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionRequest};
+use eigenshift_env::files::file_error;
 use eigenshift_types::{Address, B256, U256};
-use tokio::task::block_in_place;
 
 use super::admission::Standing;
-use super::artifact::{Artifact, Words};
+use super::constructor::{self, Words};
 use super::eigenlayer as abi;
 use super::factory::{Deployment, FACTORY};
 use crate::file::{EigenLayer, Operator};
@@ -29,6 +28,8 @@ pub(super) struct State {
     pub(super) checker: Deployment,
     /// `None` if the launch file names none.
     pub(super) contract: Option<Deployment>,
+    /// What `contract` is compiled from. `None` if that is not the launch file's present artifact.
+    pub(super) artifact: Option<Artifact>,
     pub(super) operators: Vec<(Operator, Standing)>,
     /// Ids of the chains that lack the CREATE2 factory.
     pub(super) without_factory: Vec<u64>,
@@ -82,7 +83,8 @@ impl State {
         let file = &team.file;
         let mut kept = Vec::new();
         let checker = locate(&team.chain, lock, Contract::Checker, Deployment::checker(file)?, &mut kept).await?;
-        let (contract, has_fees) = locate_contract(team, lock, checker.address, &mut kept).await?;
+        let (contract, artifact) = locate_contract(team, lock, checker.address, &mut kept).await?;
+        let has_fees = artifact.as_ref().is_some_and(|artifact| artifact.abi.function("setRefundable").is_some());
         let set = match &file.eigenlayer {
             Some(eigenlayer) => Some(SetState::read(team, eigenlayer, lock, &checker, &mut kept).await?),
             None => None,
@@ -102,7 +104,7 @@ impl State {
                 without_factory.push(chain.chain_id());
             }
         }
-        Ok(Self { set, checker, contract, operators, without_factory, kept })
+        Ok(Self { set, checker, contract, artifact, operators, without_factory, kept })
     }
 
     /// Returns the contracts that are still to be deployed.
@@ -152,33 +154,40 @@ async fn locate(
     Ok(if chain.has_code(derived.address).await? { Deployment::existing(derived.address) } else { derived })
 }
 
-/// Returns the team's contract, and whether its artifact refunds senders.
-async fn locate_contract(
+/// Returns the team's contract, and the artifact if the contract is compiled from that.
+pub(super) async fn locate_contract(
     team: &Team,
     lock: &Lock,
     checker: Address,
     kept: &mut Vec<&'static str>,
-) -> Result<(Option<Deployment>, bool), TeamError> {
+) -> Result<(Option<Deployment>, Option<Artifact>), TeamError> {
     let file = &team.file;
     if let Some(address) = file.contract.address {
         require_code(&team.chain, "contract.address", address).await?;
-        return Ok((Some(Deployment::existing(address)), false));
+        return Ok((Some(Deployment::existing(address)), None));
     }
-    let Some(path) = &file.contract.artifact else { return Ok((None, false)) };
-    let path = team.path.parent().unwrap_or(Path::new("")).join(path);
-    let words = Words { checker, owner: file.owner };
-    match block_in_place(|| Artifact::read(&path, &file.contract.arguments, words)) {
-        Ok(artifact) => {
-            let derived = Deployment::new(file, &artifact.code, &artifact.arguments);
+    let Some(artifact) = team.artifact() else { return Ok((None, None)) };
+    let derive = || -> Result<(Deployment, Artifact), TeamError> {
+        let artifact = artifact?;
+        let code = artifact.bytecode()?;
+        let arguments =
+            constructor::encode(&artifact.abi, &file.contract.arguments, Words { checker, owner: file.owner });
+        let arguments = arguments.map_err(|why| TeamError::Artifact(file_error(&artifact.path, why)))?;
+        Ok((Deployment::new(file, &code, &arguments), artifact))
+    };
+    match derive() {
+        Ok((derived, artifact)) => {
+            let address = derived.address;
             let located = locate(&team.chain, lock, Contract::ServiceManager, derived, kept).await?;
-            Ok((Some(located), artifact.has_fees))
+            let artifact = (located.address == address).then_some(artifact);
+            Ok((Some(located), artifact))
         }
         Err(error) => {
             // A deployed contract needs no artifact, and a fresh checkout has none.
             if let Some(address) = recorded(&team.chain, lock, Contract::ServiceManager).await? {
-                return Ok((Some(Deployment::existing(address)), false));
+                return Ok((Some(Deployment::existing(address)), None));
             }
-            Err(TeamError::Artifact(error))
+            Err(error)
         }
     }
 }

@@ -5,6 +5,7 @@ use eigenshift_types::{Address, duration};
 use serde::Serialize;
 
 use super::facts::{Facts, OperatorFacts, OwnerKind, TableFacts};
+use super::schema::SchemaFacts;
 use crate::launch::FACTORY;
 use crate::operators::rough_duration;
 use crate::operators::weights::{Margin, Weights, margin, reach};
@@ -79,6 +80,7 @@ checklist! {
     "checker" => checker,
     "contract-owner" => contract_owner,
     "answers" => answers,
+    "schema" => schema,
     "fees" => fees,
     "refunds" => refunds,
     "operators" => operators,
@@ -171,6 +173,37 @@ fn answers(facts: &Facts) -> Outcome {
         "the contract is not based on AvsBase",
         "make sure that the digest covers the task, that repeated and late answers revert, and that each question calls `noteTable`",
     )
+}
+
+fn schema(facts: &Facts) -> Outcome {
+    let SchemaFacts { deployed, artifact, artifact_error, plugin } = &facts.schema;
+    if !facts.contract.has_base {
+        return ok("not compared without AvsBase");
+    }
+    let all =
+        [("deployed contract", Some(deployed)), ("active plugin", plugin.as_ref()), ("artifact", artifact.as_ref())];
+    let known = all.into_iter().filter_map(|(name, structs)| Some((name, structs?)));
+    for (name, structs) in known.clone() {
+        if let Some((other_name, other)) = known.clone().find(|(_, other)| structs.contradicts(other)) {
+            return failure(
+                format!("the {name} has {}, but the {other_name} has {}", structs.describe(), other.describe()),
+                "restore the deployed structs, or finish the change as in docs/teams/contracts.md, \"Change the structs\"",
+            );
+        }
+    }
+    if let Some(error) = artifact_error {
+        return failure(error, "compile the sources that you have deployed");
+    }
+    if deployed.hash.is_zero() {
+        return warning(
+            "the contract states no `avsSchemaHash`, so it accepts answers from a plugin for other structs",
+            "release and push only with --for, and state the hash in the contract's next version",
+        );
+    }
+    if plugin.is_none() && facts.cluster.is_some() {
+        return unchecked("no member reports the active plugin's schema", "ask the operators to upgrade their nodes");
+    }
+    ok("only a plugin for the deployed structs can answer")
 }
 
 fn fees(facts: &Facts) -> Outcome {

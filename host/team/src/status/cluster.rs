@@ -11,6 +11,7 @@ use eigenshift_types::{ClusterId, Registry, Service};
 use futures::future::join_all;
 
 use super::facts::{Cluster, ClusterSettings, Member, Publishers};
+use super::schema::Structs;
 
 pub(super) type View = (ClusterSettings, Cluster);
 
@@ -18,6 +19,8 @@ pub(super) type View = (ClusterSettings, Cluster);
 pub(super) struct Replies {
     /// What most members report.
     pub view: Option<View>,
+    /// The active plugin's structs, according to most of the members that know them.
+    pub plugin: Option<Structs>,
     pub problems: Vec<String>,
 }
 
@@ -27,16 +30,22 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
     let urls: BTreeSet<&String> = descriptor.join.iter().collect();
     let results = join_all(urls.iter().map(|url| first_status(env, std::slice::from_ref(*url), &service.avs))).await;
     let mut views = Vec::new();
+    let mut plugins = Vec::new();
     let mut problems = Vec::new();
     for (url, result) in urls.into_iter().zip(results) {
+        let plugin = result.as_ref().ok().and_then(|(_, status)| Structs::of_plugin(&status.bundles));
         match result.map(|(_, status)| view(&status, service, registry, descriptor.cluster_id)) {
-            Ok(Some(view)) => views.push((url.as_str(), view)),
+            Ok(Some(view)) => {
+                views.push((url.as_str(), view));
+                plugins.extend(plugin);
+            }
             Ok(None) => problems.push(printable(&format!("{url} serves another cluster, or has not joined yet"))),
             Err(JoinError::NoMember(why)) => problems.push(printable(&format!("{url} sends no status: {why}"))),
             Err(error) => problems.push(printable(&format!("{url} sends no status: {error}"))),
         }
     }
-    majority(&views, problems)
+    let plugin = plugins.iter().max_by_key(|plugin| plugins.iter().filter(|other| other == plugin).count()).cloned();
+    Replies { plugin, ..majority(&views, problems) }
 }
 
 fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {
@@ -69,5 +78,5 @@ pub(super) fn majority(views: &[(&str, View)], mut problems: Vec<String>) -> Rep
     for (url, _) in views.iter().filter(|(_, view)| Some(view) != chosen) {
         problems.push(printable(&format!("{url} reports other settings or members than the rest")));
     }
-    Replies { view: chosen.cloned(), problems }
+    Replies { view: chosen.cloned(), plugin: None, problems }
 }

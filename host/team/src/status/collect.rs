@@ -44,7 +44,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let path = descriptor.map_or_else(|| launch::descriptor_path(team), Path::to_owned);
     let descriptor = tokio::task::block_in_place(|| read_descriptor(&path));
     let service = Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: snapshot.service_manager };
-    let Replies { view, problems } = match &descriptor {
+    let Replies { view, plugin, problems } = match &descriptor {
         Ok(descriptor) => cluster::ask(&team.env, descriptor, &service, snapshot.registry()).await,
         Err(_) => Replies::default(),
     };
@@ -72,6 +72,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         registrar: snapshot.set.map(|set| set.registrar),
         checker: snapshot.checker,
         contract: contract(&snapshot).await?,
+        schema: super::schema::collect(&snapshot, &lock, plugin).await?,
         slashing,
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
         operators: operators(&snapshot, &lock, &settings.quorums, newest.as_ref()).await?,

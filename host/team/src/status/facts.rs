@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
 
+use super::schema::SchemaFacts;
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Facts {
     pub registry_kind: RegistryKind,
@@ -15,6 +17,7 @@ pub struct Facts {
     /// The table checker, or this project's registry.
     pub checker: Address,
     pub contract: ContractFacts,
+    pub schema: SchemaFacts,
     /// Who can slash, in words. Empty for `operator-registry`.
     pub slashing: Vec<String>,
     /// `None` if the verifier has no table with operators, and for `operator-registry`.

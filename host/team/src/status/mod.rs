@@ -4,6 +4,7 @@ mod checks;
 mod cluster;
 mod collect;
 mod facts;
+mod schema;
 #[cfg(test)]
 mod tests;
 
@@ -13,3 +14,4 @@ pub use facts::{
     Cluster, ClusterSettings, ContractFacts, DescriptorFacts, Facts, Member, OperatorFacts, Owner, OwnerKind,
     Publishers, TableFacts,
 };
+pub use schema::{SchemaFacts, Structs};

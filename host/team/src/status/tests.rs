@@ -30,6 +30,15 @@ fn member(number: u8) -> Member {
     Member { node: NodeId(number.into()), operator: account(number), is_down: false }
 }
 
+fn structs(hash: u8, fields: &str) -> Structs {
+    Structs { hash: [hash; 32].into(), fields: (!fields.is_empty()).then(|| fields.to_owned()) }
+}
+
+fn without_hash(facts: &mut Facts, fields: [&str; 3]) {
+    let [deployed, artifact, plugin] = fields.map(|fields| structs(0, fields));
+    facts.schema = SchemaFacts { deployed, artifact: Some(artifact), artifact_error: None, plugin: Some(plugin) };
+}
+
 /// Four equal operators, and a fifth whose ejection is finished.
 fn ready() -> Facts {
     let publishers = Publishers { accounts: [50, 51, 52].map(account).into(), threshold: 2 };
@@ -57,6 +66,12 @@ fn ready() -> Facts {
             response_window_seconds: Some(DAY),
             has_base: true,
             has_fees: true,
+        },
+        schema: SchemaFacts {
+            deployed: structs(1, "a"),
+            artifact: Some(structs(1, "a")),
+            artifact_error: None,
+            plugin: Some(structs(1, "a")),
         },
         slashing: Vec::new(),
         table: Some(TableFacts {
@@ -107,6 +122,14 @@ const CASES: &[Case] = &[
     (|f| f.contract.owner = Some(account(9)), &[("contract-owner", Warning)]),
     (|f| f.contract.owner = None, &[("contract-owner", CheckYourself)]),
     (|f| f.contract.has_base = false, &[("answers", CheckYourself)]),
+    (|f| f.schema.deployed = structs(2, ""), &[("schema", Failure)]),
+    (|f| f.schema.plugin = Some(structs(0, "a")), &[("schema", Failure)]),
+    (|f| f.schema.artifact = Some(structs(2, "b")), &[("schema", Failure)]),
+    (|f| f.schema.artifact_error = Some("stale".to_owned()), &[("schema", Failure)]),
+    (|f| f.schema.plugin = None, &[("schema", CheckYourself)]),
+    (|f| without_hash(f, ["a", "a", ""]), &[("schema", Warning)]),
+    (|f| without_hash(f, ["a", "b", "b"]), &[("schema", Failure)]),
+    (|f| without_hash(f, ["", "b", "a"]), &[("schema", Failure)]),
     (|f| f.contract.has_fees = false, &[("fees", Warning)]),
     (|f| f.operators[0].is_refunded = Some(false), &[("refunds", Failure)]),
     (|f| f.operators[0].sender = None, &[("refunds", Warning)]),

@@ -5,10 +5,12 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eigenshift_team::Team;
+use eigenshift_chain::ethereum::anvil::development_wallet;
 use eigenshift_team::file::Operator;
 use eigenshift_team::status::Verdict::{CheckYourself, Failure, Warning};
 use eigenshift_team::status::{OwnerKind, Verdict, collect, judge};
+use eigenshift_team::{Delivery, Team, launch};
+use eigenshift_testing::nodes::{Anvil, Testbed};
 use eigenshift_types::RegistryKind;
 
 use crate::world::World;
@@ -108,4 +110,35 @@ async fn a_member_without_a_status_fails_one_item_and_cannot_control_the_termina
     let findings = judge(&facts);
     let verdict = |name: &str| findings.iter().find(|finding| finding.name == name).unwrap().verdict;
     assert_eq!(["members", "thresholds", "descriptor"].map(verdict), [Failure, CheckYourself, Verdict::Ok]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_artifact_is_not_launched_and_changed_structs_fail_the_checklist() {
+    let testbed = Testbed::start(Anvil::FAST_FINALITY).await;
+    let folder = testbed.folder.path();
+    let owner = development_wallet().unwrap();
+    let example = eigenshift_testing::root().join("plugins/flights/rust/contracts");
+    let [source, artifact] =
+        ["FlightDelay.sol", "out/FlightDelay.json"].map(|name| std::fs::read_to_string(example.join(name)).unwrap());
+    let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
+    std::fs::create_dir(folder.join("contracts")).unwrap();
+    write("contracts/FlightDelay.sol", &format!("{source}// edited"));
+    write("artifact.json", &artifact);
+    let keys =
+        "id = 'flights'\nchain-id = 31337\nregistry-kind = 'operator-registry'\ncontract.artifact = 'artifact.json'";
+    write("launch.toml", &format!("{keys}\nowner = '{0}'\npublishers = ['{0}']", owner.address()));
+    let rpc = testbed.chain_node.url().parse().unwrap();
+    let team = Team::connect(&testbed.env, &folder.join("launch.toml"), &rpc, None, |_| {}).await.unwrap();
+    let delivery = Delivery::Key(std::sync::Arc::new(owner));
+    assert_eq!(launch::run(&team, &delivery).await.unwrap_err().code(), "artifact-stale");
+
+    write("contracts/FlightDelay.sol", &source);
+    launch::run(&team, &delivery).await.unwrap();
+    expect(&team, folder, &[("schema", Warning)]).await;
+    write(
+        "artifact.json",
+        &artifact.replace("\"note\"", "\"remark\"").replace("\"bytecode\": \"0x", "\"bytecode\": \"0x5b"),
+    );
+    launch::run(&team, &delivery).await.unwrap();
+    expect(&team, folder, &[("schema", Failure)]).await;
 }

@@ -45,7 +45,7 @@ impl ContractFile {
         );
         let inputs: Vec<&Param> = artifact.abi.constructor.iter().flat_map(|item| &item.inputs).collect();
         if inputs.len() > 1 || inputs.iter().any(|input| input.ty != "address") {
-            let parameters: Vec<String> = inputs.into_iter().map(super::artifact::declaration).collect();
+            let parameters: Vec<String> = inputs.into_iter().map(eigenshift_artifact::declaration).collect();
             text += &format!(
                 "\n# TODO: `eigenshift plugin test` and `eigenshift dev` need the constructor's arguments:\n\
                  # ({})\n\

@@ -2,37 +2,22 @@
 
 use std::path::PathBuf;
 
+use eigenshift_artifact::ArtifactError;
 use eigenshift_env::files::FileError;
 
 /// Why a project's contract cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindingsError {
-    /// The contract's artifact or the generated bindings cannot be read or written.
+    /// `contract.toml` or the generated bindings cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
     /// The project's `contract.toml` is invalid.
     #[error("the contract's settings are not valid: {0}")]
     ContractFile(FileError),
-    /// The artifact that `contract.toml` or `--contract` names does not exist.
-    #[error("{} does not exist: compile the contract, for example with `forge build`, or fix the path", .0.display())]
-    Missing(PathBuf),
-    /// The file is not a compiler's JSON for one contract.
-    #[error("{0}; give the JSON that Foundry or Hardhat wrote for the contract, such as out/NAME.sol/NAME.json")]
-    Invalid(FileError),
-    /// The artifact is that of an interface or an abstract contract, or has only an ABI.
-    #[error("{} has no bytecode: run `forge build`, or choose a contract that is not abstract", .0.display())]
-    NoBytecode(PathBuf),
-    /// The bytecode has placeholders for the addresses of external libraries.
-    #[error("{} has unlinked libraries: make their functions `internal`, or link them", .0.display())]
-    Unlinked(PathBuf),
-    /// A Solidity file differs from the one that the artifact was compiled from.
-    #[error(
-        "{artifact} is older than its source {changed}: compile again, with `forge build` or `npx hardhat compile`",
-        artifact = artifact.display(),
-        changed = changed.display()
-    )]
-    Stale { artifact: PathBuf, changed: PathBuf },
+    /// The contract's artifact cannot be used. The code is that of the underlying error.
+    #[error(transparent)]
+    Artifact(#[from] ArtifactError),
     /// The contract inherits `AvsBase`, but does not declare its request and response types.
     #[error(
         "{}: the contract must declare exactly one `event Schema(Request request, Response response);`, with two \
@@ -46,6 +31,9 @@ pub enum BindingsError {
     /// A file that the author wrote has the path of the generated bindings. It is unchanged.
     #[error("{} is not marked as generated: move it, because the bindings are written to this path", .0.display())]
     NotGenerated(PathBuf),
+    /// The contract states an `avsSchemaHash`, which SDKs before release 0.5 do not put into their digests.
+    #[error("{} is too old for `avsSchemaHash`: replace this folder with that of a project from `eigenshift plugin new`", .0.display())]
+    OldSdk(PathBuf),
 }
 
 impl BindingsError {
@@ -54,14 +42,11 @@ impl BindingsError {
         match self {
             Self::File(_) => "file",
             Self::ContractFile(_) => "contract-file-invalid",
-            Self::Missing(_) => "artifact-missing",
-            Self::Invalid(_) => "artifact-invalid",
-            Self::NoBytecode(_) => "artifact-no-bytecode",
-            Self::Unlinked(_) => "artifact-unlinked",
-            Self::Stale { .. } => "artifact-stale",
+            Self::Artifact(error) => error.code(),
             Self::Schema(_) => "contract-schema",
             Self::Unsupported(_) => "contract-type-unsupported",
             Self::NotGenerated(_) => "bindings-not-generated",
+            Self::OldSdk(_) => "sdk-too-old",
         }
     }
 }

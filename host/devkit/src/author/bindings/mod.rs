@@ -1,16 +1,13 @@
 //! Generates a plugin's bindings from its compiled contract.
 //!
-//! `contract_file` reads `contract.toml`, which names the compiler's JSON. `artifact` reads that, and `freshness`
-//! compares it with the Solidity sources. `model` turns the ABI into types, with identifiers from `names`. The modules
-//! named after languages print the model.
+//! `contract_file` reads `contract.toml`, which names the compiler's JSON. `model` turns its ABI into types, with
+//! identifiers from `names`. The modules named after languages print the model.
 //!
 //! An artifact is untrusted. Emitters see only the model, whose strings are identifiers and ABI signatures, so no text
 //! of an artifact can end a comment or a string. Functions that take a path block the thread.
 
-mod artifact;
 mod contract_file;
 mod error;
-mod freshness;
 mod go;
 mod model;
 mod names;
@@ -25,10 +22,11 @@ mod typescript;
 use std::path::Path;
 
 use eigenshift_env::files::{file_io_error, read_text};
+use eigenshift_plugin::base::EmbeddedSchema;
 
-use super::template::Language;
-pub use artifact::{ANSWER, Artifact};
+use super::template::{Language, SDK_FOLDER, has_sdk_before_0_5};
 pub use contract_file::{CHECKER, CONTRACT_FILE, ContractFile};
+pub use eigenshift_artifact::{ANSWER, Artifact, ArtifactError};
 pub use error::BindingsError;
 use model::Model;
 use names::Naming;
@@ -68,6 +66,12 @@ pub fn generate(artifact: &Artifact, language: Language) -> Result<SourceFile, B
     Ok((emitter.path, (emitter.bindings)(&Model::new(artifact, &emitter.naming)?)))
 }
 
+/// Returns the schema of a contract on the base, for the plugin's component.
+pub fn embedded_schema(artifact: &Artifact) -> Option<EmbeddedSchema> {
+    let described = Model::new(artifact, &rust::EMITTER.naming).ok()?.avs?.schema();
+    Some(EmbeddedSchema { fields: artifact.schema()?.fields(), described })
+}
+
 /// Returns the author's files of a new project, in which `TODO` marks what is left to write.
 pub fn starter(
     artifact: &Artifact,
@@ -91,7 +95,9 @@ pub struct Synced {
 pub fn sync(folder: &Path, language: Language) -> Result<Option<Synced>, BindingsError> {
     let Some(contract) = ContractFile::read(folder)? else { return Ok(None) };
     let artifact = Artifact::read(&contract.artifact)?;
-    artifact.check_fresh()?;
+    if artifact.schema_hash().is_some() && has_sdk_before_0_5(folder) {
+        return Err(BindingsError::OldSdk(folder.join(SDK_FOLDER)));
+    }
     let (name, text) = generate(&artifact, language)?;
     let path = folder.join(name);
     let old = if path.exists() { read_text(&path, MAX_BINDINGS_BYTES)? } else { String::new() };

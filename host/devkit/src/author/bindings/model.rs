@@ -5,8 +5,11 @@
 use std::sync::Arc;
 
 use alloy_dyn_abi::DynSolType;
-use alloy_json_abi::{Event, EventParam, InternalType, Param};
+use alloy_json_abi::{Event, InternalType, Param};
+use alloy_primitives::B256;
+use eigenshift_artifact::to_param;
 use eigenshift_env::files::file_error;
+use eigenshift_plugin::base::{HASH_SEPARATOR, QUESTION_FIELDS};
 
 use super::names::{Naming, Scope};
 use super::{Artifact, BindingsError};
@@ -20,10 +23,6 @@ const MAX_DEPTH: usize = 7;
 const MAX_STRUCTS: usize = 127;
 /// The values in one struct. A fixed-size array counts with its length, because it lives on the plugin's stack.
 const MAX_VALUES: usize = 1024;
-
-/// The fields of a task's request before the contract's own request.
-const QUESTION_FIELDS: &str =
-    "address service, uint32 index, uint32 createdBlock, uint64 deadline, address consumer, uint32 callbackGas";
 
 #[derive(Debug, thiserror::Error)]
 enum TypeError {
@@ -57,6 +56,8 @@ pub struct Model {
 pub struct Avs {
     pub request: Arc<Struct>,
     pub response: Arc<Struct>,
+    /// The contract's `avsSchemaHash`, if it states one.
+    pub hash: Option<B256>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,8 +100,12 @@ impl Model {
         };
         let mut model = Self { structs: Vec::new(), avs: None, events: Vec::new(), functions: Vec::new() };
         if artifact.has_base() {
-            let (request, response) = schema(artifact).ok_or_else(|| BindingsError::Schema(artifact.path.clone()))?;
-            model.avs = Some(Avs { request: add(&request)?, response: add(&response)? });
+            let schema = artifact.schema().ok_or_else(|| BindingsError::Schema(artifact.path.clone()))?;
+            model.avs = Some(Avs {
+                request: add(&schema.request)?,
+                response: add(&schema.response)?,
+                hash: artifact.schema_hash(),
+            });
         } else {
             let of_events = abi.events().flat_map(|event| &event.inputs).map(to_param);
             let of_functions = abi.functions().flat_map(|function| function.inputs.iter().chain(&function.outputs));
@@ -115,25 +120,13 @@ impl Model {
     }
 }
 
-/// Returns the two structs of the event `Schema`.
-fn schema(artifact: &Artifact) -> Option<(Param, Param)> {
-    let [event] = artifact.abi.event("Schema")?.as_slice() else { return None };
-    let [request, response] = event.inputs.as_slice() else { return None };
-    let are_structs = event.inputs.iter().all(|input| input.ty == "tuple" && !input.components.is_empty());
-    are_structs.then(|| (to_param(request), to_param(response)))
-}
-
-fn to_param(input: &EventParam) -> Param {
-    let EventParam { ty, name, components, internal_type, .. } = input.clone();
-    Param { ty, name, components, internal_type }
-}
-
 impl Avs {
     /// Returns the plugin's schema, which is the same in every language.
     pub fn schema(&self) -> String {
         let declare = |field: &Field| format!("{} {}", field.ty.canonical(), field.solidity_name);
         let response: Vec<String> = self.response.fields.iter().map(declare).collect();
-        format!("({QUESTION_FIELDS}, {} request) -> ({})", self.request.canonical(), response.join(", "))
+        let hash = self.hash.map(|hash| format!("{HASH_SEPARATOR}{hash}")).unwrap_or_default();
+        format!("({QUESTION_FIELDS}, {} request) -> ({}){hash}", self.request.canonical(), response.join(", "))
     }
 }
 

@@ -60,7 +60,7 @@ fn abi_with(fields: Vec<Value>) -> Value {
 }
 
 fn parse(json: &Value) -> Result<Artifact, BindingsError> {
-    Artifact::parse(Path::new("C.json"), &json.to_string())
+    Ok(Artifact::parse(Path::new("C.json"), &json.to_string())?)
 }
 
 fn model(json: &Value) -> Result<Model, BindingsError> {
@@ -79,7 +79,6 @@ fn checked_in_bindings_are_those_that_the_generator_writes() {
         let plugin = eigenshift_testing::root().join("plugins").join(plugin);
         let contract = ContractFile::read(&plugin.join(rust_folder)).unwrap().unwrap();
         let artifact = Artifact::read(&contract.artifact).unwrap();
-        artifact.check_fresh().unwrap();
         for &(language, folder) in languages {
             let (name, text) = generate(&artifact, language).unwrap();
             assert!(text.lines().next().unwrap().contains(NOTICE), "{name}");
@@ -257,14 +256,17 @@ fn a_changed_source_or_import_is_found_by_its_content() {
             write(folder, name, json.to_string());
         }
         write(folder, "src/Unrelated.sol", "contract Changed {}");
-        let artifact = Artifact::read(&folder.join(ARTIFACT)).unwrap();
-        artifact.check_fresh().unwrap();
+        let read = || Artifact::read(&folder.join(ARTIFACT));
+        read().unwrap();
         for source in ["src/C.sol", "src/Import.sol"] {
             write(folder, source, "contract Changed {}");
-            let error = artifact.check_fresh().unwrap_err();
-            assert!(matches!(&error, BindingsError::Stale { changed, .. } if changed.ends_with(source)), "{error}");
+            let error = read().unwrap_err();
+            assert!(
+                matches!(&error, super::ArtifactError::Stale { changed, .. } if changed.ends_with(source)),
+                "{error}"
+            );
             write(folder, source, SOURCE.replace('\n', "\r\n"));
-            artifact.check_fresh().unwrap();
+            read().unwrap();
         }
     }
 }

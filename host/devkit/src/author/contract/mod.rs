@@ -16,10 +16,10 @@ use alloy_json_abi::{Function, JsonAbi, Param, StateMutability};
 use alloy_primitives::{Address, Bytes, address, keccak256};
 use eigenshift_chain::revert::{self, ContractErrors};
 use eigenshift_chain::{TransactionRequest, Wallet};
-use eigenshift_env::files::{file_error, read_text};
+use eigenshift_env::files::file_error;
 use toml::Value;
 
-use super::bindings::{Artifact, BindingsError, CHECKER, ContractFile};
+use super::bindings::{Artifact, ArtifactError, CHECKER, ContractFile};
 use super::error::AuthorError;
 use super::project::Project;
 use super::tasks::QuestionCall;
@@ -30,8 +30,6 @@ use arguments::ArgumentError;
 const SENDER: Address = address!("0xDeb0f202Bc967885592a0F834B3b1a3eF205F79F");
 const CHECKER_ADDRESS: Address = address!("0x8E4fd72fc47459d74F1cF54E0716625df2b944c7");
 const CONTRACT_ADDRESS: Address = address!("0x9173DA25dbe41aB405b0bF54701CFfA8A2867Ad3");
-
-const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// In `--argument`, this word is a synonym of `$checker`.
 const REGISTRY: &str = "registry";
@@ -94,7 +92,7 @@ fn signatures<'a>(functions: impl Iterator<Item = &'a Function>) -> String {
 }
 
 /// Gives an artifact's error the code that `dev --contract` has always had.
-fn invalid_artifact(path: &Path, error: &BindingsError) -> AuthorError {
+fn invalid_artifact(path: &Path, error: &ArtifactError) -> AuthorError {
     let text = error.to_string();
     let why = text.strip_prefix(path.display().to_string().as_str()).unwrap_or(&text);
     AuthorError::Contract(file_error(path, why.trim_start_matches([':', ' '])))
@@ -107,14 +105,17 @@ impl Contract {
             return project.contract.is_file().then(|| Self::read(&project.contract)).transpose();
         };
         let artifact = Artifact::read(&file.artifact)?;
-        artifact.check_fresh()?;
         Ok(Some(Self { artifact, constructor: file.constructor.unwrap_or_default() }))
     }
 
     /// Reads a compiler's JSON. Blocks the thread.
     pub fn read(path: &Path) -> Result<Self, AuthorError> {
-        let artifact = Artifact::parse(path, &read_text(path, MAX_ARTIFACT_BYTES)?);
-        Ok(Self { artifact: artifact.map_err(|error| invalid_artifact(path, &error))?, constructor: Vec::new() })
+        let artifact = Artifact::read(path).map_err(|error| match error {
+            ArtifactError::Missing(_) => file_error(path, "there is no such file").into(),
+            ArtifactError::Invalid(_) => invalid_artifact(path, &error),
+            error => error.into(),
+        })?;
+        Ok(Self { artifact, constructor: Vec::new() })
     }
 
     /// Reads the compiler's JSON of a contract for a source chain, which has no registry. Returns the compiled code.

@@ -13,6 +13,7 @@ pub mod starter;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use clap::ValueEnum;
 
@@ -160,6 +161,15 @@ impl Language {
 /// becomes part of that crate's symbols, so the component would differ from machine to machine.
 pub(super) const SDK_FOLDER: &str = "eigenshift";
 
+/// Names the release that has written the SDK's folder.
+const SDK_RELEASE_FILE: &str = "RELEASE";
+
+/// Whether a project's copy of the SDK is older than release 0.5. Such a project keeps the behaviour of its release.
+pub(super) fn has_sdk_before_0_5(project: &Path) -> bool {
+    let sdk = project.join(SDK_FOLDER);
+    sdk.is_dir() && !sdk.join(SDK_RELEASE_FILE).exists()
+}
+
 /// Whether a file of a template's Rust folder belongs to all languages.
 fn is_shared(path: &str) -> bool {
     ["avs.toml", "contract.toml", "tasks.toml"].contains(&path) || path.starts_with("contracts/")
@@ -231,6 +241,7 @@ fn assemble(
         }
     }
     add_licences(&mut files, SDK_FOLDER);
+    files.add(&format!("{SDK_FOLDER}/{SDK_RELEASE_FILE}"), concat!(env!("CARGO_PKG_VERSION"), "\n"));
     files.add(".gitignore", language.gitignore());
     files
 }

@@ -4,6 +4,8 @@ use super::{Language, RECIPES, assemble, question};
 use crate::author::bindings::{self, Artifact, BindingsError, CONTRACT_FILE, ContractFile};
 use crate::author::ruint::Ruint;
 
+const NUMBERING: &str = "numbering = \"contract\"  # tasks that the cluster numbers never take a question's index\n";
+
 const OBSERVE: &str = "
 [observe]
 max-bytes = 1024        # maximum size of one operator's observation
@@ -44,12 +46,13 @@ impl Starter<'_> {
 
     fn manifest(&self, name: &str) -> String {
         let observe = if self.observes { OBSERVE } else { "" };
+        let numbering = if self.artifact.has_base() { NUMBERING } else { "" };
         let permissions = self.artifact.permissions();
         format!(
             r#"name = "{name}"
 version = "0.1.0"
 world = "0.1"
-imports = ["chain", "log"]
+{numbering}imports = ["chain", "log"]
 
 # To call a web service with each operator's own key, add "http" and "secrets" to `imports`, and uncomment these lines.
 # secrets = ["api-key"]

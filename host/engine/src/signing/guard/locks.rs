@@ -67,6 +67,9 @@ pub(crate) struct Lock {
 pub(crate) struct Permit {
     /// This bundle's answer may replace that of another bundle.
     pub bundle: Option<B256>,
+    /// That bundle may also replace its own answer, to resolve a split. Its next answer clears this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub answers_again: bool,
     /// Waives rule 3 for this table.
     pub table_time: Option<u32>,
     /// Waives rule 4.
@@ -118,7 +121,7 @@ impl Stored {
 
     /// Whether the operator lets this bundle replace the answer, and the bundle has not done so yet.
     pub fn is_unlocked_for(&self, bundle: B256) -> bool {
-        self.permit.bundle == Some(bundle) && self.bundle() != Some(bundle)
+        self.permit.bundle == Some(bundle) && (self.bundle() != Some(bundle) || self.permit.answers_again)
     }
 
     /// Whether the question was answered under another index or reference block.
@@ -242,7 +245,7 @@ impl Guard {
         messages.retain(|known| !answer.messages.contains(known));
         messages.extend_from_slice(&answer.messages);
         let lock = Lock { index: question.task.index, reference_block: question.reference_block, bundle, messages };
-        Ok((self.write_entry(write, question, Some(lock), stored.permit)?, replaces))
+        Ok((self.write_entry(write, question, Some(lock), Permit { answers_again: false, ..stored.permit })?, replaces))
     }
 
     /// Durably adds `granted` to the permits of all these questions, or of none.
@@ -253,6 +256,7 @@ impl Guard {
                 let Stored { lock, permit, .. } = self.stored_in(write, question)?;
                 let permit = Permit {
                     bundle: granted.bundle.or(permit.bundle),
+                    answers_again: granted.answers_again || permit.answers_again,
                     table_time: granted.table_time.or(permit.table_time),
                     accepts_lost_guard: granted.accepts_lost_guard || permit.accepts_lost_guard,
                 };

@@ -91,7 +91,7 @@ impl TriggerError {
             Self::NotLeader | Self::NoRoom(_) | Self::Observing => return,
             Self::Plugin(error) => Cause::of_call(error),
             Self::Chain(_) => Cause::Endpoint,
-            Self::NotObserved(_) => Cause::PluginError,
+            Self::NotObserved(_) => Cause::named_in(&text).unwrap_or(Cause::PluginError),
             Self::Reverted(_) => Cause::Revert,
             Self::Transaction(error) if error.is_operator_policy() => Cause::CannotSend,
             Self::Transaction(_) => Cause::InvalidOutput,

@@ -1,6 +1,6 @@
 //! Collects the members' observations (their signed values) for a new task. Runs on the leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
@@ -20,6 +20,7 @@ use crate::logic::{Observer, catch_panic};
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::validate::observe::ObservationService;
+use crate::telemetry::causes::Cause;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -40,9 +41,11 @@ pub(crate) enum GatherError {
         is_invalid: bool,
     },
     #[error(
-        "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
+        "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or change avs.toml: lower max-bytes in [observe], or without that table, set `agree = false`"
     )]
     TooLarge { count: usize, max_request_bytes: usize, missing: String },
+    #[error("{name}: the operators got {0} different results, and none has the threshold's stake", name = Cause::ResultsDiffer.name())]
+    Differ(usize),
     #[error("combine returned no result: {0}")]
     Combine(CallError),
     #[error("the operators are still observing")]
@@ -109,7 +112,9 @@ async fn observed_request(
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
     let now = observation_service.time();
-    let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_GATHERED_AGE };
+    let requires_agreement = observer.requires_agreement();
+    let rules =
+        Rules { question, set, quorums: &spec.quorums, max_bytes, requires_agreement, now, oldest: MAX_GATHERED_AGE };
     let entries = collect(ctx, observation_service, &query, &rules, wait).await?;
     combined_request(ctx, observer, trigger, spec, &rules, entries).await
 }
@@ -124,6 +129,7 @@ pub(super) async fn combined_request(
     entries: Vec<Entry>,
 ) -> Result<Bytes, GatherError> {
     let set = rules.set;
+    let entries = if rules.requires_agreement { agreed(rules, &entries)? } else { entries };
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
     let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
@@ -140,6 +146,15 @@ pub(super) async fn combined_request(
     }
 }
 
+/// The entries with a value that the threshold's stake has reported.
+fn agreed(rules: &Rules<'_>, entries: &[Entry]) -> Result<Vec<Entry>, GatherError> {
+    let mut values = BTreeSet::new();
+    let distinct = entries.iter().filter(|entry| values.insert(&entry.given.value));
+    let agreed =
+        distinct.map(|entry| rules.compatible_with(entry, entries)).find(|equal| rules.missing(equal).is_none());
+    agreed.ok_or(GatherError::Differ(values.len()))
+}
+
 /// The members that are up, in the set, and whose observations count, with their positions.
 pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
     let counted = ctx.delegations.counted(Purpose::Propose).await;
@@ -153,7 +168,7 @@ pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeI
     })
 }
 
-/// Queries all members that are up. Once the operators that replied reach the stake threshold, waits up to `wait` for the others.
+/// Queries all members that are up. Once their values suffice for a task, waits up to `wait` for the others.
 async fn collect(
     ctx: &AvsContext,
     observation_service: &ObservationService,
@@ -202,9 +217,9 @@ async fn collect(
         {
             Ok(entry) => {
                 reasons.remove(&node);
-                entries.push(entry);
+                entries.push(entry.clone());
                 missing = missing.and_then(|_| rules.missing(&entries));
-                if missing.is_none() {
+                if missing.is_none() && rules.missing(&rules.compatible_with(&entry, &entries)).is_none() {
                     deadline = deadline.min(clock.monotonic() + wait);
                 }
             }

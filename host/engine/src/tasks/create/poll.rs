@@ -217,7 +217,9 @@ pub(super) async fn poll_members(
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
     let quorums = &spec.quorums;
-    let mut rules = Rules { question, set, quorums, max_bytes, now: 0, oldest: MAX_GATHERED_AGE + time };
+    let requires_agreement = observer.requires_agreement();
+    let mut rules =
+        Rules { question, set, quorums, max_bytes, requires_agreement, now: 0, oldest: MAX_GATHERED_AGE + time };
     // A member's call may first have to wait for another one.
     let deadline = ctx.now() + 2 * time + GATHER_TIMEOUT;
     let mut round = Round { set, quorums, members: BTreeMap::new(), deadline, wait, reached_at: None };

@@ -46,7 +46,8 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
     // Read before the guard, because a result leaves the registry once it is signed.
     let is_former = task.spec.bundle_digest != active;
     let former_call = if is_former { ctx.long_calls.progress(&CallKey::of_task(&task)) } else { None };
-    let holds_work = former_call.is_some_and(|call| call.holds_bundle);
+    let is_barred = ctx.ledger.read(|state| ctx.versions.is_barred(state, task.spec.bundle_digest));
+    let holds_work = !is_barred && former_call.is_some_and(|call| call.holds_bundle);
     // One slow failure ends the attempt. It takes a second one to overrule the operators that have a result.
     let tolerated_failures = u32::from(!task.is_live());
     let hangs =
@@ -61,7 +62,7 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
         is_free: stance.is_unlocked || !is_bound,
         is_locked: stance.is_locked,
         is_unlocked: stance.is_unlocked,
-        has_failed: is_blocked || hangs || own_failure(ctx, &task).is_some(),
+        has_failed: is_barred || is_blocked || hangs || own_failure(ctx, &task).is_some(),
         unlocked_table: stance.unlocked_table,
     })
 }

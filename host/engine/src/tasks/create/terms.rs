@@ -331,5 +331,12 @@ async fn full_request(
     if old.spec == (TaskSpec { request: old.spec.request.clone(), ..spec.clone() }) && !poll.is_unsigned() {
         return Ok(Some(old.spec.request.clone()));
     }
+    // The new bundle would sign what the former one has found.
+    let former = old.spec.bundle_digest;
+    if former != spec.bundle_digest
+        && (observer.requires_agreement() || ctx.ledger.read(|state| ctx.versions.is_barred(state, former)))
+    {
+        return Ok(None);
+    }
     carry_over(ctx, observer, old, spec, &poll.set).await
 }

@@ -18,8 +18,8 @@ use crate::tasks::create::{TaskCreator, TriggerError};
 use crate::tasks::submit::is_disposable;
 use crate::telemetry::counters::Counter;
 
-/// After this many failures to change a task's terms, it runs under the former ones. Doing so at once would let a
-/// faulty bundle sign because a voter was late in loading the fix.
+/// After this many failures to change a task's terms, it runs under the former ones, unless a barred bundle would have to
+/// sign. Doing so at once would keep the former bundle because a voter was late in loading the new one.
 const MAX_OBSTACLES: u32 = 3;
 /// How long a task keeps contested capacity if its failure may be transient.
 pub(super) const TRANSIENT_FAILURE_GRACE: Duration = Duration::from_secs(2);
@@ -50,7 +50,11 @@ pub(crate) async fn start(queue: &Arc<Queue>, creator: &TaskCreator, id: TaskId)
             let before = queue.obstacles.get(&trigger).filter(|known| known.activations == activations);
             let count = before.map_or(1, |known| known.count.saturating_add(1));
             queue.obstacles.put(trigger, Obstacle { activations, count });
-            if count < MAX_OBSTACLES {
+            let needs_barred_bundle = ctx.ledger.read(|state| {
+                ctx.versions.is_barred(state, bundle)
+                    && state.tasks.get(&id.0).is_some_and(|task| task.certificates.is_empty())
+            });
+            if count < MAX_OBSTACLES || needs_barred_bundle {
                 return Err(error);
             }
             creator.repeat(id).await?;

@@ -48,6 +48,7 @@ use crate::peers::{approvals, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
+use crate::telemetry::causes::Cause;
 use crate::util::cache::Cache;
 use attempt::Obstacle;
 use cursor::CursorProgress;
@@ -65,7 +66,8 @@ const MAX_OBSTRUCTED: usize = 20_000;
 
 /// Shortens an error for the ledger. A cause that has a code comes first.
 fn public_reason(why: &str) -> String {
-    short_reason(why.find("index-taken:").and_then(|start| why.get(start..)).unwrap_or(why))
+    let start = Cause::named_in(why).and_then(|cause| why.find(cause.name()));
+    short_reason(start.and_then(|start| why.get(start..)).unwrap_or(why))
 }
 
 pub(crate) struct Queue {

@@ -22,7 +22,9 @@ use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::signer::stance::has_lost_guard;
 use crate::tasks::sources::slots::schedule_of;
-use crate::tasks::validate::check::{NoResponse, call_failed, check_against_chain, check_reorged_out, first_table};
+use crate::tasks::validate::check::{
+    NoResponse, call_failed, check_against_chain, check_not_barred, check_reorged_out, first_table,
+};
 use crate::telemetry::findings::Step;
 
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
@@ -266,6 +268,7 @@ impl Responder {
         if attempt.stored.index.is_some() && task.certificates.len() >= task.spec.keys_expected as usize {
             return Err(NoResponse::never("the question is unlocked, but this attempt is certified already").into());
         }
+        check_not_barred(ctx, task.spec.bundle_digest)?;
         let is_restricted =
             attempt.has_lost_guard && attempt.stored.index.is_none() && !attempt.stored.permit.accepts_lost_guard;
         let certified = is_restricted.then(|| self.certified_digests(task)).transpose()?;
@@ -293,6 +296,8 @@ impl Responder {
         if let (Some(id), Err(CallError::InvalidTask(_))) = (question, &plugin_output) {
             self.queue.suspect(id);
         }
+        // A fix may have become active during the call.
+        check_not_barred(ctx, task.spec.bundle_digest)?;
         let messages: Vec<B256> = plugin_output.iter().flatten().map(|signable| signable.digest).collect();
         let signed = match plugin_output {
             Ok(signables) => signer.sign_all(signables).await.inspect_err(|error| {

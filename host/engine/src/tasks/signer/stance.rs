@@ -28,10 +28,12 @@ pub(crate) async fn stance(ctx: &AvsContext, task: &Task) -> Result<Stance, Guar
     let active = ctx.ledger.read(|state| state.bundle);
     let is_own = |certificate: &Certificate| stored.responses.iter().any(|own| own.digest == certificate.digest);
     let has_old_certificate = stored.permit.bundle == Some(active) && !task.certificates.values().all(is_own);
+    // The unlock of a split may also have met a question that was about to be certified.
+    let is_resolved = stored.bundle() == Some(active) && task.certificates.len() >= task.spec.keys_expected as usize;
     Ok(Stance {
         is_locked: stored.index.is_some(),
         bundle: stored.bundle(),
-        is_unlocked: stored.is_unlocked_for(active) || has_old_certificate,
+        is_unlocked: (stored.is_unlocked_for(active) && !is_resolved) || has_old_certificate,
         unlocked_table: stored.permit.table_time,
     })
 }

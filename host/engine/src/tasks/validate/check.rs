@@ -9,7 +9,7 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
-use eigenshift_types::{Address, BlockRef, OperatorId, OperatorSet, TaskSpec};
+use eigenshift_types::{Address, B256, BlockRef, OperatorId, OperatorSet, TaskSpec};
 
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
@@ -58,6 +58,21 @@ pub(crate) fn call_failed(error: CallError) -> NoResponse {
         // The other errors may be transient: this node is busy, or the plugin traps on data that will change.
         error => NoResponse::later(error),
     }
+}
+
+/// Checks that no later version bars new responses under `bundle`. A plain retry needs no approval, so a leader could
+/// otherwise have a faulty version answer after its fix is active.
+pub(crate) fn check_not_barred(ctx: &AvsContext, bundle: B256) -> Result<(), NoResponse> {
+    ctx.ledger.read(|state| {
+        if ctx.versions.is_barred(state, bundle) {
+            return Err(NoResponse::never("a version with `rollback = false` has replaced the task's bundle"));
+        }
+        let is_former = bundle != state.bundle && state.rules().has_durable_questions();
+        if is_former && !ctx.versions.allows_rollback.contains(&state.bundle) {
+            return Err(NoResponse::later("it has not fetched the active bundle, which may have `rollback = false`"));
+        }
+        Ok(())
+    })
 }
 
 /// Checks that a reorg has dropped `block`. Call this if an event in `block` created an earlier task with the same index, and this node

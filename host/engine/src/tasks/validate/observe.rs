@@ -26,9 +26,10 @@ use crate::logic::{Observer, catch_panic};
 use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of};
-use crate::tasks::validate::check::{NoResponse, check_block, task_of_event};
+use crate::tasks::validate::check::{NoResponse, check_block, check_not_barred, task_of_event};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::slow_values::{SlowValues, record};
+use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
 
@@ -43,6 +44,8 @@ const MAX_KEPT: usize = 4096;
 const MAX_AUTHORS: usize = 2048;
 /// The ledger's limit for a timer name or request key.
 const MAX_NAME_BYTES: usize = 128;
+/// Bounds how often a leader can have a value replaced. It is just below the shortest delay between two attempts.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
 const SLOW_EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This operator's value for one trigger.
@@ -73,6 +76,8 @@ pub(crate) struct ObservationService {
     /// Hashes of the requests that this node found valid in the ledger. Revoking a signer does not undo that, because
     /// the operators that have signed can sign no other answer.
     accepted: Cache<B256, (), MAX_KEPT>,
+    /// For questions whose results differed: after how many failed attempts this node last dropped its value, and when (monotonic).
+    renewed: Cache<TriggerId, (u32, Duration), MAX_KEPT>,
 }
 
 fn not_observed_error(why: impl std::fmt::Display) -> RequestError {
@@ -144,6 +149,7 @@ struct Check {
     set: Arc<OperatorSet>,
     quorums: Quorums,
     max_bytes: u32,
+    requires_agreement: bool,
     max_age: Duration,
     authors: BTreeMap<NodeId, Credential>,
     /// Whether this node has verified the signers of the observers' joins for an earlier attempt.
@@ -168,6 +174,7 @@ impl Check {
             set: Arc::clone(set),
             quorums: spec.quorums.clone(),
             max_bytes: observer.settings().max_bytes,
+            requires_agreement: observer.requires_agreement(),
             max_age: MAX_LOGGED_AGE + ctx.extra_time(spec.bundle_digest),
             authors,
             are_signers_verified: false,
@@ -182,7 +189,17 @@ impl Check {
         entries: Vec<Entry>,
         now: Option<u64>,
     ) -> Result<Option<String>, NoResponse> {
-        let Self { questions, set, quorums, max_bytes, max_age, authors, are_signers_verified, arrived } = self;
+        let Self {
+            questions,
+            set,
+            quorums,
+            max_bytes,
+            requires_agreement,
+            max_age,
+            authors,
+            are_signers_verified,
+            arrived,
+        } = self;
         let observers: BTreeMap<NodeId, Credential> =
             entries.iter().filter_map(|entry| Some((entry.node, *authors.get(&entry.node)?))).collect();
         let uncounted = if are_signers_verified {
@@ -211,7 +228,8 @@ impl Check {
         let validate = move || {
             let mut first_fault = None;
             for question in questions {
-                let rules = Rules { question, set: &set, quorums: &quorums, max_bytes, now, oldest };
+                let rules =
+                    Rules { question, set: &set, quorums: &quorums, max_bytes, requires_agreement, now, oldest };
                 let fault = rules
                     .check(&entries, |node| observers.get(&node).map(|known| (known.operator, known.key)))
                     .err()?;
@@ -239,6 +257,7 @@ impl ObservationService {
             calls,
             authors: Mutex::default(),
             accepted: Cache::default(),
+            renewed: Cache::default(),
         }
     }
 
@@ -290,6 +309,10 @@ impl ObservationService {
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer =
             logic.observer().ok_or_else(|| not_observed_error("the active bundle does not export `observe`"))?;
+        check_not_barred(ctx, query.bundle)?;
+        if observer.requires_agreement() {
+            self.renew_after_disagreement(query);
+        }
         let is_slow = !ctx.extra_time(query.bundle).is_zero();
         let capacity = if is_slow { u32::try_from(logic.long_call_capacity()).unwrap_or(u32::MAX) } else { 0 };
         if is_slow && let Some(polled) = self.slow.poll(ctx, query, leadership.term) {
@@ -332,6 +355,27 @@ impl ObservationService {
         let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, query)).await?.clone();
         let signature = ctx.ledger.key().sign(&signed(query.digest(ctx.identity), ctx.identity.node, at, &value));
         Ok(ObservationProgress { capacity, observation: Some(SignedObservation { at, value, signature }) })
+    }
+
+    /// Drops this operator's value once for each attempt that failed because the results differed. After any other failure,
+    /// the value still counts, and may have cost money.
+    fn renew_after_disagreement(&self, query: &ObservationRequest) {
+        let ctx = &self.ctx;
+        let Some(id) = QuestionId::of_trigger(&query.trigger, query.reference_block.number) else { return };
+        let attempts = ctx.ledger.read(|state| {
+            let waiting = state.queue.waiting.get(&id)?;
+            (Cause::named_in(&waiting.reason) == Some(Cause::ResultsDiffer)).then_some(waiting.attempts)
+        });
+        let Some(attempts) = attempts else { return };
+        if self
+            .renewed
+            .get(&query.trigger)
+            .is_none_or(|(known, at)| known != attempts && ctx.now() >= at + MIN_RENEWAL_INTERVAL)
+        {
+            self.renewed.put(query.trigger.clone(), (attempts, ctx.now()));
+            self.kept.lock().remove(&(query.trigger.clone(), query.bundle));
+            self.slow.drop_given(ctx, query);
+        }
     }
 
     /// Whether the chain is known to have another block with this number.
@@ -558,7 +602,11 @@ impl ObservationService {
             let expired: Vec<_> =
                 self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
             let is_withheld = |trigger: &TriggerId, bundle: B256, block: u64, term: u64| {
+                // Where operators must agree, differing results are the usual reason, and another leader would not help.
+                let logic = ctx.versions.get(bundle);
                 term > last_complaint_term
+                    && !logic
+                        .is_some_and(|logic| logic.observer().is_some_and(|observer| observer.requires_agreement()))
                     && ctx
                         .ledger
                         .read(|state| state.term == term && state.bundle == bundle && !state.is_used_at(trigger, block))

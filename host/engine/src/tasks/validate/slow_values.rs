@@ -158,6 +158,13 @@ impl SlowValues {
         }
     }
 
+    /// Drops the value for the query's trigger, if a leader has had it.
+    pub(super) fn drop_given(&self, ctx: &AvsContext, query: &ObservationRequest) {
+        if self.0.lock().get(&(query.trigger.clone(), query.bundle)).is_some_and(|known| known.given.is_some()) {
+            self.cancel(ctx, query, query.reference_block);
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use eigenshift_types::logic::CallError;
 use http::Request;
 use http_body_util::BodyExt;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
@@ -26,6 +27,8 @@ const CONNECTION_BYTES: u64 = 256 * 1024;
 pub(crate) struct Access {
     pub client: Arc<Client>,
     pub limits: Arc<Http>,
+    /// The manifest's limits, which the operator may have lowered to `limits`.
+    pub declared: Arc<Http>,
     /// Name of the bundle, for the log.
     pub plugin: Arc<str>,
     pub redactor: Arc<Redactor>,
@@ -48,26 +51,46 @@ impl Access {
         match failure {
             SendError::Denied(denied) | SendError::Redirect(denied) => {
                 self.totals.http_refused.fetch_add(1, Ordering::Relaxed);
-                self.record_denial(denied.code(), &why);
+                self.record_denial(&denied, &why);
                 to_wasi_error(&denied)
             }
             SendError::Error(error) => self.record_body_error(error),
         }
     }
 
-    /// Records the reason if this host refused a body.
+    /// Records the reason if this host ended the exchange.
     fn record_body_error(&self, error: Error) -> Error {
         let denied = match error {
             Error::HttpRequestBodySize(_) => Denied::RequestSize(self.limits.request_bytes),
             Error::HttpResponseBodySize(_) => Denied::ResponseSize(self.limits.response_bytes),
             Error::HttpResponseContentCoding(_) => Denied::Gzip,
+            Error::HttpResponseTimeout if self.limits.timeout < self.declared.timeout => {
+                let why = "a request exceeded the operator's `http-timeout`, which is below that in avs.toml";
+                self.hint.fail_locally(CallError::Internal(why.to_owned()));
+                return error;
+            }
+            Error::ConfigurationError => {
+                self.hint.fail_locally(CallError::Internal("this node has no root certificates for https".to_owned()));
+                return error;
+            }
             _ => return error,
         };
-        self.record_denial(denied.code(), &denied.to_string());
+        self.record_denial(&denied, &denied.to_string());
         error
     }
 
-    fn record_denial(&self, code: &'static str, why: &str) {
+    /// Whether a node that grants all that the manifest asks for would have allowed the request.
+    fn is_operator_policy(&self, denied: &Denied) -> bool {
+        match denied {
+            Denied::NotGranted(_) | Denied::AddressBlocked { .. } => true,
+            Denied::RequestSize(max) => *max < self.declared.request_bytes,
+            Denied::ResponseSize(max) => *max < self.declared.response_bytes,
+            _ => false,
+        }
+    }
+
+    fn record_denial(&self, denied: &Denied, why: &str) {
+        let code = denied.code();
         let why = self.redactor.text(why);
         if let Some(answers) = &self.client.policy.answers {
             answers.denied(&why);
@@ -75,6 +98,9 @@ impl Access {
         self.hint.set(&why);
         let plugin = &*self.plugin;
         tracing::debug!(target: "eigenshift_plugin::egress", plugin, code, "request refused: {why}");
+        if self.is_operator_policy(denied) {
+            self.hint.fail_locally(CallError::Internal(format!("{code}: {why}")));
+        }
     }
 }
 

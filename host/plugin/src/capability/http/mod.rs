@@ -79,7 +79,7 @@ pub struct HttpPolicy {
     /// Maximum number of concurrent requests, across all calls of the AVS. With the default, long calls may have 64
     /// of their own, unless [`strict_http_concurrency`](crate::TenantLimits::strict_http_concurrency) is set.
     pub concurrency: u32,
-    /// Timeout of a request, from the wait for a free slot to the last byte of the response.
+    /// Timeout of a request, from the DNS lookup to the last byte of the response.
     pub timeout: Duration,
     /// Maximum size of a request body.
     pub request_bytes: u64,

@@ -149,17 +149,19 @@ fn tls_error(error: &std::io::Error) -> Error {
 }
 
 impl Client {
-    /// Sends a request. The timeout covers everything from the wait for a free slot, through all redirects, to the last byte
-    /// of the response's body.
+    /// Sends a request. The timeout covers everything from the end of the wait for a slot, through all redirects, to the last
+    /// byte of the response's body. Only the call's deadline ends that wait, or a busy node would look like a slow service.
     pub(super) async fn send(&self, exchange: Exchange) -> Result<StreamingResponse, SendError> {
         check_head(exchange.request.headers(), &exchange.limits)?;
+        // The slots also bound the number of buffered bodies.
+        let permits = [acquire(&exchange.call.slots).await?, acquire(&self.slots).await?];
         let abort = Arc::new(AbortSignal::default());
         let deadline = self.clock.sleep(exchange.limits.timeout);
         let work = pin!(self.send_in_slot(exchange, Arc::clone(&abort)));
         match select(work, deadline).await {
             Either::Right(_) => Err(Error::HttpResponseTimeout.into()),
             Either::Left((outcome, deadline)) => {
-                let (StreamingResponse { response, connection }, permits) = outcome?;
+                let StreamingResponse { response, connection } = outcome?;
                 let connection = async move {
                     let _permits = permits;
                     if let Either::Right(_) = select(connection, deadline).await {
@@ -172,15 +174,9 @@ impl Client {
         }
     }
 
-    /// Waits for a slot, then sends the request and follows its redirects. The slot comes first, because it also bounds the number of
-    /// buffered bodies. Returns its permits, which the caller holds until the response ends.
-    async fn send_in_slot(
-        &self,
-        exchange: Exchange,
-        abort: Arc<AbortSignal>,
-    ) -> Result<(StreamingResponse, [OwnedSemaphorePermit; 2]), SendError> {
+    /// Sends the request, and follows its redirects.
+    async fn send_in_slot(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
         let Exchange { target, request, options, limits, call, redactor } = exchange;
-        let permits = [acquire(&call.slots).await?, acquire(&self.slots).await?];
         let (request, body) = complete(request, &limits, &abort, &*self.clock).await?;
         let mut hop = Hop::first(target, &request, body);
         self.charge(&call).await;
@@ -188,7 +184,7 @@ impl Client {
         let mut followed = 0;
         loop {
             let Some(redirect) = Redirect::of(&reply.response).filter(|_| limits.redirects > 0) else {
-                return Ok((reply, permits));
+                return Ok(reply);
             };
             // This closes the connection. The body of a redirect is never read.
             drop(reply);

@@ -60,6 +60,11 @@ pub enum KeyValueError {
 }
 
 impl KeyValueError {
+    /// Whether this node is at fault, and not what the plugin has asked for.
+    const fn is_storage_failure(&self) -> bool {
+        matches!(self, Self::Open(_) | Self::Storage(_) | Self::Corrupt(_) | Self::Closed)
+    }
+
     /// Returns the stable, machine-readable name of the error.
     #[must_use]
     pub const fn code(&self) -> &'static str {

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use eigenshift_types::logic::CallError;
 use wasmtime::component::Resource;
 
 use super::{KeyValueError, KeyValueStore, Swap, Versioned};
@@ -41,11 +42,15 @@ impl Access {
     }
 }
 
-fn to_wit_error(error: &KeyValueError) -> wit::Error {
-    wit::Error::Other(clean(&format!("{}: {error}", error.code()), MAX_TEXT_BYTES))
-}
-
 impl CallState {
+    fn store_error(&self, error: &KeyValueError) -> wit::Error {
+        let text = clean(&format!("{}: {error}", error.code()), MAX_TEXT_BYTES);
+        if error.is_storage_failure() {
+            self.log.hint.fail_locally(CallError::Internal(text.clone()));
+        }
+        wit::Error::Other(text)
+    }
+
     /// Counts an operation and returns the store with its quota.
     fn keyvalue(&mut self) -> Result<(KeyValueStore, Keyvalue), wit::Error> {
         let Some((store, quota)) = &self.keyvalue.open else {
@@ -72,7 +77,7 @@ impl CallState {
     /// Reads a key, and returns the state of a compare-and-swap handle together with the value.
     async fn read_for_swap(&mut self, key: String) -> Result<(Cas, Option<Vec<u8>>), wit::Error> {
         let (store, _) = self.keyvalue()?;
-        let found = store.get(key.clone()).await.map_err(|error| to_wit_error(&error))?;
+        let found = store.get(key.clone()).await.map_err(|error| self.store_error(&error))?;
         let (version, value) = found.map(|Versioned { version, value }| (version, value)).unzip();
         Ok((Cas { key, version }, value))
     }
@@ -82,7 +87,7 @@ impl CallState {
 macro_rules! operate {
     ($state:ident, |$store:ident, $quota:ident| $call:expr) => {{
         match $state.keyvalue() {
-            Ok(($store, $quota)) => $call.await.map_err(|error| to_wit_error(&error)),
+            Ok(($store, $quota)) => $call.await.map_err(|error| $state.store_error(&error)),
             Err(denied) => Err(denied),
         }
     }};

@@ -80,6 +80,24 @@ async fn requested(plugin: &Plugin) -> String {
 }
 
 #[tokio::test]
+async fn a_failure_of_the_node_is_neither_stored_nor_answered() {
+    let dir = tempfile::tempdir().unwrap();
+    let host = host();
+    let store = open(&dir, "a");
+    let read = crate::chain::call(None, 4);
+    let mut caching = guest(&format!("{}{read}{}{}", opened(), set(FIRST), result(&[0, SCRATCH + 12, 1, ANSWER, 4])));
+    caching.imports.push_str(eigenshift_testing::sandbox::guest::IMPORT_CALL);
+    caching.manifest = manifest("imports = [\"chain\", \"keyvalue\"]", "");
+    let plugin = load(&caching, &host, &tenant(&host, &store)).await.unwrap();
+    let failing = crate::chain::fixed(Err(eigenshift_plugin::ChainReadError::UnknownBlock));
+    assert!(plugin.on_task_request(&task(), failing).await.unwrap_err().is_transient());
+    assert_eq!(plugin.totals().keyvalue_operations, 1, "only open");
+    store.close();
+    let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("keyvalue-closed"), "{error}");
+}
+
+#[tokio::test]
 async fn the_next_version_of_a_plugin_finds_its_values_and_other_avss_do_not() {
     let dir = tempfile::tempdir().unwrap();
     let host = host();
@@ -107,7 +125,7 @@ async fn the_next_version_of_a_plugin_finds_its_values_and_other_avss_do_not() {
 
     // A closed store refuses operations. After a restart, the values are still there.
     stores[0].close();
-    assert!(requested(&successor).await.starts_with("keyvalue-closed"));
+    assert!(successor.on_task_request(&task(), chain()).await.is_err());
     let again = open(&dir, "a");
     assert_eq!(requested(&load(&reader, &host, &tenant(&host, &again)).await.unwrap()).await, "first");
 }

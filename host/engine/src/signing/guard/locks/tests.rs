@@ -102,6 +102,19 @@ fn an_unlock_lets_one_bundle_replace_one_answer_once() {
 }
 
 #[test]
+fn an_unlock_of_a_split_lets_the_same_bundle_answer_once_more() {
+    for second in [1, 2] {
+        let (env, guard) = new_guard();
+        assert!(signs(&guard, event(1, 7), FIXED, 1, ("a", 1)));
+        guard.unlock(&[event(1, 7)], Permit { bundle: Some(FIXED), answers_again: true, ..Permit::default() }).unwrap();
+        drop(guard);
+        let guard = open(&env, 1);
+        assert!(signs(&guard, event(1, 7), FIXED, 1, ("a", second)));
+        assert!(!signs(&guard, event(1, 7), FIXED, 1, ("a", 3)));
+    }
+}
+
+#[test]
 fn an_inherited_guard_names_its_former_owner_only_if_that_node_sealed_it() {
     let (env, guard) = new_guard();
     drop(guard);

@@ -80,6 +80,7 @@ async fn a_request_that_a_limit_stops_is_explained_with_the_setting() {
         let access = Access {
             client: client(&Recorder::new(Arc::clone(&long)), policy),
             limits: Arc::new(limits()),
+            declared: Arc::new(limits()),
             plugin: "probe".into(),
             redactor: Arc::new(Secrets::default().redactor()),
             totals: Arc::default(),
@@ -202,15 +203,15 @@ async fn a_request_over_its_limit_fails_with_and_without_a_content_length() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_wait_for_a_free_slot_until_they_time_out() {
+async fn the_wait_for_a_free_slot_does_not_count_toward_the_timeout() {
     let slow = endless(b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\n", b"x", Duration::from_secs(1));
     let net = Recorder::new(slow);
     let one = client(&net, HttpPolicy { concurrency: 1, ..HttpPolicy::default() });
+    let start = tokio::time::Instant::now();
     let (first, second) = tokio::join!(fetch(&one, limits(), plain()), fetch(&one, limits(), plain()));
-    // A response takes three seconds, and a request may take five. The second request waits three seconds for the slot,
-    // so its response comes too late.
-    assert_eq!(first.unwrap().2, b"xxx");
-    assert!(matches!(second, Err(Error::HttpResponseTimeout)), "{second:?}");
+    // A response takes three seconds, and a request may take five.
+    assert_eq!([first.unwrap().2, second.unwrap().2], [b"xxx"; 2]);
+    assert!(start.elapsed() >= Duration::from_secs(6));
     assert_eq!(fetch(&one, limits(), plain()).await.unwrap().2, b"xxx", "slots are free again");
 }
 

@@ -94,6 +94,7 @@ impl Call {
         let access = Access {
             client: Arc::new(Client::new(&Env::real(), self.policy.clone())),
             limits: Arc::new(self.limits.clone()),
+            declared: Arc::new(self.limits.clone()),
             plugin: "probe".into(),
             redactor: Arc::new(Redactor::new(self.secrets.iter().map(|secret| secret.as_bytes()))),
             totals: Arc::default(),

@@ -43,6 +43,13 @@ struct Source {
 struct Settings {
     /// The contract's own source, and its name.
     compilation_target: BTreeMap<String, String>,
+    optimizer: Option<Optimizer>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Optimizer {
+    /// solc omits it if the settings have `details`.
+    enabled: Option<bool>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -65,6 +72,8 @@ struct BuildInfo {
 #[derive(Deserialize)]
 struct BySource<T> {
     sources: BTreeMap<String, T>,
+    #[serde(default)]
+    settings: Settings,
 }
 
 #[derive(Deserialize)]
@@ -101,12 +110,11 @@ impl Provenance {
         }
     }
 
-    /// Returns a source that exists, and differs from what the file `artifact` was compiled from.
-    pub fn changed_source(&self, artifact: &Path) -> Option<PathBuf> {
-        let artifact = artifact.canonicalize().ok()?;
+    /// What the file `artifact` was compiled from, and how.
+    pub fn metadata(&self, artifact: &Path) -> Option<Metadata> {
         match self {
-            Self::Embedded(metadata) => metadata.changed_source(&artifact),
-            Self::Hardhat(hardhat) => hardhat.metadata(&artifact)?.changed_source(&artifact),
+            Self::Embedded(metadata) => Some(metadata.clone()),
+            Self::Hardhat(hardhat) => hardhat.metadata(&artifact.canonicalize().ok()?),
             Self::Unknown => None,
         }
     }
@@ -129,7 +137,7 @@ impl HardhatArtifact {
     /// rewrite this artifact when another source of the same build changes.
     fn metadata(&self, artifact: &Path) -> Option<Metadata> {
         let info = self.build_info(artifact)?;
-        let mut texts = info.input?.sources;
+        let BySource { sources: mut texts, settings } = info.input?;
         let mut parsed = info.output.map(|output| output.sources).unwrap_or_default();
         let own = self.input_source_name.as_ref().unwrap_or(&self.source_name);
         let mut sources = BTreeMap::new();
@@ -142,12 +150,20 @@ impl HardhatArtifact {
             sources.insert(name, Source { keccak256: keccak256(text.content) });
         }
         let compilation_target = BTreeMap::from([(own.clone(), self.contract_name.clone())]);
-        Some(Metadata { sources, settings: Settings { compilation_target } })
+        // In solc's input, the optimizer is off unless it is enabled.
+        let enabled = settings.optimizer.and_then(|optimizer| optimizer.enabled).or(Some(false));
+        Some(Metadata { sources, settings: Settings { compilation_target, optimizer: Some(Optimizer { enabled }) } })
     }
 }
 
 impl Metadata {
-    fn changed_source(&self, artifact: &Path) -> Option<PathBuf> {
+    pub fn is_unoptimized(&self) -> bool {
+        self.settings.optimizer.as_ref().is_some_and(|optimizer| optimizer.enabled == Some(false))
+    }
+
+    /// Returns a source that exists, and differs from what the file `artifact` was compiled from.
+    pub fn changed_source(&self, artifact: &Path) -> Option<PathBuf> {
+        let artifact = artifact.canonicalize().ok()?;
         // The root is found by the contract's own source: another project may have other versions of its libraries.
         let own = self.settings.compilation_target.keys().chain(self.sources.keys()).next()?;
         let root = artifact.ancestors().find(|folder| locate(folder, own).is_some())?;

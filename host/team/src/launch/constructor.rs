@@ -1,31 +1,17 @@
-//! Reads the team's compiled contract, and encodes its constructor's arguments.
-
-use std::path::Path;
+//! Encodes the arguments for the constructor of the team's contract.
 
 use alloy_dyn_abi::{DynSolType, DynSolValue, Specifier};
 use alloy_json_abi::{JsonAbi, Param};
-use alloy_primitives::hex;
 use eigenshift_config::{ValueError, verify_checksums};
-use eigenshift_env::files::{FileError, file_error, read_text};
 use eigenshift_types::Address;
 use toml::Value;
 
-const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
-
-/// Where Hardhat and this project, Foundry, and solc keep the creation code.
-const BYTECODE_POINTERS: [&str; 4] = ["/bytecode", "/bytecode/object", "/bin", "/evm/bytecode/object"];
 /// Parameters that need no argument, in lower case and without underscores.
 const CHECKER_NAMES: [&str; 4] = ["checker", "certificatechecker", "registry", "operatorregistry"];
 const OWNER_NAMES: [&str; 3] = ["owner", "initialowner", "firstowner"];
 
 #[derive(Debug, thiserror::Error)]
-enum ArtifactError {
-    #[error("invalid artifact: {0}; name the JSON file that the compiler wrote for the contract")]
-    Json(#[from] serde_json::Error),
-    #[error("there is no bytecode: name the artifact of one contract that is not abstract")]
-    NoBytecode,
-    #[error("the bytecode is not hexadecimal: link its libraries first")]
-    Unlinked,
+pub(super) enum ArgumentError {
     #[error("give exactly these values in `arguments` under [contract]: ({0})")]
     Arguments(String),
     #[error("the argument {value:.80} is not of type {expected}: correct `arguments` under [contract]")]
@@ -43,34 +29,11 @@ pub(super) struct Words {
     pub(super) owner: Address,
 }
 
-#[derive(Debug)]
-pub(super) struct Artifact {
-    pub(super) code: Vec<u8>,
-    pub(super) arguments: Vec<u8>,
-    /// Whether the contract refunds senders.
-    pub(super) has_fees: bool,
-}
-
-impl Artifact {
-    /// Blocks.
-    pub(super) fn read(path: &Path, arguments: &[Value], words: Words) -> Result<Self, FileError> {
-        Self::parse(&read_text(path, MAX_ARTIFACT_BYTES)?, arguments, words).map_err(|why| file_error(path, why))
-    }
-
-    fn parse(text: &str, arguments: &[Value], words: Words) -> Result<Self, ArtifactError> {
-        let json: serde_json::Value = serde_json::from_str(text)?;
-        let digits = BYTECODE_POINTERS.into_iter().find_map(|pointer| json.pointer(pointer)?.as_str());
-        let code = hex::decode(digits.unwrap_or_default()).map_err(|_| ArtifactError::Unlinked)?;
-        if code.is_empty() {
-            return Err(ArtifactError::NoBytecode);
-        }
-        let abi: JsonAbi = serde_json::from_value(json.get("abi").cloned().unwrap_or_default())?;
-        let params = abi.constructor.as_ref().map(|constructor| constructor.inputs.as_slice()).unwrap_or_default();
-        let guessed: Vec<Value> = params.iter().filter_map(word_for).map(Value::from).collect();
-        let values = if arguments.is_empty() { guessed.as_slice() } else { arguments };
-        let arguments = words.tuple(params, values)?.abi_encode_params();
-        Ok(Self { code, arguments, has_fees: abi.function("setRefundable").is_some() })
-    }
+pub(super) fn encode(abi: &JsonAbi, arguments: &[Value], words: Words) -> Result<Vec<u8>, ArgumentError> {
+    let params = abi.constructor.as_ref().map(|constructor| constructor.inputs.as_slice()).unwrap_or_default();
+    let guessed: Vec<Value> = params.iter().filter_map(word_for).map(Value::from).collect();
+    let values = if arguments.is_empty() { guessed.as_slice() } else { arguments };
+    Ok(words.tuple(params, values)?.abi_encode_params())
 }
 
 fn word_for(param: &Param) -> Option<&'static str> {
@@ -83,23 +46,23 @@ fn word_for(param: &Param) -> Option<&'static str> {
 }
 
 impl Words {
-    fn tuple(self, params: &[Param], values: &[Value]) -> Result<DynSolValue, ArtifactError> {
+    fn tuple(self, params: &[Param], values: &[Value]) -> Result<DynSolValue, ArgumentError> {
         if params.len() != values.len() {
             let declarations: Vec<String> =
                 params.iter().map(|param| format!("{} {}", param.selector_type(), param.name)).collect();
-            return Err(ArtifactError::Arguments(declarations.join(", ")));
+            return Err(ArgumentError::Arguments(declarations.join(", ")));
         }
         let mut fields = Vec::new();
         for (param, value) in params.iter().zip(values) {
-            let kind: DynSolType = param.resolve().map_err(|_| ArtifactError::Abi(param.ty.clone()))?;
+            let kind: DynSolType = param.resolve().map_err(|_| ArgumentError::Abi(param.ty.clone()))?;
             fields.push(self.convert(&kind, &param.components, value)?);
         }
         Ok(DynSolValue::Tuple(fields))
     }
 
     /// `fields` are those of the struct that `kind` is, or is an array of.
-    fn convert(self, kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolValue, ArtifactError> {
-        let mismatch = || ArtifactError::Type { value: value.to_string(), expected: kind.to_string() };
+    fn convert(self, kind: &DynSolType, fields: &[Param], value: &Value) -> Result<DynSolValue, ArgumentError> {
+        let mismatch = || ArgumentError::Type { value: value.to_string(), expected: kind.to_string() };
         let list = |item: &DynSolType, values: &[Value]| {
             values.iter().map(|value| self.convert(item, fields, value)).collect::<Result<Vec<_>, _>>()
         };
@@ -140,38 +103,21 @@ mod tests {
 
     const WORDS: Words = Words { checker: Address::repeat_byte(1), owner: Address::repeat_byte(2) };
 
-    fn parse(
-        bytecode: serde_json::Value,
-        params: &[(&str, &str)],
-        arguments: &[Value],
-    ) -> Result<Artifact, ArtifactError> {
-        let inputs: Vec<_> = params.iter().map(|(kind, name)| json!({ "type": kind, "name": name })).collect();
-        let abi = json!([{ "type": "constructor", "stateMutability": "nonpayable", "inputs": inputs }]);
-        Artifact::parse(&json!({ "abi": abi, "bytecode": bytecode }).to_string(), arguments, WORDS)
-    }
-
-    #[test]
-    fn bytecode_is_read_from_each_format_and_must_be_deployable() {
-        for bytecode in [json!("0x6000"), json!({ "object": "0x6000" }), json!({ "object": "6000" })] {
-            assert_eq!(parse(bytecode, &[], &[]).unwrap().code, [0x60, 0]);
-        }
-        assert!(matches!(parse(json!("0x"), &[], &[]), Err(ArtifactError::NoBytecode)));
-        assert!(matches!(parse(json!("0x60__$ab$__"), &[], &[]), Err(ArtifactError::Unlinked)));
-    }
-
     #[test]
     fn only_checker_and_owner_are_filled_in() {
         let encode = |params: &[(&str, &str)], arguments: &[Value]| {
-            parse(json!("0x00"), params, arguments).map(|artifact| artifact.arguments)
+            let inputs: Vec<_> = params.iter().map(|(kind, name)| json!({ "type": kind, "name": name })).collect();
+            let abi = json!([{ "type": "constructor", "stateMutability": "nonpayable", "inputs": inputs }]);
+            encode(&serde_json::from_value(abi).unwrap(), arguments, WORDS)
         };
         let known = [("address", "initialOwner"), ("address", "registry_")];
         assert_eq!(encode(&known, &[]).unwrap(), (WORDS.owner, WORDS.checker).abi_encode_params());
 
         let more = [("address", "checker"), ("uint32", "window"), ("string", "name")];
-        assert!(matches!(encode(&more, &[]), Err(ArtifactError::Arguments(_))));
+        assert!(matches!(encode(&more, &[]), Err(ArgumentError::Arguments(_))));
         let given = |window: i64| [Value::from("checker"), Value::from(window), Value::from("owner")];
         let expected = (WORDS.checker, 60_u32, "owner".to_owned()).abi_encode_params();
         assert_eq!(encode(&more, &given(60)).unwrap(), expected);
-        assert!(matches!(encode(&more, &given(-1)), Err(ArtifactError::Type { .. })));
+        assert!(matches!(encode(&more, &given(-1)), Err(ArgumentError::Type { .. })));
     }
 }

@@ -1,15 +1,34 @@
-//! Reads a compiled contract: the JSON of Foundry, Hardhat or solc, or a bare ABI.
+//! Reads a compiled contract: the JSON of Foundry, Hardhat or solc, or a bare ABI. Every command that builds for, tests or
+//! deploys a team's contract uses it.
+//!
+//! # Layout
+//! - this file: [`Artifact`], and the formats of the compilers.
+//! - `freshness`: compares an artifact with its Solidity sources. `schema`: the structs of a contract on `AvsBase`.
+//!
+//! # Guarantees
+//! - [`Artifact::read`] refuses an artifact whose sources have changed, or whose `avsSchemaHash` does not match its structs.
+//! - An artifact is untrusted: its size is bounded, and its names cannot end a comment or a string.
+//!
+//! # Not here
+//! Bindings (`eigenshift-devkit`), and a constructor's arguments.
+
+mod error;
+mod freshness;
+mod schema;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use alloy_json_abi::{Function, JsonAbi, Param, StateMutability};
-use alloy_primitives::Bytes;
+use alloy_primitives::{B256, Bytes, hex};
 use eigenshift_env::files::{file_error, read_text};
 use serde_json::{Value, json};
 
-use super::BindingsError;
-use super::freshness::Provenance;
+pub use error::ArtifactError;
+use freshness::Provenance;
+pub use schema::{Schema, to_param};
 
 /// The function of `AvsBase` that operators call.
 pub const ANSWER: &str = "answer((uint32,uint32,uint64,address,uint32,bytes),bytes,bytes)";
@@ -46,19 +65,29 @@ pub struct Artifact {
     /// Not yet checked, because bindings need no bytecode.
     bytecode: String,
     provenance: Provenance,
+    is_unoptimized: bool,
 }
 
 impl Artifact {
-    pub fn read(path: &Path) -> Result<Self, BindingsError> {
+    /// Reads and checks an artifact. One whose sources cannot be found counts as fresh. Blocks.
+    pub fn read(path: &Path) -> Result<Self, ArtifactError> {
         if matches!(path.try_exists(), Ok(false)) {
-            return Err(BindingsError::Missing(path.to_owned()));
+            return Err(ArtifactError::Missing(path.to_owned()));
         }
-        Self::parse(path, &read_text(path, MAX_ARTIFACT_BYTES)?)
+        let mut artifact = Self::parse(path, &read_text(path, MAX_ARTIFACT_BYTES)?)?;
+        if let Some(metadata) = artifact.provenance.metadata(path) {
+            if let Some(changed) = metadata.changed_source(path) {
+                return Err(ArtifactError::Stale { artifact: path.to_owned(), changed });
+            }
+            artifact.is_unoptimized = metadata.is_unoptimized();
+        }
+        artifact.check_schema_hash()?;
+        Ok(artifact)
     }
 
-    /// Parses the text of the file at `path`.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, BindingsError> {
-        Self::from_json(path, text).map_err(|error| BindingsError::Invalid(file_error(path, error)))
+    /// Parses the text of the file at `path`, without the checks of [`Self::read`].
+    pub fn parse(path: &Path, text: &str) -> Result<Self, ArtifactError> {
+        Self::from_json(path, text).map_err(|error| ArtifactError::Invalid(file_error(path, error)))
     }
 
     fn from_json(path: &Path, text: &str) -> Result<Self, FormatError> {
@@ -71,17 +100,18 @@ impl Artifact {
             abi: serde_json::from_value(abi).map_err(FormatError::Abi)?,
             bytecode: bytecode_of(&contract).to_owned(),
             provenance: Provenance::of(&contract),
+            is_unoptimized: false,
         })
     }
 
     /// Returns the creation code, without the constructor's arguments.
-    pub fn bytecode(&self) -> Result<Bytes, BindingsError> {
+    pub fn bytecode(&self) -> Result<Bytes, ArtifactError> {
         match hex::decode(&self.bytecode) {
-            Ok(code) if code.is_empty() => Err(BindingsError::NoBytecode(self.path.clone())),
+            Ok(code) if code.is_empty() => Err(ArtifactError::NoBytecode(self.path.clone())),
             Ok(code) => Ok(code.into()),
             // solc writes `__$HASH$__` in place of a library's address.
-            Err(_) if self.bytecode.contains("__") => Err(BindingsError::Unlinked(self.path.clone())),
-            Err(_) => Err(BindingsError::Invalid(file_error(&self.path, FormatError::Bytecode))),
+            Err(_) if self.bytecode.contains("__") => Err(ArtifactError::Unlinked(self.path.clone())),
+            Err(_) => Err(ArtifactError::Invalid(file_error(&self.path, FormatError::Bytecode))),
         }
     }
 
@@ -91,12 +121,45 @@ impl Artifact {
         has_function(ANSWER) && has_function(IS_ANSWERED) && self.abi.events().any(|event| event.signature() == ASKED)
     }
 
-    /// Fails if a source has changed since the compilation. An artifact whose sources cannot be found passes.
-    pub fn check_fresh(&self) -> Result<(), BindingsError> {
-        match self.provenance.changed_source(&self.path) {
-            Some(changed) => Err(BindingsError::Stale { artifact: self.path.clone(), changed }),
-            None => Ok(()),
+    /// None without the base, or without a valid event `Schema`.
+    pub fn schema(&self) -> Option<Schema> {
+        Schema::of(&self.abi).filter(|_| self.has_base())
+    }
+
+    /// What the contract's `avsSchemaHash` returns, if it overrides that function. The base declares it as `view`.
+    pub fn schema_hash(&self) -> Option<B256> {
+        let schema = self.schema()?;
+        let is_pure = self.abi.function("avsSchemaHash")?.first()?.state_mutability == StateMutability::Pure;
+        (is_pure || self.bytecode().is_ok_and(|code| schema.is_stated_in(&code))).then(|| schema.hash())
+    }
+
+    fn check_schema_hash(&self) -> Result<(), ArtifactError> {
+        match (self.schema(), self.bytecode()) {
+            (Some(schema), Ok(code)) if self.schema_hash().is_some() && !schema.is_stated_in(&code) => {
+                Err(ArtifactError::SchemaHash { artifact: self.path.clone(), names: schema.names() })
+            }
+            _ => Ok(()),
         }
+    }
+
+    /// What a team should fix before it deploys the contract.
+    pub fn warnings(&self) -> Vec<String> {
+        let path = self.path.display();
+        let mut warnings = Vec::new();
+        if self.is_unoptimized {
+            warnings.push(format!(
+                "{path} was compiled without the optimizer, so every answer costs more gas: set `optimizer = true` in foundry.toml, \
+                 or use Hardhat's `--build-profile production`"
+            ));
+        }
+        if let Some(schema) = self.schema().filter(|_| self.schema_hash().is_none()) {
+            warnings.push(format!(
+                "{path} accepts answers from a plugin for other structs: before you deploy it, add `function avsSchemaHash() public \
+                 pure override returns (bytes32) {{ return Schema.selector ^ keccak256(\"{}\"); }}`",
+                schema.names()
+            ));
+        }
+        warnings
     }
 
     /// Returns the component's section `eigenshift:errors`: one custom error per line, as many as fit.
@@ -134,7 +197,7 @@ impl Artifact {
     }
 
     /// Returns the signatures of the functions that need a transaction.
-    pub(super) fn mutating_functions(&self) -> Vec<String> {
+    pub fn mutating_functions(&self) -> Vec<String> {
         self.abi
             .functions()
             .filter(|function| !matches!(function.state_mutability, StateMutability::Pure | StateMutability::View))
@@ -144,7 +207,7 @@ impl Artifact {
 }
 
 /// Formats a parameter with its canonical type, such as `(uint32,string)[] given`.
-pub(super) fn declaration(param: &Param) -> String {
+pub fn declaration(param: &Param) -> String {
     format!("{} {}", param.selector_type(), param.name).trim_end().to_owned()
 }
 
