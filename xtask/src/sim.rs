@@ -91,6 +91,10 @@ impl Options {
         Self { scheme: Some("ecdsa".to_owned()), ..Self::default() }
     }
 
+    fn unsteady() -> Self {
+        Self { scenario: Some("unsteady".to_owned()), ..Self::default() }
+    }
+
     fn range(&self) -> Range<u64> {
         self.from..self.from.saturating_add(self.seeds)
     }
@@ -300,6 +304,8 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         Options { seeds: 4, fees: true, ..Options::ecdsa() },
         Options { seeds: 4, changes: true, ..Options::ecdsa() },
         Options { seeds: 4, source_chain: true, ..Options::ecdsa() },
+        // The first agrees before it signs, and the second does not.
+        Options { from: 2, seeds: 2, ..Options::unsteady() },
         // These cover both kinds of long call, the adversary and a swap.
         Options { seeds: 3, slow: true, ..Options::ecdsa() },
     ];
@@ -330,6 +336,7 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
         Options::ecdsa(),
         Options { batch: true, ..Options::ecdsa() },
         Options { slow: true, ..Options::ecdsa() },
+        Options::unsteady(),
     ];
     let trial = move |number, _| {
         let (mode, seed) = Search::in_turn(&modes, number)?;

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use crate::batches;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Forgery, Operator, until};
 use crate::fees::faults;
-use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
+use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, URGENT, askManyCall};
 use crate::report::fail;
 use crate::source_chain::{CHAIN_ID, Source};
 
@@ -34,6 +34,9 @@ pub const INVENTED: &str = "invented";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// When all faults have stopped, each open question is answered within this time. It covers the longest backoff and a few attempts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
+/// Without a fault for this long before its deadline, a question was answerable. Under the short deadlines of these runs, it
+/// covers the backoff and an attempt.
+const RECOVERY_SECONDS: u64 = 90;
 /// How long after its deadline a question's answer may be mined.
 const MAX_LATENESS_SECONDS: u64 = 60;
 /// Before ledger version 4, an attack may succeed, so it is stopped after this time.
@@ -91,6 +94,8 @@ pub struct Checker {
     next_number: tokio::sync::Mutex<u64>,
     is_finishing: AtomicBool,
     loss: Mutex<Loss>,
+    /// The chain's time at the end of the last fault that may keep any question from its answer.
+    hindered_until: Mutex<u64>,
 }
 
 /// The state at the time when the majority was lost.
@@ -141,6 +146,7 @@ impl Checker {
             next_number: tokio::sync::Mutex::default(),
             is_finishing: AtomicBool::new(false),
             loss: Mutex::default(),
+            hindered_until: Mutex::default(),
         })
     }
 
@@ -293,6 +299,19 @@ impl Checker {
         Some(self.cluster.attack?.deadline?.as_secs())
     }
 
+    /// Records that a fault which may keep any question from its answer has begun or ended.
+    pub fn set_hindered(&self, is_hindered: bool) {
+        let now = self.cluster.chain.heads().borrow().timestamp;
+        *self.hindered_until.lock() = if is_hindered { u64::MAX } else { now };
+    }
+
+    /// Whether a correct cluster would have answered the question by the time `end`. A source chain fails throughout its run.
+    fn was_answerable(&self, question: &Question, end: u64) -> bool {
+        question.request.number & (TRAPS | INVALID | URGENT) == 0
+            && self.cluster.source.is_none()
+            && self.hindered_until.lock().saturating_add(RECOVERY_SECONDS) <= end
+    }
+
     /// Checks that questions are abandoned only for valid reasons.
     fn check_closings(&self, state: &State) {
         let record = self.record();
@@ -319,8 +338,11 @@ impl Checker {
                 _ if known.contains_key(id) => continue,
                 Closing::Rejected => question.request.number & INVALID != 0,
                 Closing::Deadline => {
-                    state.deadline_ms().is_none()
-                        || self.deadline().is_some_and(|deadline| question.time + deadline <= now)
+                    let end = self.deadline().map(|deadline| question.time + deadline);
+                    if end.is_some_and(|end| self.was_answerable(question, end)) {
+                        fail("no answerable question misses its deadline", format_args!("{:?}", question.request));
+                    }
+                    state.deadline_ms().is_none() || end.is_some_and(|end| end <= now)
                 }
                 // The queue need not be full any more: some waiting questions may have been answered since the overflow.
                 Closing::Overflow => !is_durable && state.queue.waiting.len() * 2 >= max_waiting,

@@ -18,6 +18,7 @@ use crate::cluster::limits::{Limits, WITHIN_LIMITS};
 use crate::contract::{is_failed_call, submitBatchCall};
 use crate::replacements::Replacements;
 use crate::report::fail;
+use crate::unsteady::{FEED, FailingReads};
 
 /// A transaction that the operator has broadcast.
 #[derive(Clone, Copy)]
@@ -100,6 +101,7 @@ pub struct Endpoint {
     base_fee: Arc<Mutex<Option<u128>>>,
     pub limits: Limits,
     pub missing: Arc<Mutex<Missing>>,
+    pub failing_reads: Arc<Mutex<Option<FailingReads>>>,
     sent: Arc<Mutex<BTreeMap<B256, Sent>>>,
     pub replacements: Arc<Mutex<Replacements>>,
     /// Events that [`Health::OmitsEvents`] has omitted.
@@ -124,6 +126,7 @@ impl Endpoint {
             sent: Arc::default(),
             limits: Limits::default(),
             missing: Arc::default(),
+            failing_reads: Arc::default(),
             replacements: Arc::default(),
             left_out: Arc::default(),
             copies: Arc::default(),
@@ -300,6 +303,7 @@ impl Chain for Endpoint {
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
         self.allows(Health::Stateless)?;
         self.check(at).await?;
+        self.failing_reads.lock().as_mut().filter(|_| to == FEED).map_or(Ok(()), FailingReads::read)?;
         self.chain.call(to, data, at).await
     }
 

@@ -11,6 +11,7 @@
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `changes`: releases, keys, members and settings change while questions are open. `releases`: the logic for that.
+//!   `unsteady`: its web service and its chain reads, when they give operators different results.
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
@@ -67,6 +68,7 @@ mod storm;
 mod tables;
 mod traffic;
 mod truth;
+mod unsteady;
 mod versions;
 mod votes;
 
@@ -200,7 +202,7 @@ fn options() -> Option<Options> {
                 }
                 let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
                 let cases = cases.chain(fee_scenarios::CASES.iter().map(|case| case.name));
-                let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name));
+                let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name)).chain([changes::UNSTEADY]);
                 options.row = changes::CASES.iter().find(|(known, _)| *known == name).map(|(_, row)| *row);
                 options.script =
                     scripts::NAMES.into_iter().chain(outages::NAMES).chain(cases).find(|known| *known == name);
@@ -233,6 +235,9 @@ fn options() -> Option<Options> {
     options.scheme = if options.has_tables() { Scheme::Ecdsa } else { scheme.unwrap_or_default() };
     if has_changes {
         options.row = Some(Row::draw(options.seed, scheme));
+    }
+    if options.script == Some(changes::UNSTEADY) {
+        options.row = Some(changes::unsteady(options.seed));
     }
     if has_slow_calls {
         options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));

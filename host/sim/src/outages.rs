@@ -143,6 +143,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     for outage in outages {
         tracing::info!("{outage:?}");
+        checker.set_hindered(true);
         let has_mishap = !is_scripted && !matches!(outage, Outage::LostMajority(_) | Outage::ClusterDown(_));
         let playing = futures::future::join(play(cluster, &checker, dice, *outage), mishap(cluster, dice, has_mishap));
         if matches!(outage, Outage::LostMajority(_)) {
@@ -151,6 +152,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
         } else {
             faults::during(cluster, playing).await;
         }
+        checker.set_hindered(false);
         sleep(seconds(dice, 20)).await;
     }
     checker.finish().await

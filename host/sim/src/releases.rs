@@ -15,14 +15,16 @@ use eigenshift_engine::logic::{Numbering, Observer, Schedule, TaskSource, TaskSu
 use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_types::logic::{
     AggregateKey, ApplicationSettings, BatchSettings, CallError, DEFAULT_CALL_TIME, EventFilter, NewTask, Observation,
-    PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction,
-    Trigger, TriggerPlan,
+    ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task,
+    Transaction, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, TaskIndex, U256, keccak256};
 use parking_lot::Mutex;
 
 use crate::questions::{Asked, IGNORED, Request, Response, answerCall, askCall, asked, isAnsweredCall, key, value};
+use crate::report::fail;
 use crate::slow_service::{Client, DEFAULT_CAPACITY, Input};
+use crate::unsteady::{Service, read_or_default};
 
 /// Bugs and [`Hold`]s affect only the questions with this bit in their number.
 pub const AFFECTED: u64 = 1 << 56;
@@ -45,6 +47,8 @@ pub struct Manifest {
     pub has_slots: bool,
     pub has_requests: bool,
     pub observes: bool,
+    /// Whether the observed value is the answer, on which operators must agree.
+    pub agrees: bool,
     pub is_off_chain: bool,
     pub batch: Option<BatchSettings>,
 }
@@ -108,6 +112,8 @@ pub struct Catalogue {
     /// Keyed by bundle digest. The first release is the default one, and has no entry.
     pub releases: BTreeMap<B256, Release>,
     pub hold: Option<Hold>,
+    /// If set, the answer depends on this service, and on a chain read with a fallback.
+    pub service: Option<Service>,
     /// Each message that some operator's logic has derived.
     pub messages: BTreeMap<B256, Meaning>,
 }
@@ -188,12 +194,19 @@ impl Plugin {
         client.call(input, self.call_time()).await
     }
 
-    fn responses(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+    /// What this operator takes for the answer.
+    async fn fetch(&self, request: &[u8]) -> Result<B256, CallError> {
+        let truth = value(&decode(request)?);
+        let Some(service) = self.catalogue.lock().service.clone() else { return Ok(truth) };
+        read_or_default(&*self.chain, service.reply(self.operator, truth)).await
+    }
+
+    fn responses(&self, task: &Task, value: B256) -> Result<Vec<Bytes>, CallError> {
         let request = decode(&task.request)?;
         let question = if self.bug(&request) == Some(Bug::WrongResponse) { !request.index } else { request.index };
         let is_variant = self.release.variant && request.number & AFFECTED != 0;
         let task = if is_variant { task.index ^ VARIANT_BIT } else { task.index };
-        Ok(vec![Response { question, task, value: value(&request) }.abi_encode().into()])
+        Ok(vec![Response { question, task, value }.abi_encode().into()])
     }
 
     /// Derives the message of a payload, and records its meaning.
@@ -254,7 +267,7 @@ impl Callbacks for Plugin {
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         self.call_service(&task.request, task.reference_block, Some(task.index)).await?;
         self.work(&task.request)?;
-        self.responses(task)
+        self.responses(task, self.fetch(&task.request).await?)
     }
 
     async fn on_submit_task_to_leader(
@@ -305,16 +318,31 @@ impl Callbacks for Plugin {
 
 #[async_trait]
 impl Observer for Plugin {
-    async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
-        self.call_service(&question.request, question.reference_block, None).await?;
-        self.work(&question.request).map(|()| Bytes::from_static(b"seen"))
+    fn settings(&self) -> ObserveSettings {
+        let default = ObserveSettings::default();
+        ObserveSettings { wait: if self.manifest.agrees { Duration::ZERO } else { default.wait }, ..default }
     }
 
-    async fn combine(&self, task: &Task, _: &[Observation]) -> Result<Vec<Bytes>, CallError> {
+    fn requires_agreement(&self) -> bool {
+        self.manifest.agrees
+    }
+
+    async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.call_service(&question.request, question.reference_block, None).await?;
+        self.work(&question.request)?;
+        Ok(self.fetch(&question.request).await?.into())
+    }
+
+    async fn combine(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Bytes>, CallError> {
         if self.bug(&decode(&task.request)?) == Some(Bug::CombineTraps) {
             return Err(trap());
         }
-        self.responses(task)
+        let truth = value(&decode(&task.request)?);
+        // A plugin's `combine` would take any one of the values.
+        if self.manifest.agrees && seen.iter().any(|seen| seen.value.as_ref() != truth.as_slice()) {
+            fail("operators sign only a value that the threshold's stake has reported", format_args!("{seen:?}"));
+        }
+        self.responses(task, truth)
     }
 }
 

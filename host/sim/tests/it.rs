@@ -271,6 +271,28 @@ fn another_operator_finishes_a_task_whose_aggregator_is_cut_off() {
 }
 
 #[test]
+fn operators_that_agree_first_lock_nothing_while_they_differ() {
+    passes("split-avoided");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_slow_calls_are_repeated_after_their_results_differ() {
+    passes("split-avoided-slowly");
+}
+
+#[test]
+fn a_split_is_named_and_unlocked_without_a_release() {
+    passes("split-unlocked");
+}
+
+#[test]
+fn a_version_that_is_marked_as_faulty_completes_no_half_signed_answer() {
+    let (passed, last) = run(&["--scenario", "replaced-version"]);
+    assert!(passed && last[0].contains(" 2 needed an unlock"), "{last:?}");
+}
+
+#[test]
 fn a_second_certificate_for_an_answer_changes_nothing() {
     assert!(run(&["--scenario", "certified-twice"]).0);
 }

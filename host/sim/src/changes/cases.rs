@@ -3,17 +3,21 @@
 use std::time::Duration;
 
 use eigenshift_bls::Scheme;
+use eigenshift_env::sim::Dice;
 use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_types::logic::BatchSettings;
 
 use super::rows::{Change, Fault, MIN_RETENTION, Phase, Row};
+use crate::batches;
 use crate::releases::{Bug, Manifest};
+use crate::slow_service::{CallLimits, DEFAULT_CAPACITY};
 
 const EVENTS: Manifest = Manifest {
     is_cluster_numbered: false,
     has_slots: false,
     has_requests: false,
     observes: false,
+    agrees: false,
     is_off_chain: false,
     batch: None,
 };
@@ -26,6 +30,8 @@ const fn row(change: Change, phase: Phase) -> Row {
     Row {
         scheme: Scheme::Ecdsa,
         manifest: EVENTS,
+        allows_rollback: false,
+        call_limits: None,
         rotation: (Mode::Assignment, Policy::AfterTask),
         upgrades: false,
         changes: [Change::Nothing, change],
@@ -52,7 +58,29 @@ const fn rollback(bug: Bug) -> Row {
 }
 
 const SERVICE_DOWN: Row = row(Change::Nothing, Phase::Passed);
-const HALF_SIGNED: Row = row(Change::OtherAnswer, Phase::PartlySigned(2));
+const HALF_SIGNED: Row = Row { allows_rollback: true, ..row(Change::OtherAnswer, Phase::PartlySigned(2)) };
+const AGREED: Manifest = Manifest { agrees: true, ..OBSERVED };
+const SLOW: CallLimits = CallLimits { time: Duration::from_secs(60), capacity: DEFAULT_CAPACITY };
+const SPLIT: Row = Row { rotation: (Mode::Assignment, Policy::Sticky), ..row(Change::Split, Phase::Unread) };
+
+/// The scenario whose row is [`unsteady`].
+pub const UNSTEADY: &str = "unsteady";
+
+/// Unsteady inputs under attack. Three of four seeds agree before they sign.
+pub fn unsteady(seed: u64) -> Row {
+    let dice = Dice::new(seed ^ 0x0a9e);
+    let agrees = seed % 4 != 3;
+    let mode = if dice.once_in(3) { Mode::Leadership } else { Mode::Assignment };
+    let batch = (mode == Mode::Assignment && dice.once_in(3)).then(|| batches::draw(seed));
+    Row {
+        manifest: Manifest { observes: agrees, agrees, batch, is_cluster_numbered: dice.once_in(2), ..EVENTS },
+        call_limits: dice.once_in(5).then_some(SLOW),
+        rotation: (mode, if dice.once_in(2) { Policy::Sticky } else { Policy::AfterTask }),
+        fault: Some(Fault::Adversary),
+        is_scripted: false,
+        ..row(Change::Unsteady, Phase::Unread)
+    }
+}
 
 pub const CASES: &[(&str, Row)] = &[
     ("fix-filter", late_fix(Bug::WrongFilter)),
@@ -98,6 +126,10 @@ pub const CASES: &[(&str, Row)] = &[
     ("unlock-response", fix(Bug::WrongResponse)),
     ("guard-minority-signed", row(Change::Fix(Bug::WrongDigest), Phase::PartlySigned(1))),
     ("guard-other-answer", HALF_SIGNED),
+    ("replaced-version", Row { allows_rollback: false, ..HALF_SIGNED }),
+    ("split-unlocked", SPLIT),
+    ("split-avoided", Row { manifest: AGREED, ..SPLIT }),
+    ("split-avoided-slowly", Row { manifest: AGREED, call_limits: Some(SLOW), ..SPLIT }),
     ("guard-lost", Row { changes: [Change::OtherAnswer, Change::LostDisk], ..HALF_SIGNED }),
     ("guard-retired-keys", row(Change::Keys, Phase::Passed)),
     // The bystanders evict the older tasks, and last until the guard is pruned.

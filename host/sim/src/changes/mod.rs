@@ -3,9 +3,10 @@
 //!
 //! # Layout
 //! - this file: plays a row. It reads the ledger only to time its steps.
-//! - `rows`: what a seed selects. `cases`: named rows. `judge`: the verdict.
+//! - `rows`: what a seed selects. `cases`: named rows. `inputs`: unsteady services and endpoints. `judge`: the verdict.
 
 mod cases;
+mod inputs;
 mod judge;
 mod rows;
 
@@ -36,7 +37,7 @@ use crate::releases::{AFFECTED, APPLICATION, Hold, Release, SECOND_CONTRACT, SLO
 use crate::report::{fail, untested};
 use crate::storm::{isolate, publish};
 use crate::{adversary, registry, settings};
-pub use cases::CASES;
+pub use cases::{CASES, UNSTEADY, unsteady};
 pub use judge::Judge;
 use judge::QUORUM;
 pub use rows::Row;
@@ -73,7 +74,11 @@ pub async fn run(cluster: &Arc<Cluster>, row: Row, dice: Dice) -> String {
         row,
         dice,
         judge: Judge::new(cluster),
-        release: Mutex::new(Release { are_tasks_retained: row.retention > MIN_RETENTION, ..Release::default() }),
+        release: Mutex::new(Release {
+            are_tasks_retained: row.retention > MIN_RETENTION,
+            allows_rollback: row.allows_rollback,
+            ..Release::default()
+        }),
         next_number: AtomicU64::new(0),
         owner: tokio::sync::Mutex::default(),
     };
@@ -333,6 +338,8 @@ impl Run {
                 self.judge.note_lost_guard(2).await;
             }
             Change::Settings => self.agree(|settings| settings.quorums.thresholds = vec![THRESHOLD + 5]).await,
+            Change::Unsteady => self.play_unsteady(contract).await,
+            Change::Split => self.play_split(contract).await,
             Change::Nothing => {}
         }
     }

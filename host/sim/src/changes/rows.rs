@@ -8,6 +8,7 @@ use crate::batches;
 use crate::cluster::Attack;
 use crate::questions::Style;
 use crate::releases::{Bug, DAY, Manifest};
+use crate::slow_service::CallLimits;
 
 /// With this retention, the ledger's quotas are at their minimum.
 pub const MIN_RETENTION: u32 = 16;
@@ -36,6 +37,10 @@ pub enum Change {
     LostDisk,
     /// The operators raise the threshold.
     Settings,
+    /// For a while, endpoints fail. If the operators agree before they sign, the service also gives them different values.
+    Unsteady,
+    /// For a while, half of the operators get another value.
+    Split,
     Nothing,
 }
 
@@ -69,6 +74,10 @@ pub enum Fault {
 pub struct Row {
     pub scheme: Scheme,
     pub manifest: Manifest,
+    /// Whether correct releases allow a rollback. Otherwise, each bars the earlier ones.
+    pub allows_rollback: bool,
+    /// If set, the logic makes long calls.
+    pub call_limits: Option<CallLimits>,
     pub rotation: (Mode, Policy),
     /// Whether the cluster starts on ledger version 4, and upgrades during the first change.
     pub upgrades: bool,
@@ -172,6 +181,7 @@ impl Row {
                 has_slots: may_have_triggers && dice.once_in(2),
                 has_requests: may_have_triggers && dice.once_in(2),
                 observes: dice.once_in(3),
+                agrees: false,
                 is_off_chain: dice.once_in(4),
                 batch: dice.once_in(3).then(|| batches::draw(seed)),
             };
@@ -179,7 +189,9 @@ impl Row {
             let row = Self {
                 // Only the simulator's ECDSA registry replaces keys.
                 scheme: if changes.contains(&Change::Keys) { Scheme::Ecdsa } else { scheme.unwrap_or(drawn_scheme) },
-                manifest,
+                manifest: Manifest { agrees: manifest.observes && seed.is_multiple_of(3), ..manifest },
+                allows_rollback: false,
+                call_limits: None,
                 rotation: (mode, if dice.once_in(2) { Policy::Sticky } else { Policy::AfterTask }),
                 upgrades: dice.once_in(4),
                 changes,
@@ -236,6 +248,7 @@ impl Row {
             retention: self.retention,
             deadline: Some(DAY),
             manifest: Some(self.manifest),
+            call_limits: self.call_limits,
             capacity: self.questions.saturating_mul(4).clamp(16, 256),
             // With this contract's digest, a signature is valid for whichever question has its index after a reorg.
             waits_for_finality: self.fault == Some(Fault::Reorg),

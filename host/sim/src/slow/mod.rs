@@ -240,7 +240,14 @@ impl Run {
                 operator.endpoint.set(Health::Healthy);
             }
             // A malicious member can split the signatures between two answers by misreporting its lock.
-            Fault::Swap => self.activate(Release { variant: !self.plan.is_attacked(), ..Release::default() }).await,
+            Fault::Swap => {
+                self.activate(Release {
+                    variant: !self.plan.is_attacked(),
+                    allows_rollback: true,
+                    ..Release::default()
+                })
+                .await
+            }
             Fault::Adversary => Box::pin(adversary::interfere(cluster, &self.dice, victim)).await,
         }
         let is_down = || cluster.operators.iter().any(|operator| operator.handle().is_none());

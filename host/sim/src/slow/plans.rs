@@ -68,6 +68,7 @@ const EVENTS: Manifest = Manifest {
     has_slots: false,
     has_requests: false,
     observes: false,
+    agrees: false,
     is_off_chain: false,
     batch: None,
 };
