@@ -301,13 +301,16 @@ impl Failover {
         sent.fetch_add(packet.len() as u64, Ordering::Relaxed);
         let response = target.client.send(request, max).await.map_err(|error| custom(error.into()))?;
         let status = response.status();
-        // With these status codes, the same request can succeed later. Ignore the body: it can hold a JSON-RPC error
-        // that looks final.
-        if matches!(status.as_u16(), 408 | 425 | 429 | 500..) {
-            return Err(custom(Error::Unavailable(format!("HTTP status {}", status.as_u16()))));
-        }
         // A body that is not UTF-8 is not JSON either.
         let body = target.url.redact(String::from_utf8(response.into_body().into()).unwrap_or_default());
+        // With these status codes, the same request can succeed later, even if the body holds an error that looks final. But
+        // Nethermind refuses too many logs with status 503, and the caller must narrow its range.
+        if matches!(status.as_u16(), 408 | 425 | 429 | 500..) {
+            let may_narrow = status.is_server_error() && log_range(packet).is_some_and(|(from, to)| from < to);
+            let refusal =
+                serde_json::from_str::<ResponsePacket>(&body).ok().filter(|reply| may_narrow && reply.is_error());
+            return refusal.ok_or_else(|| custom(Error::Unavailable(format!("HTTP status {}", status.as_u16()))));
+        }
         match serde_json::from_str(&body) {
             Ok(reply) => Ok(reply),
             // The endpoint's status shows this error, so it must name the remedy.

@@ -145,10 +145,14 @@ async fn has_logs(probe: &dyn Probe, number: u64) -> Result<Option<bool>, Transp
         ("eth_getBlockReceipts", json!([number])),
     ];
     let mut is_missing = false;
+    let mut has_receipts = false;
     let mut verdict = Ok(None);
     for (method, params) in proofs {
         match probe.ask(method, params).await {
-            Ok(proof) if proof.is_object() || proof.get(0).is_some() => return Ok(Some(true)),
+            Ok(proof) if proof.is_object() || proof.get(0).is_some() => match first_log(&proof) {
+                Some(log) => return is_indexed(probe, number, log).await,
+                None => has_receipts = true,
+            },
             Ok(_) if method == "eth_getLogs" => is_missing = true,
             Ok(_) if method == "eth_getBlockReceipts" => verdict = verdict.and(Ok(Some(false))),
             Ok(_) => {}
@@ -157,7 +161,30 @@ async fn has_logs(probe: &dyn Probe, number: u64) -> Result<Option<bool>, Transp
             Err(error) => verdict = Err(error),
         }
     }
-    if is_missing { Ok(Some(false)) } else { verdict }
+    if is_missing || has_receipts { Ok(Some(!is_missing)) } else { verdict }
+}
+
+/// Finds a log in a receipt, or in a list of logs or receipts.
+fn first_log(proof: &Value) -> Option<&Value> {
+    match proof {
+        Value::Array(items) => items.iter().find_map(first_log),
+        _ if proof.get("address").is_some() => Some(proof),
+        _ => first_log(proof.get("logs")?),
+    }
+}
+
+/// Whether a filtered query finds a log that the endpoint has. Erigon serves those queries from indexes that it prunes
+/// separately, and has no error code for that.
+async fn is_indexed(probe: &dyn Probe, number: U64, log: &Value) -> Result<Option<bool>, TransportError> {
+    let topics = Vec::from_iter(log.pointer("/topics/0"));
+    let filter = json!({ "fromBlock": number, "toBlock": number, "address": log.get("address"), "topics": topics });
+    match probe.ask("eth_getLogs", json!([filter])).await {
+        Ok(logs) => Ok(Some(logs.get(0).is_some())),
+        Err(RpcError::ErrorResp(refusal)) if refusal.code == PRUNED_HISTORY => Ok(Some(false)),
+        // A scan would be refused too, so it cannot miss events silently.
+        Err(RpcError::ErrorResp(refusal)) if !is_busy(refusal.code) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]
@@ -194,6 +221,29 @@ mod tests {
         assert!(!reaches(502, 500, 1_002, Duration::ZERO));
         assert_eq!([Duration::ZERO, PRUNED_TTL].map(|now| reaches(0, 500, 1_002, now)), [false, true]);
         assert_eq!([PRUNED_TTL, KEPT_TTL * 2].map(|now| reaches(900, 600, 1_002, now)), [true, false]);
+    }
+
+    /// An endpoint that has all receipts, and says whether it also has the index for filtered queries.
+    struct Indexed(bool);
+
+    impl Probe for Indexed {
+        fn ask(&self, method: &'static str, params: Value) -> BoxFuture<'_, Result<Value, TransportError>> {
+            let is_filtered = params[0]["address"] == "0xaa" && params[0]["topics"] == json!(["0xbb"]);
+            let reply = match method {
+                "eth_getBlockByNumber" => json!({ "logsBloom": "0x0010" }),
+                "eth_getLogs" if is_filtered && !self.0 => json!([]),
+                "eth_getLogs" => json!([{ "address": "0xaa", "topics": ["0xbb"] }]),
+                _ => json!({ "logs": [] }),
+            };
+            std::future::ready(Ok(reply)).boxed()
+        }
+    }
+
+    #[test]
+    fn logs_count_as_kept_only_if_a_filtered_query_finds_them() {
+        for has_index in [true, false] {
+            assert_eq!(has_logs(&Indexed(has_index), 1).now_or_never().unwrap().unwrap(), Some(has_index));
+        }
     }
 
     /// The error codes for `eth_getLogs` (none for an empty reply) and for the other proofs.

@@ -202,7 +202,7 @@ impl Reader {
                     to,
                 };
                 let events = match chain.logs(&filter).await {
-                    Err(error) if blocks > 1 && (error.is_pruned_logs() || matches!(error, Error::TooLarge { .. })) => {
+                    Err(Error::Refused { .. } | Error::TooLarge { .. }) if blocks > 1 => {
                         blocks = blocks.div_ceil(4);
                         continue;
                     }

@@ -698,3 +698,19 @@ async fn a_missing_finalized_block_is_an_outage_once_the_endpoint_has_had_one() 
         assert!(matches!(chain.finalized().await, Err(Error::Unavailable(_))));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_of_logs_is_narrowed_whatever_status_its_refusal_has() {
+    for (status, code) in [(400, -32602), (500, -32000), (503, -32005)] {
+        let chain = chain(idle(), move |method, params| {
+            let number = |field: &str| u64::from_str_radix(params[0][field].as_str()?.strip_prefix("0x")?, 16).ok();
+            let is_wide = method == "eth_getLogs" && number("toBlock")? - number("fromBlock")? >= 10;
+            let refusal = json!({"jsonrpc": "2.0", "id": 1, "error": {"code": code, "message": "too many logs"}});
+            let reply = if is_wide { Reply::Status(status, refusal.to_string()) } else { Reply::Result(json!([])) };
+            (method == "eth_getLogs").then_some(reply)
+        })
+        .await;
+        let filter = LogFilter { address: Address::ZERO, topics0: vec![], from: 50, to: 100 };
+        assert_eq!(chain.logs(&filter).await, Ok(vec![]), "{status}");
+    }
+}
