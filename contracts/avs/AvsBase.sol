@@ -56,6 +56,8 @@ abstract contract AvsBase is Batches, NotesTables {
     error InsufficientCallbackGas(uint256 needed);
     /// @notice The question asks for more than `maxCallbackGas`.
     error CallbackGasTooHigh(uint32 requested, uint32 cap);
+    /// @notice The encoded request is longer than `avsMaxRequestBytes`.
+    error AvsRequestTooLarge(uint256 length, uint32 cap);
     /// @notice This contract does not call back that address.
     error ForbiddenConsumer(address consumer);
 
@@ -149,6 +151,12 @@ abstract contract AvsBase is Batches, NotesTables {
         return 1_000_000;
     }
 
+    /// @notice The longest encoded request of a new question.
+    /// @dev A task has 64 KiB. The default leaves 4 KiB for the question's other fields and the operators' observations.
+    function avsMaxRequestBytes() public view virtual returns (uint32) {
+        return 60 * 1024;
+    }
+
     /// @dev Asks without a callback. `request` is `abi.encode` of the request struct.
     function _ask(bytes memory request) internal returns (uint32 index) {
         return _ask(request, address(0), 0);
@@ -156,6 +164,7 @@ abstract contract AvsBase is Batches, NotesTables {
 
     /// @dev Asks, and has the answer call `consumer` with exactly `callbackGas`. A zero `consumer` means no callback.
     function _ask(bytes memory request, address consumer, uint32 callbackGas) internal returns (uint32 index) {
+        if (request.length > avsMaxRequestBytes()) revert AvsRequestTooLarge(request.length, avsMaxRequestBytes());
         if (consumer == address(0)) {
             callbackGas = 0;
         } else if (consumer == address(this) || consumer == address(registry) || !_isAllowedConsumer(consumer)) {
