@@ -1,7 +1,5 @@
 //! All commands, and the signed form in which they are stored in the Raft log.
 
-use std::fmt;
-
 use alloy_primitives::{Address, B256, Bytes, Signature};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
@@ -11,11 +9,13 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
+pub use crate::claims::{Claim, activation_hash, shadow_hash};
 use crate::failure::FailureReport;
 use crate::group::CommandGroup;
+pub use crate::health::HealthIssue;
+#[doc(hidden)]
+pub use crate::health::Obstacle;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
-use crate::rules::Rules;
-use crate::settings::LEDGER_VERSION;
 use crate::state::{State, TaskId, TriggerId};
 
 /// A change to the ledger, proposed by a member. [`crate::apply`] decides whether to accept it.
@@ -344,115 +344,6 @@ impl Command {
     }
 }
 
-/// Why a member cannot lead or aggregate even though it is up.
-// `Obstructive` and the variants after it exist from ledger version 4: see `on_version`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(rename_all = "kebab-case")]
-pub enum HealthIssue {
-    /// The operator is stopping the AVS on this node.
-    Stopping,
-    /// The node's chain endpoint does not respond.
-    ChainSilent,
-    /// The node's chain endpoint lags behind those of other members. Before version 4, this variant also reports a wrong clock.
-    ChainBehind,
-    /// The sender account has insufficient funds. Before version 4, this variant also reports any other reason why the node cannot send
-    /// transactions.
-    NoFunds,
-    /// The node has not loaded the active bundle, or its operator has not approved it.
-    NoBundle,
-    /// Other members cannot deliver responses to the node.
-    Unreachable,
-    /// As leader, the node neglected its work and did not transfer leadership when a majority of voters demanded it.
-    Obstructive,
-    /// The node's clock differs too much from the majority's.
-    WrongClock,
-    /// The sender account's signer does not reply, or returns an invalid signature.
-    SignerFails,
-    /// The node's chain endpoint serves reads, but refuses transactions, or the account's next nonce is not mined.
-    EndpointRefuses,
-    /// A transaction exceeds the operator's fee or spending limit, or is a call that the operator does not allow.
-    ConfigurationRefuses,
-}
-
-impl HealthIssue {
-    /// Returns the variant that represents this issue in the given ledger version. Nodes of older releases cannot decode the newer
-    /// variants.
-    #[must_use]
-    pub const fn on_version(self, version: u32) -> Self {
-        if Rules::of(version).has_detailed_health_issues() {
-            return self;
-        }
-        match self {
-            Self::Stopping => Self::Stopping,
-            Self::ChainSilent => Self::ChainSilent,
-            Self::ChainBehind | Self::WrongClock => Self::ChainBehind,
-            Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses => Self::NoFunds,
-            Self::NoBundle => Self::NoBundle,
-            Self::Unreachable | Self::Obstructive => Self::Unreachable,
-        }
-    }
-
-    /// Whether the member cannot send transactions, for any reason.
-    #[must_use]
-    pub const fn prevents_payment(self) -> bool {
-        matches!(self, Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses)
-    }
-
-    /// Describes the issue as it is defined in the given ledger version. If the variant has several meanings in that version, the text
-    /// lists them all.
-    #[must_use]
-    pub const fn describe(self, version: u32) -> &'static str {
-        match self {
-            Self::ChainBehind if !Rules::of(version).has_detailed_health_issues() => {
-                "its chain endpoint lacks the newest blocks, or its clock is wrong"
-            }
-            Self::NoFunds if !Rules::of(version).has_detailed_health_issues() => {
-                "its account cannot pay for transactions, or its configuration, signer or chain endpoint refuses them"
-            }
-            Self::Stopping => "its operator is stopping it",
-            Self::ChainSilent => "its chain endpoint does not answer, or cannot serve what tasks need",
-            Self::ChainBehind => "its chain endpoint lacks the newest blocks",
-            Self::NoFunds => "its account cannot pay for transactions",
-            Self::NoBundle => "it has not loaded the active bundle, or its operator has not approved it",
-            Self::Unreachable => "the others cannot reach it",
-            Self::Obstructive => "it held up the cluster as its leader, and is suspended for some minutes",
-            Self::WrongClock => "its clock is wrong",
-            Self::SignerFails => "its signer does not sign transactions",
-            Self::EndpointRefuses => "its chain endpoint refuses transactions, or its account's nonce is blocked",
-            Self::ConfigurationRefuses => "a transaction exceeds its operator's limits, or is not allowed",
-        }
-    }
-
-    /// The serialized name, which is also the label in metrics.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Stopping => "stopping",
-            Self::ChainSilent => "chain-silent",
-            Self::ChainBehind => "chain-behind",
-            Self::NoFunds => "no-funds",
-            Self::NoBundle => "no-bundle",
-            Self::Unreachable => "unreachable",
-            Self::Obstructive => "obstructive",
-            Self::WrongClock => "wrong-clock",
-            Self::SignerFails => "signer-fails",
-            Self::EndpointRefuses => "endpoint-refuses",
-            Self::ConfigurationRefuses => "configuration-refuses",
-        }
-    }
-}
-
-/// Former name of [`HealthIssue`].
-#[doc(hidden)]
-pub use self::HealthIssue as Obstacle;
-
-impl fmt::Display for HealthIssue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.describe(LEDGER_VERSION))
-    }
-}
-
 /// A shadow test, which a proposed bundle must pass on each member before the member reports the bundle ready. The member runs tasks with
 /// both the proposed and the active bundle, and compares the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -689,93 +580,4 @@ impl SignedCommand {
         }
         Ok(command)
     }
-}
-
-/// An assertion that the leader cannot authorize alone. A majority of voters must verify it independently and sign it with their node keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub enum Claim<'a> {
-    /// The cluster should have these settings.
-    Settings {
-        revision: u64,
-        digest: B256,
-    },
-    /// The operator is registered, and its node can be reached.
-    Join(&'a SignedJoin),
-    /// The member's operator is no longer registered.
-    Removal(NodeId),
-    /// The stakes on chain allow the bundle to be activated. `sequence` is the number of earlier activations.
-    Activation {
-        digest: B256,
-        sequence: u64,
-    },
-    /// One of the transactions planned for this trigger was mined.
-    Mined(&'a TriggerId),
-    /// The task may end without a result from this cluster: it timed out, or none of the aggregators could finish it.
-    Unanswered(TaskId),
-    /// The voter's own chain endpoint and plugin confirm each change.
-    Queue(&'a QueueUpdate),
-    SettingsWithDeadline {
-        revision: u64,
-        digest: B256,
-        deadline_ms: u64,
-    },
-    /// The voter's own chain endpoint and plugin report that the contract has the task's answer.
-    Answered(TaskId),
-    /// The voter's own chain endpoint and plugin do not derive the task from a canonical event, so another task may take its index.
-    Replaceable(TaskId),
-    /// The voter derives this task itself, and sees why the former attempt cannot simply be repeated.
-    Attempt(&'a Attempt),
-    SettingsWithThreshold {
-        revision: u64,
-        digest: B256,
-        deadline_ms: Option<u64>,
-        publisher_threshold: u32,
-    },
-}
-
-impl Claim<'_> {
-    /// The claim for a task that expires or fails. An approval of a failure does not allow calling the task answered.
-    #[must_use]
-    pub fn ending(task: TaskId, outcome: &Outcome) -> Self {
-        if outcome.is_answered_elsewhere() { Self::Answered(task) } else { Self::Unanswered(task) }
-    }
-
-    /// The claim for new settings, with or without a new deadline.
-    #[must_use]
-    pub fn settings(settings: &Settings, deadline_ms: Option<u64>, revision: u64) -> Self {
-        let digest = settings.digest();
-        match deadline_ms {
-            Some(deadline_ms) => Self::SettingsWithDeadline { revision, digest, deadline_ms },
-            None => Self::Settings { revision, digest },
-        }
-    }
-
-    /// Like [`Claim::settings`], with or without a new publisher threshold.
-    #[must_use]
-    pub fn settings_with(settings: &Settings, deadline_ms: Option<u64>, threshold: Option<u32>, revision: u64) -> Self {
-        match threshold {
-            Some(publisher_threshold) => {
-                Self::SettingsWithThreshold { revision, digest: settings.digest(), deadline_ms, publisher_threshold }
-            }
-            None => Self::settings(settings, deadline_ms, revision),
-        }
-    }
-
-    /// Returns the bytes that a voter signs.
-    #[must_use]
-    pub fn approval(&self, cluster: ClusterId, epoch: Epoch) -> Vec<u8> {
-        frame::canonical(&("eigenshift approval v1", cluster, epoch, self))
-    }
-}
-
-/// Returns the hash that a publisher signs to propose a bundle. `sequence` is the number of activations so far.
-#[must_use]
-pub fn activation_hash(service: &Service, digest: B256, sequence: u64) -> B256 {
-    alloy_primitives::keccak256(frame::canonical(&("eigenshift bundle v1", service, digest, sequence)))
-}
-
-/// Returns the hash that a publisher signs instead of [`activation_hash`] if the bundle must pass a [`Shadow`] test.
-#[must_use]
-pub fn shadow_hash(service: &Service, digest: B256, sequence: u64, shadow: Shadow) -> B256 {
-    alloy_primitives::keccak256(frame::canonical(&("eigenshift shadow v1", service, digest, sequence, shadow)))
 }

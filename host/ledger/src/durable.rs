@@ -17,12 +17,14 @@ use crate::verified::Verified;
 /// The key of an application's request begins with this.
 pub const APPLICATION_PREFIX: &str = "application/";
 
-/// Intake pauses when the tasks of waiting events occupy this much: a quarter of the maximum snapshot size.
+/// The quota for the tasks of waiting events: a quarter of the maximum snapshot size.
 pub(crate) const MAX_EVENT_BYTES: usize = 16 << 20;
 /// The same for the waiting requests of applications.
 pub(crate) const MAX_REQUEST_BYTES: usize = 2 << 20;
+/// Parked questions take about 300 bytes each, so this many times the quota of events may wait.
+const PARKED_FACTOR: usize = 4;
 /// Roughly the encoded size of a waiting question, and of a task or a certificate without its payload.
-const RECORD_BYTES: usize = 512;
+pub(crate) const RECORD_BYTES: usize = 512;
 const MAX_DEPARTURES: usize = 1024;
 
 /// What the next attempt needs to know about a task, which may have been evicted.
@@ -155,7 +157,7 @@ impl TriggerId {
 }
 
 impl Settings {
-    /// With this many waiting events, the intake of further ones pauses.
+    /// The quota of waiting events. Further ones are parked, or before version 6, stay on chain.
     #[must_use]
     pub fn max_open_questions(&self) -> usize {
         self.max_waiting() * 16
@@ -172,6 +174,9 @@ impl State {
     #[must_use]
     pub fn is_intake_paused(&self) -> bool {
         let max = self.settings.as_ref().map_or(usize::MAX, Settings::max_open_questions);
+        if self.rules().parks_questions() {
+            return self.queue.waiting.len() >= max.saturating_mul(PARKED_FACTOR);
+        }
         self.rules().has_durable_questions()
             && (self.queue.waiting.len() >= max || self.queue.durable.waiting_bytes >= MAX_EVENT_BYTES)
     }

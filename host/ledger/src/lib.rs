@@ -14,6 +14,7 @@
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - `entry`: log entries and the reasons to halt; `cache`: verified operator sets and certificates. [`machine`] exports both.
+//! - `claims`, `health` and `trigger_id`: types that [`command`] and [`state`] export.
 //! - `prepare`: fills the cache for a batch of entries.
 //! - [`reply`]: the reply to a command, and all reasons for refusing one.
 //!
@@ -48,11 +49,13 @@
 
 pub mod apply;
 mod cache;
+mod claims;
 pub mod command;
 pub mod durable;
 mod entry;
 pub mod failure;
 pub mod group;
+mod health;
 pub mod machine;
 mod prepare;
 pub mod publishers;
@@ -62,6 +65,7 @@ pub mod rotation;
 pub mod rules;
 pub mod settings;
 pub mod state;
+mod trigger_id;
 pub mod triggers;
 pub mod verified;
 pub mod window;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::time::Duration;
 
 use alloy_primitives::{B256, keccak256};
 use eigenshift_types::{BlockRef, EventLog, NodeId, TaskIndex};
@@ -396,6 +397,12 @@ impl State {
     #[must_use]
     pub fn is_past_deadline(&self, asked: u64, now: u64) -> bool {
         self.deadline_ms().is_some_and(|ms| now.saturating_sub(asked).saturating_mul(1000) >= ms)
+    }
+
+    /// The time until the deadline of a question, if there is one. Both arguments are block timestamps.
+    #[must_use]
+    pub fn time_left(&self, asked: u64, now: u64) -> Option<Duration> {
+        Some(Duration::from_millis(self.deadline_ms()?).saturating_sub(Duration::from_secs(now.saturating_sub(asked))))
     }
 
     /// Before version 4, the result is accurate only for events that are still among the recent triggers.

@@ -98,6 +98,10 @@ rules! {
         /// One command may create or certify many tasks, and one request may deliver many responses.
         allows_groups,
     }
+    since 6 {
+        /// Beyond the quota, a waiting question keeps only its event's position and its last attempt, and intake continues.
+        parks_questions,
+    }
 }
 
 impl Rules {

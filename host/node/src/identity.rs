@@ -33,7 +33,7 @@ pub struct Record {
     pub guarded: bool,
     /// Whether the cluster removed this node. A removed node does not start again.
     pub removed: bool,
-    /// The initial entry of the ledger (the Raft state machine), if the bootstrap node has not written it yet.
+    /// The initial entry of the ledger, if the bootstrap node has not written it yet.
     #[serde(default)]
     pub start: Option<StartOfLedger>,
     /// The other members at the time of joining.

@@ -18,7 +18,7 @@ use crate::node::Inner;
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The removal reason that is stored in the ledger (the Raft state machine).
+/// The removal reason that is stored in the ledger.
 const REMOVAL_REASON: &str = "its operator removed the AVS from the host";
 
 impl Inner {

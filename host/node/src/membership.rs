@@ -54,7 +54,7 @@ pub(crate) struct Applicant<'a> {
     pub cluster_id: Option<ClusterId>,
 }
 
-/// The initial entry of the ledger (the Raft state machine), written by the bootstrap node.
+/// The initial entry of the ledger, written by the bootstrap node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOfLedger {
     /// The cluster's initial settings.

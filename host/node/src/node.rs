@@ -37,7 +37,7 @@ use crate::local::OperatorKeys;
 use crate::plugins::{Approval, PluginHost, PluginOptions, Plugins};
 use crate::totals::Totals;
 
-/// When a node stores a snapshot of an AVS's ledger (the Raft state machine) and deletes older log entries.
+/// When a node stores a snapshot of an AVS's ledger and deletes older log entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshots {
     /// Log entries between two snapshots.

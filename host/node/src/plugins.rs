@@ -1,15 +1,15 @@
 //! The plugins of an AVS: their bundles (manifest and component) on disk, and the callbacks that are compiled from them.
 
+mod store;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use eigenshift_chain::Chain;
-use eigenshift_engine::Callbacks;
-use eigenshift_engine::logic::versions::{Asks, BundleStore, LoadFailure, PART_BYTES, ShadowLogic, SourceEvents};
+use eigenshift_engine::logic::versions::LoadFailure;
 use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
@@ -19,7 +19,7 @@ use eigenshift_plugin::{
     Compiler, Grants, Host, HostOptions, KeyValueStore, LoadError, Manifest, Plugin, Tenant, TenantLimits,
     TenantOptions,
 };
-use eigenshift_types::{Address, B256, Bundle, Bytes, Service};
+use eigenshift_types::{Address, B256, Bundle, Service};
 use parking_lot::RwLock;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use crate::NodeError;
 use crate::error::{directory_error, transient_disk_error};
 use crate::launch::{BUNDLES, KEYVALUE};
-use crate::load_failure::{BundleError, Retries, load_failure};
+use crate::load_failure::{BundleError, load_failure};
 use crate::node::Inner;
 use crate::quarantine::Quarantine;
 use crate::requests::LoadedPlugins;
@@ -557,152 +557,10 @@ impl BundleFiles {
     }
 }
 
-#[async_trait]
-impl BundleStore for BundleFiles {
-    async fn has(&self, digest: B256) -> bool {
-        let listed = self
-            .blocking(move |env, directory| Ok(env.disk.list(directory)?.contains(&bundle_path(directory, digest))));
-        listed.await.unwrap_or(false)
-    }
-
-    async fn part(&self, digest: B256, offset: u64) -> Option<(u64, Bytes)> {
-        let reading = self.blocking(move |env, directory| {
-            let path = bundle_path(directory, digest);
-            // `open` would create a missing file.
-            if !env.disk.list(directory)?.contains(&path) {
-                return Ok(None);
-            }
-            let file = env.disk.open(&path)?;
-            let length = file.len()?;
-            let left = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
-            let mut part = vec![0; left.min(PART_BYTES)];
-            file.read_at(offset, &mut part)?;
-            Ok((!part.is_empty()).then(|| (length, part.into())))
-        });
-        reading.await.ok().flatten()
-    }
-
-    async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure> {
-        match Bundle::from_bytes(&bytes).filter(|bundle| bundle.digest() == digest) {
-            Some(bundle) => self.write(&bundle).await,
-            // Retryable: the member that sent the bytes is at fault, not the bundle.
-            None => Err(LoadFailure::NotNow(format!("the fetched bytes do not match bundle {digest}"))),
-        }
-    }
-
-    fn starts_with_fallback(&self) -> bool {
-        self.configured.read().is_none()
-    }
-
-    async fn is_configured(&self, digest: B256) -> Result<bool, LoadFailure> {
-        let Some(configured) = *self.configured.read() else { return Ok(false) };
-        Ok(self.read(digest).await?.means_the_same_as(&self.read(configured).await?))
-    }
-
-    async fn review(&self, digest: B256, before: B256) -> Result<Option<Asks>, LoadFailure> {
-        let bundle = self.read(digest).await?;
-        let manifest = parse_manifest(&bundle)?;
-        // The operator must see the requests of a bundle that waits, too.
-        if let Err(refused @ LoadFailure::Refused(_)) = self.check(&bundle, &manifest) {
-            return Err(refused);
-        }
-        let last = parse_manifest(&self.read(before).await?)?;
-        let new = manifest.asks_beyond(&last);
-        if new.is_empty() && self.approval == Approval::Automatic {
-            self.record_approval(digest).await?;
-            return Ok(None);
-        }
-        Ok(Some(Asks { all: texts(&manifest.asks()), new: texts(&new), before }))
-    }
-
-    async fn missing(&self, digest: B256) -> Option<String> {
-        let bundle = self.read(digest).await.ok()?;
-        match self.check(&bundle, &parse_manifest(&bundle).ok()?) {
-            Err(LoadFailure::Waiting(why)) if self.approval != Approval::Unneeded => Some(why),
-            _ => None,
-        }
-    }
-
-    async fn call_time(&self, digest: B256) -> Option<Duration> {
-        Some(parse_manifest(&self.read(digest).await.ok()?).ok()?.call_time())
-    }
-
-    async fn allows_rollback(&self, digest: B256) -> Option<bool> {
-        Some(parse_manifest(&self.read(digest).await.ok()?).ok()?.rollback)
-    }
-
-    async fn source_events(&self, digest: B256, chain_id: u64) -> Option<SourceEvents> {
-        let manifest = parse_manifest(&self.read(digest).await.ok()?).ok()?;
-        let lag = manifest.source_chain(chain_id)?.lag;
-        let filters = manifest.chain_event_filters(chain_id);
-        Some(SourceEvents { lag, filters, subscriptions: manifest.subscriptions })
-    }
-
-    async fn changed_lag(&self, manifest: &str, active: B256) -> Option<u64> {
-        let manifest = Manifest::parse(manifest).ok().filter(|manifest| !manifest.chains.is_empty())?;
-        let before = self.read(active).await.ok()?;
-        manifest.changed_lag(&parse_manifest(&before).ok()?)
-    }
-
-    async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure> {
-        let mut retries = Retries::default();
-        loop {
-            let error = match self.callbacks(self.read(digest).await?).await {
-                Ok(logic) => return Ok(logic as Arc<dyn Callbacks>),
-                Err(error) => error,
-            };
-            if let BundleError::Plugin(cause) = &error
-                && retries.back_off(self.env.clock.as_ref(), cause).await
-            {
-                continue;
-            }
-            return Err(self.failure(digest, &error));
-        }
-    }
-
-    async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
-        let Provision { tenant, grants, source_chains } = self.provision.read().clone();
-        let mut provided = tenant.options().clone();
-        if let Some(store) = &provided.keyvalue {
-            let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
-            provided.keyvalue = Some(copy.map_err(disk_error)?);
-        }
-        // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
-        let shadow = Provision { tenant: self.host.shadow_of(&tenant, provided, is_new), grants, source_chains };
-        let loaded = self.callbacks_for(&shadow, self.read(digest).await?).await;
-        Ok(loaded.map_err(|error| self.failure(digest, &error))?)
-    }
-
-    async fn kept(&self) -> Result<Vec<B256>, LoadFailure> {
-        let paths = self.blocking(|env, directory| env.disk.list(directory)).await?;
-        // Older releases let an operator approve a bundle before the node had fetched it.
-        let digest = |path: &PathBuf| digest_of(path, BUNDLE_SUFFIX).or_else(|| digest_of(path, APPROVED_SUFFIX));
-        Ok(paths.iter().filter_map(digest).collect::<BTreeSet<_>>().into_iter().collect())
-    }
-
-    async fn remove(&self, digest: B256) -> Result<(), LoadFailure> {
-        self.blocking(move |env, directory| {
-            env.disk.remove(&marker_path(directory, digest))?;
-            env.disk.remove(&approval_path(directory, digest))?;
-            env.disk.remove(&bundle_path(directory, digest))
-        })
-        .await?;
-        self.approved.write().remove(&digest);
-        Ok(())
-    }
-
-    fn is_approved(&self, digest: B256) -> bool {
-        self.approval == Approval::Unneeded || self.approved.read().contains(&digest)
-    }
-
-    async fn approve(&self, digest: B256) -> Result<(), LoadFailure> {
-        self.quarantine.release(&marker_path(&self.directory, digest)).await;
-        self.record_approval(digest).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use eigenshift_types::Bytes;
+
     use super::*;
 
     #[test]

@@ -46,7 +46,7 @@ pub struct AvsSetup {
     /// If true, the node signs only tasks that were triggered by contract events. As leader it rejects manual triggers, and a timer may
     /// only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
-    /// The deadline of questions (contract events that become tasks) in a cluster that this node bootstraps.
+    /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
     /// the first one, for example after a rollback. The operator must still approve any additional permissions that it requests.

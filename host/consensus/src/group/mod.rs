@@ -19,6 +19,7 @@ mod membership;
 mod membership_check;
 mod membership_rule;
 mod network;
+mod options;
 mod progress;
 mod propose;
 mod query;
@@ -37,7 +38,6 @@ use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_types::{AvsId, B256, ClusterId, Epoch, NodeId, NodeKey};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Notify, watch};
 
 use crate::applier::{Applier, Raft};
@@ -60,13 +60,11 @@ pub use leadership::Leadership;
 use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
 use membership_check::MembershipCheck;
-use network::{GroupClient, INSTALL_TIMEOUT, Network};
+use network::{GroupClient, Network};
+use options::raft_config;
 pub use progress::Stall;
 pub(crate) use propose::Proposer;
 use watermark::ReversionCheck;
-
-/// Maximum number of entries per append. The effective limit is lower if [`GroupOptions::keep_logs`] is small.
-const MAX_APPEND_ENTRIES: u64 = 256;
 
 /// Raft timeouts. All members of a group must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,41 +166,6 @@ impl Drop for GroupInner {
             runtime.spawn(async move { raft.shutdown().await });
         }
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
-    let setting = |setting, why: &str| Error::Setting { setting, why: why.to_owned() };
-    if options.snapshot_every == 0 {
-        return Err(setting("snapshot_every", "at least 1"));
-    }
-    let max_entries = MAX_APPEND_ENTRIES.min(options.keep_logs / 2).max(1);
-    let config = Config {
-        cluster_name: options.avs.to_string(),
-        heartbeat_interval: millis(options.timing.heartbeat).max(1),
-        election_timeout_min: millis(options.timing.election_min),
-        election_timeout_max: millis(options.timing.election_max),
-        // `Heartbeater` sends the heartbeats. Elections have their own timer.
-        enable_tick: false,
-        // A rejoining node must not depose a leader that the others can reach.
-        enable_pre_vote: Some(true),
-        // Otherwise a restarted leader would campaign immediately, without a pre-vote.
-        enable_leader_restore: Some(false),
-        // Otherwise a member that denies an entry which it has acknowledged gets no further entries. It checks its own log.
-        allow_log_reversion: Some(true),
-        max_payload_entries: max_entries,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
-        replication_lag_threshold: options.snapshot_every.saturating_mul(2),
-        // Keep more entries than one append carries, so that the entries that a follower needs next survive a snapshot.
-        max_in_snapshot_log_to_keep: options.keep_logs,
-        purge_batch_size: (options.snapshot_every / 4).clamp(1, 256),
-        install_snapshot_timeout: millis(INSTALL_TIMEOUT),
-        ..Config::default()
-    };
-    config.validate().map_err(|error| setting("timing", &format!("{error}; heartbeat < election_min < election_max")))
 }
 
 /// Takes a new snapshot when a member refuses the last one. The new snapshot includes all changes that the members have approved in the

@@ -20,6 +20,8 @@ use crate::state::{Phase, State, Task, push_bounded};
 /// maximum number of operator sets, and a quarter of the maximum snapshot size.
 const MAX_WAITING_SETS: usize = 32;
 const MAX_WAITING_BYTES: usize = 16 << 20;
+/// Enough for the tag of a cause.
+const PARKED_REASON_BYTES: usize = 48;
 const MAX_CLOSED: usize = 256;
 
 fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
@@ -63,16 +65,29 @@ fn remove_waiting(state: &mut State, id: &QuestionId) {
     state.queue.durable.waiting_bytes = state.queue.durable.waiting_bytes.saturating_sub(bytes);
 }
 
-/// Counts a waiting question's task toward the quota. Waiting questions gain tasks and certificates even while intake
-/// is paused. Far above the quota, a question therefore lets its task go, and remembers only the attempt.
+/// Counts a waiting question's task toward the quota. Beyond it, the question is *parked*: it lets its task go, and remembers
+/// only the attempt. Certificates get the second half of the bytes, because they are expensive to replace.
+///
+/// Version 5 pauses intake instead. It parks only far above the quota, which waiting questions reach by gaining certificates.
 pub(super) fn weigh(state: &mut State, id: &QuestionId) {
-    let is_durable = state.rules().has_durable_questions();
-    let Some(waiting) = state.queue.waiting.get_mut(id).filter(|_| is_durable) else { return };
+    let rules = state.rules();
+    let is_crowded = rules.parks_questions()
+        && state.queue.waiting.len() > state.settings.as_ref().map_or(0, Settings::max_open_questions);
+    let Some(waiting) = state.queue.waiting.get_mut(id).filter(|_| rules.has_durable_questions()) else { return };
     let task = waiting.task.and_then(|index| state.tasks.get(&index));
     let others = state.queue.durable.waiting_bytes.saturating_sub(waiting.bytes);
     waiting.bytes = task.map_or(0, Task::stored_bytes);
+    if is_crowded {
+        waiting.reason.truncate(waiting.reason.floor_char_boundary(PARKED_REASON_BYTES));
+    }
+    let max_bytes = match task {
+        _ if !rules.parks_questions() => MAX_EVENT_BYTES * 3 / 2,
+        Some(task) if !task.certificates.is_empty() => MAX_EVENT_BYTES,
+        _ if is_crowded => 0,
+        _ => MAX_EVENT_BYTES / 2,
+    };
     if let Some(task) = task.filter(|task| !task.is_unsettled())
-        && others + waiting.bytes > MAX_EVENT_BYTES * 3 / 2
+        && others + waiting.bytes > max_bytes
     {
         waiting.task = None;
         waiting.former = Some(FormerAttempt::of(task));

@@ -6,6 +6,7 @@ use alloy_primitives::B256;
 use eigenshift_types::{Outcome, TaskIndex};
 
 use super::{ACCEPTED, Context};
+use crate::durable::RECORD_BYTES;
 use crate::reply::{Refusal, Reply};
 use crate::state::{Phase, State, Task, TriggerId};
 
@@ -64,7 +65,10 @@ pub(super) fn drop_unused_set(state: &mut State, digest: Option<B256>) {
 
 pub(super) fn forget_old_tasks(state: &mut State) {
     let retention = state.settings.as_ref().map_or(0, |settings| settings.retention as usize);
-    let waiting = state.queue.waiting.len() + state.queue.durable.retries.len();
+    // Parked questions keep no task. The bytes bound the number of the others.
+    let max =
+        if state.rules().parks_questions() { state.queue.durable.waiting_bytes / RECORD_BYTES } else { usize::MAX };
+    let waiting = state.queue.waiting.len().min(max) + state.queue.durable.retries.len();
     let excess = state.ended.len().saturating_sub(retention + waiting);
     // Each pass steps over the waiting tasks. Evicting in batches keeps the cost per task constant.
     let slack = if state.rules().has_durable_questions() { waiting / 16 } else { 0 };

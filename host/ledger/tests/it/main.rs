@@ -32,3 +32,4 @@ mod units;
 mod version_4;
 mod version_5;
 mod version_5_properties;
+mod version_6;

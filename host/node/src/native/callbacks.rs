@@ -22,7 +22,7 @@ impl<P: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Payload fo
 /// A task with the application's request type.
 #[derive(Clone, Debug)]
 pub struct TaskInfo<T> {
-    /// The task's index in the ledger (the Raft state machine).
+    /// The task's index in the ledger.
     pub index: TaskIndex,
     /// The decoded request.
     pub request: T,
