@@ -104,7 +104,15 @@ impl Options {
 const OPTIMISED_BUILD_ARGS: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
 
 /// These have so many questions that they need an optimised build.
-const BACKLOG_SCENARIOS: [&str; 3] = ["backlog-beyond-the-quota", "backlog-of-3000", "backlog-of-5000-failing"];
+const BACKLOG_SCENARIOS: [&str; 7] = [
+    "crowd-of-50000-failing",
+    "crowd-of-5000-delayed",
+    "crowd-of-300-delayed",
+    "crowd-without-effect",
+    "backlog-beyond-the-quota",
+    "backlog-of-3000",
+    "backlog-of-5000-failing",
+];
 
 /// Builds the simulator from the sources in `root`, and returns its path.
 fn build(workspace: &Workspace, root: &Path, arguments: &[&str]) -> Result<PathBuf> {

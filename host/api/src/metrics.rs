@@ -57,9 +57,14 @@ const GAUGES: [Metric<AvsStatus, u64>; 19] = [
     }),
     ("questions_open", "Contract events that need a task and have no result yet", |avs| avs.questions.open as u64),
     ("questions_waiting", "Open questions with a failed attempt", |avs| avs.questions.waiting as u64),
-    ("questions_oldest_age_seconds", "Time since the block of the oldest open question, or 0", |avs| {
-        avs.questions.oldest_age_seconds.unwrap_or_default()
-    }),
+    (
+        "questions_oldest_age_seconds",
+        "Time since the block of the oldest open question that its plugin has not delayed, or 0",
+        |avs| {
+            let others = avs.questions.groups.iter().filter(|group| group.diagnosis.cause != Cause::Delayed);
+            others.map(|group| group.oldest_age_seconds).max().min(avs.questions.oldest_age_seconds).unwrap_or_default()
+        },
+    ),
     ("questions_declined", "Questions that the active plugin version rejects", |avs| avs.questions.declined as u64),
     ("questions_intake_paused", "Whether so many questions wait that new ones stay on chain", |avs| {
         u64::from(avs.questions.is_intake_paused)

@@ -8,7 +8,8 @@
 //! # Layout
 //! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
-//! - `tasks`: the task lifecycle, by role: `create`, `respond`, `aggregate`, `submit` and `verify`. `queue` retries open questions,
+//! - `questions`: reads events and timers, and retries or closes what has no answer. `diagnosis`: says why it has none.
+//! - `tasks`: one attempt, by role: `create`, `respond`, `aggregate`, `submit` and `verify`.
 //!   `validate` checks tasks, and `runner` keeps one worker running for each of this node's duties.
 //! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
@@ -47,11 +48,13 @@ pub mod avs;
 mod bundles;
 mod chain;
 mod context;
+mod diagnosis;
 mod health;
 mod leader;
 pub mod logic;
 mod outbox;
 mod peers;
+mod questions;
 mod replication;
 pub mod results;
 mod rpc;

@@ -1,7 +1,5 @@
 //! The status of an AVS as operators see it. Served as JSON.
 
-pub(crate) mod diagnosis;
-pub(crate) mod headline;
 mod questions;
 mod rollout;
 pub(crate) mod stakes;
@@ -24,10 +22,10 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use crate::diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
-pub use crate::telemetry::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
 use crate::telemetry::counters::outcome_name;
 pub use crate::telemetry::history::{Activation, History, HistoryPoint, Range};
 use crate::telemetry::times::{TaskTimes, millis};

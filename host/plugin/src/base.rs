@@ -5,6 +5,7 @@
 
 use eigenshift_types::{Address, B256};
 
+pub use crate::inspect::EmbeddedSchema;
 use crate::inspect::Report;
 use crate::manifest::{Import, Manifest};
 
@@ -55,29 +56,6 @@ pub fn origin(request: &[u8]) -> Option<(Address, u32)> {
     // The encoding of a dynamic struct begins with its offset.
     let [contract, index, ..] = words.strip_prefix(&[B256::with_last_byte(32).0]).unwrap_or(words) else { return None };
     Some((Address::from_word(contract.into()), u32::from_be_bytes(*index.last_chunk()?)))
-}
-
-/// The custom section from which tools learn a plugin's schema without compiling it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EmbeddedSchema {
-    /// All types and field names, such as `(uint256 number) -> (uint256 square)`.
-    pub fields: String,
-    /// What `describe` returns. It lacks the names of nested fields, but plugins of release 0.4 have nothing else.
-    pub described: String,
-}
-
-impl EmbeddedSchema {
-    pub const SECTION: &str = "eigenshift:schema";
-
-    pub(crate) fn decode(text: &str) -> Option<Self> {
-        let mut lines = text.lines().filter(|line| !line.contains(char::is_control)).map(str::to_owned);
-        Some(Self { fields: lines.next()?, described: lines.next()? })
-    }
-
-    #[must_use]
-    pub fn encode(&self) -> String {
-        format!("{}\n{}\n", self.fields, self.described)
-    }
 }
 
 impl Report {

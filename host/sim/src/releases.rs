@@ -32,6 +32,9 @@ pub const AFFECTED: u64 = 1 << 56;
 pub const SECOND_CONTRACT: u64 = 1 << 55;
 pub const SLOT: u64 = 1 << 54;
 pub const APPLICATION: u64 = 1 << 53;
+/// The request of an event with this bit is padded to [`LARGE_BYTES`].
+pub const LARGE: u64 = 1 << 52;
+const LARGE_BYTES: usize = 60_000;
 
 /// The period of the block schedule.
 pub const SLOT_BLOCKS: u64 = 120;
@@ -95,6 +98,10 @@ pub enum Hold {
     /// Only the operators up to this number can sign.
     Signers(u64),
     Submission,
+    /// The logic asks to be called again after this time.
+    NotYet(Duration),
+    /// Transactions pass estimation and are mined, but answer nothing.
+    NoEffect,
 }
 
 /// What a signature over a message would mean.
@@ -112,6 +119,8 @@ pub struct Catalogue {
     /// Keyed by bundle digest. The first release is the default one, and has no entry.
     pub releases: BTreeMap<B256, Release>,
     pub hold: Option<Hold>,
+    /// How often the operators have worked on questions that it holds.
+    pub held_calls: u64,
     /// If set, the answer depends on this service, and on a chain read with a fallback.
     pub service: Option<Service>,
     /// Each message that some operator's logic has derived.
@@ -180,7 +189,10 @@ impl Plugin {
 
     fn work(&self, request: &[u8]) -> Result<(), CallError> {
         let request = decode(request)?;
-        match (self.bug(&request), self.hold(&request)) {
+        let hold = self.hold(&request);
+        self.catalogue.lock().held_calls += u64::from(hold.is_some());
+        match (self.bug(&request), hold) {
+            (_, Some(Hold::NotYet(delay))) => Err(CallError::RetryAfter(delay)),
             (Some(Bug::WorkTraps), _) => Err(trap()),
             (Some(Bug::WorkRefuses), _) => Err(CallError::InvalidTask("no such place".to_owned())),
             (_, Some(Hold::ServiceDown)) => Err(CallError::Guest("the service is down".to_owned())),
@@ -375,11 +387,15 @@ impl TaskSource for Plugin {
         let ignore = || TriggerPlan::Ignore("not a question".to_owned());
         let Some(request) = self.request_of(trigger) else { return Ok(ignore()) };
         let index = (is_event(request.number) && !self.manifest.is_cluster_numbered).then_some(request.index);
+        let mut bytes = request.abi_encode();
+        if matches!(trigger, Trigger::Event(_)) && request.number & LARGE != 0 {
+            bytes.resize(LARGE_BYTES, 0);
+        }
         match self.bug(&request) {
             Some(Bug::TriggerIgnores) => Ok(ignore()),
             Some(Bug::TriggerRefuses) => Err(CallError::InvalidTrigger("unknown format".to_owned())),
             Some(Bug::TriggerTraps) => Err(trap()),
-            _ => Ok(TriggerPlan::Create(NewTask { index, request: request.abi_encode().into(), keys_expected: 1 })),
+            _ => Ok(TriggerPlan::Create(NewTask { index, request: bytes.into(), keys_expected: 1 })),
         }
     }
 }
@@ -407,6 +423,7 @@ impl TaskSubmission for Plugin {
             (Some(Bug::SubmitTraps), _) => return Err(trap()),
             (Some(Bug::SubmitReverts), _) => vec![0xff_u8; 4],
             (_, Some(Hold::Submission)) => return Err(unavailable("the endpoint is overloaded")),
+            (_, Some(Hold::NoEffect)) => isAnsweredCall { index: request.index }.abi_encode(),
             _ if !is_event(request.number) => askCall { number: request.number | IGNORED }.abi_encode(),
             _ => answerCall { request, response, proof: certificate.proof.clone() }.abi_encode(),
         };

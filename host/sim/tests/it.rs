@@ -885,3 +885,8 @@ fn extra_long_seeds_with_slow_calls_are_deterministic() {
     is_deterministic(&["--slow", "--seed", "1"]);
     is_deterministic(&["--slow", "--seed", "2"]);
 }
+
+#[test]
+fn delayed_questions_hold_up_no_other_and_count_as_no_failure() {
+    passes("crowd-of-20-delayed");
+}

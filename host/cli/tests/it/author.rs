@@ -231,7 +231,7 @@ fn chain_reads_are_replayed_and_missing_entries_are_shown() {
     let finished = plugin(workspace.path(), &["test", "--record"]);
     failed(&finished, "tasks-failed");
     let out = finished.out;
-    assert!(out.contains("asked for data that is not recorded") && out.contains("plugin-trap"), "{out}");
+    assert!(out.contains("asked for data that is not recorded") && out.contains("plugin-chain-unavailable"), "{out}");
     // The command prints the entry that `tasks.toml` lacks.
     let missing = missing(&out, "[[task.call]]");
     assert!(missing.contains("data = \"0x01020304\""), "{out}");

@@ -223,9 +223,9 @@ fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     onchain(workspace.path());
     let contract = workspace.path().join("my-avs/out/Squares.sol/Squares.json");
     let compiled = std::fs::read_to_string(&contract).unwrap();
-    // The contract demands 255 % of the stake, not 66 %: PUSH1 0x42 becomes PUSH1 0xff.
-    assert!(compiled.contains("6042"));
-    std::fs::write(&contract, compiled.replace("6042", "60ff")).unwrap();
+    // The contract demands 255 % of the stake, not 67 %: PUSH1 0x43 becomes PUSH1 0xff.
+    assert!(compiled.contains("6043"));
+    std::fs::write(&contract, compiled.replace("6043", "60ff")).unwrap();
     let mut dev = Dev::start(workspace.path(), &[]);
     dev.wait(0, "signed; the contract refuses the result: ThresholdNotMet(signedStake ");
 }

@@ -45,6 +45,24 @@ fn ledger_versions_are_compared_only_in_the_rules() {
     }
 }
 
+#[test]
+fn no_source_file_has_more_than_600_lines_before_its_tests() {
+    let mut paths: Vec<_> =
+        std::fs::read_dir(root().join("host")).unwrap().map(|entry| entry.unwrap().path().join("src")).collect();
+    while let Some(path) = paths.pop() {
+        if path.file_stem().unwrap().to_str().unwrap().ends_with("tests") {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            let lines = text.split("#[cfg(test)]\nmod tests {").next().unwrap().lines().count();
+            assert!(lines <= 600, "{} has {lines} lines: split it by job", path.display());
+        }
+    }
+}
+
 /// The production code of each top-level module.
 fn sources(src: &Path) -> BTreeMap<String, String> {
     let mut sources = BTreeMap::<String, String>::new();

@@ -30,7 +30,7 @@ use crate::rpc::requests::RequestCode;
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ChallengeRequest {
-    /// The highest version of the ledger (the Raft state machine) that the node supports.
+    /// The highest version of the ledger that the node supports.
     pub ledger: u32,
 }
 

@@ -10,7 +10,7 @@
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
 //! - `view`: the status that operators see. [`questions`]: the open questions (contract events that become tasks, and are not answered on
 //!   chain yet).
-//! - `diagnosis`: collects the evidence for why a question is held up. `stories`: searches and explains questions.
+//! - `examiner`: collects the evidence for why a question is held up. `stories`: searches and explains questions.
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
 //! - `costs`: the figures for the operator's overview of all AVSs.
 //! - `source_chains`: the state of the other chains that the AVS reads.
@@ -19,7 +19,7 @@
 
 mod applications;
 mod costs;
-mod diagnosis;
+mod examiner;
 mod host;
 pub mod join;
 mod join_limits;
@@ -57,6 +57,8 @@ use crate::bundles::{Bundles, propose};
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::outbox::Funds;
+use crate::questions::Queue;
+use crate::questions::backlog::Backlog;
 use crate::replication::ledger::{CommandError, Identity};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
@@ -67,10 +69,8 @@ use crate::status::ChannelStatus;
 use crate::tasks::aggregate::collect::Ack;
 use crate::tasks::aggregate::collect::{Collector, Rejection};
 use crate::tasks::create::TaskCreator;
-use crate::tasks::queue::Queue;
 use crate::tasks::submit::batch::Batcher;
 use crate::tasks::validate::observe::ObservationService;
-use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::times::Times;
@@ -95,7 +95,7 @@ pub struct AvsHandle {
     answers: Arc<Answers>,
     times: Arc<Times>,
     /// The members' latest reports about the questions that are held up.
-    round: Arc<Mutex<Arc<diagnosis::Round>>>,
+    round: Arc<Mutex<Arc<examiner::Round>>>,
     /// Held while the members are asked for them.
     round_lock: Arc<tokio::sync::Mutex<()>>,
     joins: Arc<Joins>,
@@ -127,7 +127,7 @@ impl AvsHandle {
         self.ctx.identity
     }
 
-    /// Reads the state of the ledger (the Raft state machine). Keep `read` short: it blocks the node from applying entries.
+    /// Reads the state of the ledger. Keep `read` short: it blocks the node from applying entries.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
         self.replica.read(read)
     }

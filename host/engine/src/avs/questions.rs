@@ -11,12 +11,12 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
-use super::diagnosis::{Examiner, Groups, Open};
+use super::examiner::{Examiner, Groups, Open};
+use crate::diagnosis::headline::{Situation, headline};
+use crate::diagnosis::rules::Verdict;
 use crate::peers::messages;
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::status::diagnosis::Verdict;
-use crate::status::headline::{Situation, headline};
 use crate::status::stakes::needed_operators;
 use crate::status::{
     Cause, ClosedQuestion, ClosedTrigger, DeclinedQuestion, LongCallsStatus, QuestionStatus, Questions,
@@ -309,7 +309,7 @@ impl AvsHandle {
 
     async fn vote_to_abandon(&self, id: QuestionId) -> Result<usize, RequestError> {
         self.propose(&Command::Abandon(id)).await.map_err(|error| match error {
-            CommandError::Refused { code, message } => RequestError { code, message },
+            CommandError::Refused { code, message } => RequestError::new(&code, message),
             error => RequestError::not_now(error),
         })?;
         Ok(self.read(|state| {

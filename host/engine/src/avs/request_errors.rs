@@ -58,7 +58,7 @@ impl RequestError {
 
     /// Converts the leader's rejection of a forwarded request into an error.
     pub(super) fn from_leader(code: String, message: String) -> Self {
-        let error = Self { code, message };
+        let error = Self::new(&code, message);
         match error.message.strip_prefix(REVERT_PREFIX_0_2).and_then(|rest| rest.strip_suffix(REVERT_SUFFIX_0_2)) {
             Some(reason) if error.is(RequestCode::NotNow) => TriggerError::Reverted(reason.to_owned()).into(),
             _ => error,

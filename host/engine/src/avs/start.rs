@@ -29,15 +29,19 @@ use crate::context::applications::ApplicationTasks;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::context::{AvsContext, Timeouts};
+use crate::diagnosis::findings::Findings;
 use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
 use crate::logic::long_calls::LongCalls;
+use crate::logic::long_calls::store::ResultStore;
 use crate::logic::refusals::Refusals;
 use crate::logic::versions::{BundleStore, LoadedVersions};
 use crate::logic::{Callbacks, Timer};
 use crate::outbox::spending::Spending;
 use crate::outbox::{Outbox, manager, reorgs};
 use crate::peers::screen::LedgerScreen;
+use crate::questions::backlog::Backlog;
+use crate::questions::{Queue, driver, intake};
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
@@ -49,8 +53,6 @@ use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::create::TaskCreator;
-use crate::tasks::queue::sweep;
-use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::{prune, release};
@@ -60,15 +62,12 @@ use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::submit::Submitter;
 use crate::tasks::submit::batch::Batcher;
 use crate::tasks::suspects;
-use crate::tasks::triggers;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
-use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
-use crate::telemetry::findings::Findings;
 use crate::telemetry::history::Recorder;
 use crate::util::cache::Cache;
 use crate::util::coalescer::Coalescer;
@@ -183,6 +182,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
     let delegations =
         Delegations::new(env.clone(), Arc::clone(&options.source), replica.clone(), service.service_manager);
+    let result_store =
+        ResultStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("results") };
+    let saved_results = result_store.read().await;
     let stop = CancellationToken::new();
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
@@ -217,7 +219,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         application_tasks: ApplicationTasks::default(),
         counters: Counters::default(),
         slow: SlowWork::default(),
-        long_calls: LongCalls::new(env.clone(), stop.clone()),
+        long_calls: LongCalls::new(env.clone(), stop.clone(), saved_results),
         stop,
     });
 
@@ -296,6 +298,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         answers: answers.clone(),
         groups: Coalescer::new(env.clone()),
     };
+    let closing_queue = queue.clone();
     let responder = Responder {
         ctx: ctx.clone(),
         account: wallet.address(),
@@ -307,7 +310,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         origins,
         audit: audit.clone(),
         checked_terms: Cache::default(),
-        queue: queue.clone(),
+        suggest_closing: Box::new(move |id| closing_queue.suggest_closing(id)),
     };
     let certifier = Certifier {
         ctx: ctx.clone(),
@@ -317,13 +320,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         evidence,
     };
     let reorg_signal = watch::Sender::new(());
+    let counted_backlog = backlog.clone();
     let runner = Arc::new(Runner {
         ctx: ctx.clone(),
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
         submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), batcher, new_certificates, answers }),
         times: handle.times.clone(),
-        backlog: backlog.clone(),
+        count_open: Box::new(move |state| counted_backlog.open(state)),
         reorgs: reorg_signal.clone(),
     });
 
@@ -332,13 +336,13 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised(runner, Runner::run);
     ctx.spawn_supervised(observing, ObservationService::run);
     ctx.spawn_supervised(ctx.clone(), prune::run);
-    ctx.spawn_supervised(ctx.clone(), release::run);
+    ctx.spawn_supervised((ctx.clone(), result_store), |(ctx, store)| release::run(ctx, store));
     ctx.spawn_supervised(ctx.clone(), super::tables::watch);
     ctx.spawn_supervised(handle.intake.clone(), Intake::run);
     ctx.spawn_supervised((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));
     ctx.spawn_supervised((outbox, reorg_signal.subscribe()), |(outbox, reorgs)| manager::run(outbox, reorgs));
     // Leadership. These loops keep state across terms, so they do not run as workers.
-    let sources = triggers::TriggerSources {
+    let sources = intake::TriggerSources {
         ctx: ctx.clone(),
         health: health.clone(),
         backlog: backlog.clone(),
@@ -347,15 +351,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timers: options.timers,
         reorgs: reorg_signal,
     };
-    ctx.spawn_supervised(sources.clone(), triggers::source_chains::run);
-    ctx.spawn_supervised(sources, triggers::run);
-    ctx.spawn_supervised(queue.clone(), crate::tasks::queue::answered::run);
-    ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| {
-        crate::tasks::queue::triggers::run(queue, creator)
-    });
-    ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
-    ctx.spawn_supervised(queue.clone(), sweep::run);
-    ctx.spawn_supervised(queue, cursor::run);
+    ctx.spawn_supervised(sources.clone(), intake::source_chains::run);
+    ctx.spawn_supervised(sources, intake::run);
+    ctx.spawn_supervised((queue, handle.creator.clone()), |(queue, creator)| driver::run(queue, creator));
     ctx.spawn_supervised(ctx.clone(), stake::run);
     ctx.spawn_supervised(ctx.clone(), work::run);
     ctx.spawn_supervised(ctx.clone(), membership::run);

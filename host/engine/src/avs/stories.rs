@@ -10,15 +10,15 @@ use eigenshift_types::{B256, NodeId, Outcome, TaskIndex};
 use futures::future::{OptionFuture, join};
 
 use super::AvsHandle;
-use super::diagnosis::{Examiner, Open};
+use super::examiner::{Examiner, Open};
 use super::questions::{Lookup, QuestionName};
-use crate::status::diagnosis::{Seat, Verdict};
+use crate::diagnosis::findings::{EndedAttempt, Report, printable};
+use crate::diagnosis::rules::{Seat, Verdict};
 use crate::status::{
     AttemptRecord, Explanation, History, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Range, Signers, Story,
 };
 use crate::telemetry::answers::Answer;
-use crate::telemetry::findings::{EndedAttempt, Report, printable};
 use crate::telemetry::history::Sample;
 
 const MAX_ROWS: usize = 100;

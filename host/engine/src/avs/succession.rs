@@ -1,4 +1,4 @@
-//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger (the Raft state machine). The successor
+//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger. The successor
 //! is a new cluster, with a higher epoch, that inherits the settings, the active plugin bundle and the open questions (contract events that
 //! are not answered on chain yet).
 
@@ -18,8 +18,9 @@ use crate::chain::source_events::is_of_chain;
 use crate::logic::{Callbacks, Numbering};
 use crate::peers::poll::enough_agree;
 use crate::peers::{self, messages};
+use crate::questions::cursor::first_open;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::sources::assess::{Assessment, assess, find_event, first_open, is_answered};
+use crate::tasks::sources::assess::{Assessment, assess, find_event, is_answered};
 use crate::tasks::sources::feeds::{feeds, plan_event};
 
 /// Maximum number of questions in each list of a report.
@@ -175,8 +176,8 @@ impl AvsHandle {
         }
         let logic =
             ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded here yet"))?;
-        let from = first_open(ctx).await.map_err(RequestError::not_now)?;
-        let header = ctx.chain.head().await.map_err(RequestError::not_now)?;
+        let from = first_open(ctx).await?;
+        let header = ctx.chain.head().await?;
         let head = header.block;
         let known = self.read(|state| {
             let highest_used_epoch =
@@ -255,7 +256,7 @@ impl AvsHandle {
         let candidates = open.into_iter().chain(samples.first().map(|(id, _)| *id));
         // The cluster always numbers the tasks of a source chain, so there is no need to read that chain.
         for id in candidates.filter(|id| is_of_chain(id.position.log_index, None)) {
-            let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
+            let event = find_event(ctx, &id).await?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match plan_event(source, &event).await {
                 // The contract assigns the task indices.
@@ -266,7 +267,7 @@ impl AvsHandle {
         }
         for (_, spec) in &samples {
             let renumbered = logic::Task { index: TaskIndex::MAX, ..ctx.task(spec) };
-            if is_answered(logic, &renumbered, head).await.map_err(RequestError::not_now)? {
+            if is_answered(logic, &renumbered, head).await? {
                 return Ok(true);
             }
         }
@@ -293,7 +294,7 @@ impl AvsHandle {
             open.count
         };
         let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
-        for feed in feeds(ctx).await.map_err(RequestError::not_now)?.iter().filter(|feed| !feed.is_empty()) {
+        for feed in feeds(ctx).await?.iter().filter(|feed| !feed.is_empty()) {
             // A source chain that is down must not prevent the recovery. The successor reads its events from the cursor on.
             let Ok(Some(to)) = feed.readable(&*ctx.chain, to).await else { continue };
             let mut pager = Pager::default();
@@ -301,7 +302,7 @@ impl AvsHandle {
             while from.block <= to {
                 let page = match pager.read_retained(&*ctx.chain, feed, from, to).await {
                     Err(_) if feed.source.is_some() => break,
-                    page => page.map_err(RequestError::not_now)?,
+                    page => page?,
                 };
                 for event in page.events {
                     let head = ctx.chain.heads().borrow().block;

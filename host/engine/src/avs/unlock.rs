@@ -17,7 +17,7 @@ use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
 use crate::signing::guard::{Guard, GuardError, SignedResponse};
-use crate::tasks::signer::stance::has_lost_guard;
+use crate::tasks::signer::lock_status::has_lost_guard;
 
 /// Each listed question costs a plugin call.
 const MAX_LISTED: usize = 20;
@@ -212,8 +212,8 @@ impl AvsHandle {
         let permit = scope.permit(bundle);
         candidates.retain(|candidate| !(permit.answers_again && candidate.is_certified));
         let guard = ctx.guard.clone();
-        let read = ctx.io_pool.run(move || select(&guard, scope, candidates)).await.map_err(RequestError::not_now)?;
-        let (selected, listed) = read.map_err(RequestError::not_now)?;
+        let read = ctx.io_pool.run(move || select(&guard, scope, candidates)).await?;
+        let (selected, listed) = read?;
         let first = selected.first().ok_or_else(|| {
             refused(if permit.answers_again {
                 "that bundle is the active one, and no question is split: deploy the fix first, then unlock the faulty bundle"
@@ -234,7 +234,7 @@ impl AvsHandle {
             let guard = ctx.guard.clone();
             let avs = ctx.service.avs.clone();
             let applied = ctx.io_pool.run(move || apply(&guard, avs.as_str(), scope, permit, &selected)).await;
-            applied.map_err(RequestError::not_now)?.map_err(RequestError::not_now)?;
+            applied??;
             let handle = self.clone();
             ctx.spawn(async move {
                 if let Err(error) = handle.retry_questions(None).await {
@@ -277,9 +277,9 @@ impl AvsHandle {
     async fn check_unlocked_table(&self, candidate: &Candidate, time: u32) -> Result<(), RequestError> {
         let ctx = &self.ctx;
         let header = ctx.chain.header_by_hash(candidate.question.reference_block.hash).await;
-        let known = header.map_err(RequestError::not_now)?.zip(self.read(|state| state.settings.clone()));
+        let known = header?.zip(self.read(|state| state.settings.clone()));
         let (header, settings) = known.ok_or_else(|| RequestError::not_now("a question's block is not known"))?;
-        let found = ctx.operator_sets.of_table(&settings, &header, Some(time)).await.map_err(RequestError::not_now)?;
+        let found = ctx.operator_sets.of_table(&settings, &header, Some(time)).await?;
         if found.table_time != Some(time) {
             return Err(refused("the chain has no such operator table: pass a later table's reference timestamp"));
         }
@@ -321,7 +321,7 @@ impl AvsHandle {
         let output = output.ok_or_else(|| RequestError::not_now("the plugin did not answer in time"))?;
         let describe =
             |new: Signable| UnlockAnswer { key: new.key.to_string(), payload: new.payload, message: new.digest };
-        Ok(output.map_err(RequestError::not_now)?.into_iter().map(describe).collect())
+        Ok(output?.into_iter().map(describe).collect())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Loads the plugin bundles that this node needs, and reports on them to the cluster. The leader also activates bundles here.
 //!
 //! A node needs the active bundle, those of open tasks, the proposed ones, and the most recent previously active ones, in case of a
-//! rollback. The state of the ledger (the Raft state machine) lists them all. [`next`] compares them with the loaded bundles and returns
+//! rollback. The state of the ledger lists them all. [`next`] compares them with the loaded bundles and returns
 //! actions, which the driver performs.
 
 use std::collections::{BTreeMap, BTreeSet};

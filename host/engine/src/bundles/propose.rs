@@ -27,7 +27,7 @@ async fn commit_proposal(ledger: &LedgerClient, proposal: ProposeBundle) -> Resu
     }
     match ledger.propose(&Command::ProposeBundle(Box::new(proposal))).await {
         Ok(_) => Ok(()),
-        Err(CommandError::Refused { code, message }) => Err(RequestError { code, message }),
+        Err(CommandError::Refused { code, message }) => Err(RequestError::new(&code, message)),
         Err(error) => Err(RequestError::not_now(error)),
     }
 }

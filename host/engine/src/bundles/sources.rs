@@ -158,7 +158,7 @@ pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result
             Overlap::No => false,
             Overlap::Yes => true,
             Overlap::IfOlderThan(lag) => {
-                let first = chain.chain().header_by_number(new.first_block).await.map_err(RequestError::not_now)?;
+                let first = chain.chain().header_by_number(new.first_block).await?;
                 let now = ctx.chain.heads().borrow().timestamp;
                 first.is_some_and(|first| first.timestamp.saturating_add(lag.as_secs()) <= now)
             }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use eigenshift_types::B256;
 
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::Fault;
 use crate::logic::versions::Asks;
-use crate::telemetry::causes::Cause;
-use crate::telemetry::findings::Fault;
 
 /// Why a bundle waits. At least one field is set.
 #[derive(Clone, Debug)]

@@ -64,7 +64,8 @@ impl Pager {
                 }
                 Err(Error::TooLarge { .. }) if last_block > from.block => self.span = half,
                 Err(error) => {
-                    if matches!(error, Error::Timeout { .. }) {
+                    // Endpoints have no common way to refuse a wide range. Some drop the connection.
+                    if !error.is_pruned_logs() {
                         self.span = half;
                     }
                     return Err(error);

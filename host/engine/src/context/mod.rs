@@ -1,4 +1,4 @@
-//! The context that all components of one AVS share: the ledger (the Raft state machine), the chain client, the AVS's logic (a plugin or
+//! The context that all components of one AVS share: the ledger, the chain client, the AVS's logic (a plugin or
 //! native callbacks), and the timeouts.
 
 pub(crate) mod applications;
@@ -33,6 +33,7 @@ use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
+use crate::diagnosis::findings::Findings;
 use crate::logic::Callbacks;
 use crate::logic::long_calls::LongCalls;
 use crate::logic::observed::Observed;
@@ -41,7 +42,6 @@ use crate::logic::versions::LoadedVersions;
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::signing::guard::Guard;
 use crate::telemetry::counters::{Counter, Counters};
-use crate::telemetry::findings::Findings;
 use crate::telemetry::history::Recorder;
 use crate::util::since::Since;
 
@@ -168,7 +168,7 @@ eigenshift_env::thread_safe!(
 
 impl AvsContext {
     /// Spawns a background job. When the AVS stops, the job is cancelled at its next `await`, as in a crash. All durable state is in the
-    /// ledger or the signing guard (the slashing protection database).
+    /// ledger or the signing guard.
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<Option<T>> {
         self.env.spawn(self.stop.clone().run_until_cancelled_owned(work.boxed()))
     }

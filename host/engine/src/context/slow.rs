@@ -70,6 +70,24 @@ pub(crate) fn extend(expiry: Expiry, extra: Duration, elapsed: impl FnOnce() -> 
     }
 }
 
+impl AvsContext {
+    /// The time until the deadline of an event whose block has the timestamp `asked_at`. None for other triggers.
+    pub fn time_left(&self, trigger: &TriggerId, asked_at: u64) -> Option<Duration> {
+        let now = self.chain.heads().borrow().timestamp;
+        self.ledger.read(|state| state.time_left(asked_at, now)).filter(|_| matches!(trigger, TriggerId::Event { .. }))
+    }
+
+    /// Whether a question's long call would end after its deadline, if `ahead` calls come first.
+    pub fn is_too_late(&self, asked_at: u64, ahead: usize) -> bool {
+        let Some(logic) = self.active_logic().filter(|logic| logic.call_time() > DEFAULT_CALL_TIME) else {
+            return false;
+        };
+        let now = self.chain.heads().borrow().timestamp;
+        let needed = self.long_calls.time_needed(ahead, logic.long_call_capacity());
+        self.ledger.read(|state| state.time_left(asked_at, now)).is_some_and(|left| left <= needed)
+    }
+}
+
 /// These may be called inside a ledger read.
 impl AvsContext {
     /// The time limit of a bundle's long calls. Zero unless the bundle is slow.

@@ -1,4 +1,4 @@
-//! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger (the Raft state machine) then decides who is
+//! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger then decides who is
 //! healthy.
 //!
 //! Leadership and task assignment skip unhealthy members. Each node assesses itself. It also reports members that it cannot reach, and such

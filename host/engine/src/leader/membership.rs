@@ -1,4 +1,4 @@
-//! Reconciles the Raft group's membership with the member list in the ledger (the Raft state machine), one change at a time.
+//! Reconciles the Raft group's membership with the member list in the ledger, one change at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

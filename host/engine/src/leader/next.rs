@@ -20,7 +20,7 @@ use crate::util::since::Since;
 /// after another member has been able to for this long.
 const PAYMENT_REPORT_SKEW: Duration = Duration::from_secs(5);
 
-/// What the leader knows in addition to the ledger (the Raft state machine).
+/// What the leader knows in addition to the ledger.
 pub(super) struct LeaderView {
     pub node: NodeId,
     /// The members of the Raft group, and when each last replied.

@@ -4,19 +4,23 @@
 //!
 //! - Requests with the same [`CallKey`] share one call and its result.
 //! - Calls start oldest question first, so that all operators work on the same questions.
+//! - A call does not start if even the fastest recent one would end after its question's deadline.
+//! - An unused result survives a restart, through the [`store`].
 //! - A failure is returned again until its backoff ends, because the call may have been billed.
 //! - Calls that have failed slowly get a quarter to a half of the slots. They neither starve nor block the others.
 //!
 //! The methods may be called inside a ledger read. Times are monotonic.
 
-use std::collections::BTreeMap;
+pub(crate) mod store;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::{Backoff, Env};
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{CallError, DEFAULT_CALL_TIME, MAX_CALL_TIME};
-use eigenshift_types::{B256, BlockRef, Bytes, TaskIndex, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, TaskIndex, frame, keccak256};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -24,6 +28,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::observed::ObservationRequest;
 use super::{Callbacks, catch_panic};
+use store::{SavedResult, SavedResults};
 
 /// Maximum number of calls, including finished ones.
 const MAX_CALLS: usize = 4096;
@@ -36,6 +41,8 @@ const HOLD_TIMEOUT: Duration = MAX_CALL_TIME.saturating_mul(2);
 const FAILURE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(600));
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_REQUESTED_DELAY: Duration = Duration::from_secs(86_400);
+/// Estimates rest on this many successful calls, of the last [`HOLD_TIMEOUT`].
+const MAX_DURATIONS: usize = 32;
 
 type CallResult = Result<Vec<Bytes>, CallError>;
 
@@ -71,6 +78,10 @@ impl CallKey {
         }
     }
 
+    fn digest(&self) -> B256 {
+        keccak256(frame::canonical(&(&self.trigger, self.bundle, self.block, self.index, self.request_hash)))
+    }
+
     /// The lowest key with this trigger.
     fn first_of(trigger: TriggerId) -> Self {
         Self { trigger, bundle: B256::ZERO, block: BlockRef::default(), index: None, request_hash: B256::ZERO }
@@ -101,6 +112,8 @@ pub(crate) struct Finished {
     pub result: CallResult,
     pub started_at: Duration,
     pub finished_at: Duration,
+    /// How old the result was at `finished_at`. Zero unless an earlier process has made the call.
+    pub age: Duration,
     /// After a failure, the first request from this time on calls again.
     pub retry_at: Duration,
 }
@@ -124,6 +137,7 @@ impl Ticket {
             result: Err(CallError::Busy),
             started_at: self.issued_at,
             finished_at: self.issued_at,
+            age: Duration::ZERO,
             retry_at: self.issued_at + MIN_RETRY_DELAY,
         })
     }
@@ -161,9 +175,13 @@ struct Call {
     demand: Demand,
     /// When the call entered its stage.
     since: Duration,
+    /// When its question's time is up.
+    deadline: Duration,
     failures: u32,
     slow_failures: u32,
     result_bytes: usize,
+    /// The digest of its key, and its result, while it has one.
+    saved: Option<(B256, SavedResult)>,
     start: Option<oneshot::Sender<()>>,
     outcome: watch::Sender<Option<Finished>>,
     _cancel: DropGuard,
@@ -186,7 +204,7 @@ impl Call {
         self.stage == Stage::Failed && self.outcome.borrow().as_ref().is_some_and(|failed| failed.retry_at <= now)
     }
 
-    fn finish(&mut self, result: CallResult, now: Duration) {
+    fn finish(&mut self, result: CallResult, age: Duration, now: Duration) {
         let started_at = self.since;
         let was_slow = now.saturating_sub(started_at) > DEFAULT_CALL_TIME;
         let delay = match &result {
@@ -202,24 +220,45 @@ impl Call {
         self.stage = if result.is_ok() { Stage::Succeeded } else { Stage::Failed };
         self.since = now;
         self.result_bytes = result.iter().flatten().map(|response| response.len()).sum();
-        self.outcome.send_replace(Some(Finished { result, started_at, finished_at: now, retry_at: now + delay }));
+        self.outcome.send_replace(Some(Finished { result, started_at, finished_at: now, age, retry_at: now + delay }));
     }
 }
 
 type Calls = BTreeMap<CallKey, Call>;
+
+/// When the latest successful calls ended, and how long they took.
+#[derive(Default)]
+struct Durations(Mutex<VecDeque<(Duration, Duration)>>);
+
+impl Durations {
+    fn note(&self, duration: Duration, now: Duration) {
+        let mut all = self.0.lock();
+        all.push_front((now, duration));
+        all.truncate(MAX_DURATIONS);
+    }
+
+    /// The shortest and the mean. Zero without a recent call.
+    fn estimate(&self, now: Duration) -> (Duration, Duration) {
+        let all = self.0.lock();
+        let recent = || all.iter().filter(|(at, _)| now < *at + HOLD_TIMEOUT).map(|(_, duration)| *duration);
+        let count = u32::try_from(recent().count()).unwrap_or(u32::MAX);
+        (recent().min().unwrap_or_default(), recent().sum::<Duration>() / count.max(1))
+    }
+}
 
 fn running(calls: &Calls) -> impl Iterator<Item = &Call> {
     calls.values().filter(|call| call.stage == Stage::Running)
 }
 
 /// Fills the free slots.
-fn start_queued(calls: &mut Calls, now: Duration) {
+fn start_queued(calls: &mut Calls, durations: &Durations, now: Duration) {
+    let (shortest, _) = durations.estimate(now);
     let mut taken = running(calls).count();
     let mut repeats = running(calls).filter(|call| call.slow_failures > 0).count();
     loop {
         let next = calls
             .iter_mut()
-            .filter(|(_, call)| call.awaits_slot())
+            .filter(|(_, call)| call.awaits_slot() && now + shortest < call.deadline)
             .filter(|(_, call)| call.slow_failures == 0 || repeats < call.limits.capacity.div_ceil(2))
             .min_by_key(|(key, call)| {
                 let is_owed_slot = call.slow_failures > 0 && repeats < call.limits.capacity / 4;
@@ -249,21 +288,37 @@ pub(crate) struct LongCalls {
     env: Env,
     stop: CancellationToken,
     calls: Arc<Mutex<Calls>>,
+    durations: Arc<Durations>,
+    /// The results of an earlier process that nobody has requested yet.
+    restored: Mutex<SavedResults>,
     added: Notify,
 }
 
 impl LongCalls {
     /// `stop` cancels all calls.
-    pub fn new(env: Env, stop: CancellationToken) -> Self {
-        Self { env, stop, calls: Arc::default(), added: Notify::new() }
+    pub fn new(env: Env, stop: CancellationToken, restored: SavedResults) -> Self {
+        Self {
+            env,
+            stop,
+            calls: Arc::default(),
+            durations: Arc::default(),
+            restored: Mutex::new(restored),
+            added: Notify::new(),
+        }
     }
 
     fn now(&self) -> Duration {
         self.env.clock.monotonic()
     }
 
-    /// Joins the call with this key, or queues `work` as that call.
-    pub fn request(&self, key: CallKey, limits: Limits, work: BoxFuture<'static, CallResult>) -> Ticket {
+    /// Joins the call with this key, or queues `work` as that call. `time_left` is none if no deadline applies.
+    pub fn request(
+        &self,
+        key: CallKey,
+        limits: Limits,
+        time_left: Option<Duration>,
+        work: BoxFuture<'static, CallResult>,
+    ) -> Ticket {
         let now = self.now();
         let mut calls = self.calls.lock();
         if let Some(call) = calls.get(&key).filter(|call| !call.is_retry_due(now)) {
@@ -277,11 +332,13 @@ impl LongCalls {
         }
         let (start, started) = oneshot::channel();
         let cancel = self.stop.child_token();
-        let call = Call {
+        let mut call = Call {
             stage: Stage::Queued,
             limits,
             demand: Demand::Needed,
             since: now,
+            deadline: time_left.map_or(Duration::MAX, |left| now + left),
+            saved: None,
             failures,
             slow_failures,
             result_bytes: 0,
@@ -289,8 +346,13 @@ impl LongCalls {
             outcome,
             _cancel: cancel.clone().drop_guard(),
         };
+        if let Some((digest, saved)) = self.restored.lock().remove_entry(&key.digest()) {
+            call.finish(Ok(saved.responses.clone()), self.age_of(&saved), now);
+            calls.insert(key, Call { saved: Some((digest, saved)), ..call });
+            return ticket;
+        }
         calls.insert(key.clone(), call);
-        start_queued(&mut calls, now);
+        start_queued(&mut calls, &self.durations, now);
         drop(calls);
         self.added.notify_one();
         self.spawn(key, limits.time, work, started, cancel);
@@ -307,6 +369,7 @@ impl LongCalls {
     ) {
         let env = self.env.clone();
         let shared = Arc::clone(&self.calls);
+        let durations = Arc::clone(&self.durations);
         self.env.spawn(cancel.clone().run_until_cancelled_owned(async move {
             if started.await.is_err() || cancel.is_cancelled() {
                 return;
@@ -316,11 +379,15 @@ impl LongCalls {
             let mut calls = shared.lock();
             // After a cancellation, the key may belong to another call.
             let Some(call) = calls.get_mut(&key).filter(|_| !cancel.is_cancelled()) else { return };
-            call.finish(result.unwrap_or(Err(CallError::Deadline)), now);
+            if let Some(Ok(responses)) = result.clone() {
+                durations.note(now.saturating_sub(call.since), now);
+                call.saved = Some((key.digest(), SavedResult { finished_at_ms: env.clock.unix_ms(), responses }));
+            }
+            call.finish(result.unwrap_or(Err(CallError::Deadline)), Duration::ZERO, now);
             while calls.values().map(|call| call.result_bytes).sum::<usize>() > MAX_RESULT_BYTES
                 && evict(&mut calls, |other, call| call.result_bytes > 0 && *other != key)
             {}
-            start_queued(&mut calls, now);
+            start_queued(&mut calls, &durations, now);
         }));
     }
 
@@ -334,7 +401,8 @@ impl LongCalls {
         let now = self.now();
         if let Some(call) = self.calls.lock().get_mut(key).filter(|call| call.stage == Stage::Succeeded) {
             call.since = now;
-            call.finish(Err(error), now);
+            call.saved = None;
+            call.finish(Err(error), Duration::ZERO, now);
         }
     }
 
@@ -357,7 +425,7 @@ impl LongCalls {
             let is_abandoned = (is_blank || is_stale) && !call.is_requested();
             call.demand != Demand::Gone && !is_abandoned
         });
-        start_queued(&mut calls, now);
+        start_queued(&mut calls, &self.durations, now);
     }
 
     pub fn progress(&self, key: &CallKey) -> Option<Progress> {
@@ -380,6 +448,33 @@ impl LongCalls {
             .any(|(key, call)| {
                 key.index == Some(task.spec.index) && key.bundle == task.spec.bundle_digest && call.is_working()
             })
+    }
+
+    /// A clock that was set back must not make a result look new.
+    fn age_of(&self, saved: &SavedResult) -> Duration {
+        Duration::from_millis(self.env.clock.unix_ms().abs_diff(saved.finished_at_ms))
+    }
+
+    /// The results that should survive a restart.
+    pub fn results(&self) -> SavedResults {
+        let calls = self.calls.lock();
+        let mut restored = self.restored.lock();
+        restored.retain(|_, saved| self.age_of(saved) < HOLD_TIMEOUT);
+        restored.clone().into_iter().chain(calls.values().filter_map(|call| call.saved.clone())).collect()
+    }
+
+    /// How long a new call needs if `ahead` calls share `capacity` slots before it. If it must wait, the estimate has a reserve,
+    /// because the slowest needed operator counts.
+    pub fn time_needed(&self, ahead: usize, capacity: usize) -> Duration {
+        let (shortest, mean) = self.durations.estimate(self.now());
+        match u32::try_from(ahead / capacity.max(1)).unwrap_or(u32::MAX) {
+            0 => shortest,
+            rounds => mean.saturating_mul(rounds.saturating_add(1)).saturating_mul(5) / 4,
+        }
+    }
+
+    pub fn unfinished(&self) -> usize {
+        self.calls.lock().values().filter(|call| call.is_working()).count()
     }
 
     /// The numbers of running and of queued calls.

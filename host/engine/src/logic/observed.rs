@@ -1,6 +1,6 @@
 //! Signed observations: the values that operators observe off chain. Members exchange them, and the leader embeds them in a task's request.
 //!
-//! The ledger (the Raft state machine) treats a request as opaque bytes, so observations need no changes to the ledger, certificates or
+//! The ledger treats a request as opaque bytes, so observations need no changes to the ledger, certificates or
 //! contracts. See `docs/internals/protocol.md`, "Observations".
 
 use std::cmp::Reverse;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::util::cache::Cache;
 
 /// Maximum number of remembered triggers. It exceeds the number of questions that can be waiting or open at once with the default settings.
-const MAX_TRIGGERS: usize = 20_000;
+const MAX_TRIGGERS: usize = 70_000;
 /// Longer delays are clamped to this.
 const MAX_DELAY: Duration = Duration::from_secs(86_400);
 

@@ -7,7 +7,8 @@ use eigenshift_chain::Chain;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, U256, keccak256};
 
-use crate::telemetry::causes::Cause;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::reason;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum Mismatch {
@@ -44,7 +45,7 @@ pub(super) async fn mismatch(
         Err(error) if !error.is_deterministic() => return Err(CallError::Unavailable(error.to_string())),
         reply => reply.unwrap_or_default(),
     };
-    Ok(compare(plugin, &reply).map(|why| format!("{}: {why}", Cause::SchemaMismatch.name())))
+    Ok(compare(plugin, &reply).map(|why| reason::encode(Cause::SchemaMismatch, why)))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::policy::{Blocked, Decision};
 use super::shortage::{Demand, REFUSAL_LIFETIME, RecentCalls};
 use super::spending::{PaymentError, PendingStatus, Spending, SpendingStatus};
 use crate::context::AvsContext;
-use crate::telemetry::causes::Cause;
+use crate::diagnosis::causes::Cause;
 use crate::telemetry::counters::Counter;
 
 /// Maximum age of the cached balance, while the account is idle and has funds.

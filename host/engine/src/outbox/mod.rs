@@ -12,10 +12,11 @@
 //! - `policy`: decides which transactions to reprice, rebroadcast or cancel. [`manager`]: does so at each block.
 //! - `records`: the calls that this process has signed.
 //! - `funds`, `shortage`: whether this node can pay.
-//! - [`spending`]: the operator's daily spending limit.
+//! - [`spending`]: the operator's daily spending limit. `budget`: the limit for one question.
 //! - [`reorgs`]: detects reorgs.
 
 mod account;
+mod budget;
 #[cfg(test)]
 mod fixtures;
 mod funds;
@@ -133,14 +134,22 @@ pub(crate) struct Outbox {
     records: Mutex<Records>,
     refresh: tokio::sync::Mutex<Option<Refresh>>,
     pub funds: Arc<Funds>,
+    pub budgets: budget::TransactionBudgets,
 }
 
 impl Outbox {
     pub fn new(ctx: Arc<AvsContext>, sender: Arc<dyn Signer>, account: Arc<Account>, spending: Spending) -> Self {
         let unsettled = spending.unsettled();
         let funds = Arc::new(Funds::new(Arc::clone(&ctx), sender.address(), spending));
-        let outbox =
-            Self { ctx, sender, account, records: Mutex::default(), refresh: tokio::sync::Mutex::default(), funds };
+        let outbox = Self {
+            ctx,
+            sender,
+            account,
+            records: Mutex::default(),
+            refresh: tokio::sync::Mutex::default(),
+            funds,
+            budgets: Default::default(),
+        };
         for (nonce, tx, fees) in unsettled {
             let slot = Slot::new(outbox.ctx.service.avs.clone(), tx, fees, outbox.now());
             outbox.account.nonces().slots.entry(nonce).or_insert(slot);

@@ -9,8 +9,8 @@ use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin,
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::diagnosis::findings::{NodeReport, Report};
 use crate::logic::observed::SignedObservation;
-use crate::telemetry::findings::{NodeReport, Report};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reports {
@@ -190,7 +190,7 @@ pub struct Proposal {
     /// One more than the number of changes so far.
     pub revision: u64,
     pub settings: Settings,
-    /// How long a question (a contract event that becomes a task) is retried; 0 means a single attempt. None keeps the current deadline.
+    /// How long a question is retried; 0 means a single attempt. None keeps the current deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
     /// How many publishers must sign a release. None keeps the current number.

@@ -1,4 +1,4 @@
-//! Reads and writes the cluster's ledger (the Raft state machine): reads are local, commands go through the leader.
+//! Reads and writes the cluster's ledger: reads are local, commands go through the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 
 use eigenshift_consensus::{AskError, Refusal};
+use eigenshift_env::threads::PoolClosed;
+use eigenshift_types::logic::CallError;
 
 /// The error code with which a member rejects a request kind from a later release.
 pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();
@@ -37,7 +39,7 @@ pub(crate) enum RequestCode {
     /// A member runs an older release that does not support this kind of request. Upgrade that member.
     UnknownRequest,
     /// No such question is waiting, or the ledger version is below 4. `eigenshift task questions` lists the waiting questions.
-    /// For `task unlock`: the ledger version is below 5, `--from` names the active bundle, the chain has no such table,
+    /// For `task unlock`: the ledger version is below 5, the chain has no such table,
     /// or no open question needs the unlock on this node.
     UnknownQuestion,
     /// This node cannot bootstrap or join a successor cluster. The message gives the reason.
@@ -157,14 +159,48 @@ impl RequestCode {
 pub struct RequestError {
     pub(crate) code: String,
     pub(crate) message: String,
+    /// What has failed, if this node knows. It is not sent to others.
+    pub(crate) dependency: Dependency,
+}
+
+/// What a request may have to wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dependency {
+    Chain,
+    Plugin,
+    Disk,
+    Cluster,
+}
+
+impl From<eigenshift_chain::Error> for RequestError {
+    fn from(error: eigenshift_chain::Error) -> Self {
+        Self::waiting_for(Dependency::Chain, error)
+    }
+}
+
+impl From<CallError> for RequestError {
+    fn from(error: CallError) -> Self {
+        Self::waiting_for(Dependency::Plugin, error)
+    }
+}
+
+impl From<PoolClosed> for RequestError {
+    fn from(error: PoolClosed) -> Self {
+        Self::waiting_for(Dependency::Disk, error)
+    }
 }
 
 impl RequestError {
     /// Wraps an error of another type, with that type's code. Other codes are declared in [`RequestCode`].
     pub(crate) fn new(code: &str, message: impl Display) -> Self {
-        Self { code: code.to_owned(), message: message.to_string() }
+        Self { code: code.to_owned(), message: message.to_string(), dependency: Dependency::Cluster }
     }
 
+    pub(crate) fn waiting_for(dependency: Dependency, why: impl Display) -> Self {
+        Self { dependency, ..Self::not_now(why) }
+    }
+
+    /// The request must wait for the cluster. Errors of the chain, the plugin and the disk convert with `From`.
     pub(crate) fn not_now(why: impl Display) -> Self {
         RequestCode::NotNow.error(why)
     }
@@ -183,14 +219,14 @@ impl RequestError {
 impl From<AskError> for RequestError {
     fn from(error: AskError) -> Self {
         match error {
-            AskError::Refused { code, message, .. } => Self { code, message },
+            AskError::Refused { code, message, .. } => Self::new(&code, message),
             error => Self::not_now(error),
         }
     }
 }
 
 impl From<RequestError> for Refusal {
-    fn from(RequestError { code, message }: RequestError) -> Self {
+    fn from(RequestError { code, message, .. }: RequestError) -> Self {
         Self { code, message }
     }
 }

@@ -1,6 +1,6 @@
 //! Decides which settings changes a node approves.
 //!
-//! The ledger (the Raft state machine) accepts any settings that a majority of voters signed. The limits in this module hold because honest
+//! The ledger accepts any settings that a majority of voters signed. The limits in this module hold because honest
 //! voters do not sign settings that violate them. The limits therefore also apply to clusters of release 0.1.
 
 use std::collections::BTreeMap;

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::stakes::NeededOperator;
-use crate::telemetry::causes::{Diagnosis, DiagnosisGroup, Headline};
+use crate::diagnosis::causes::{Diagnosis, DiagnosisGroup, Headline};
 
-/// A question (a contract event that becomes a task) that has a task, or is waiting for a retry.
+/// A question that has a task, or is waiting for a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuestionStatus {
     /// `BLOCK:LOG_INDEX` of its event.

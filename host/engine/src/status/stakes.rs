@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_ledger::{Member, State, Task};
-use eigenshift_types::{Address, B256, OperatorRecord, OperatorSet, Quorums, Stake, schemas};
+use eigenshift_types::{Address, B256, Quorums, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use crate::diagnosis::rules::can_certify;
 
 /// A member whose stake counts for questions, slots or requests that have no certified result yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -15,20 +17,6 @@ pub struct NeededOperator {
     pub questions: usize,
     /// For how many of them the other members have too little stake.
     pub indispensable: usize,
-}
-
-/// Whether these operators reach the threshold of each quorum.
-pub(super) fn can_certify<'a>(
-    set: &OperatorSet,
-    quorums: &Quorums,
-    signers: impl Iterator<Item = &'a OperatorRecord> + Clone,
-) -> bool {
-    set.quorums.iter().enumerate().all(|(position, quorum)| {
-        let stakes = signers.clone().filter_map(|record| record.stakes.get(position));
-        let stake = stakes.fold(Stake::default(), |sum, stake| sum.checked_add(*stake).unwrap_or(Stake::MAX));
-        let mut required = quorums.numbers.iter().zip(&quorums.thresholds);
-        required.all(|(number, threshold)| *number != quorum.number || stake.reaches(quorum.total_stake, *threshold))
-    })
 }
 
 /// Whose stake the open questions need. Stakes are added up for each operator set, not for each question. The latest

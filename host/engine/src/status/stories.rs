@@ -4,8 +4,8 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, Task
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::diagnosis::causes::{Cause, Diagnosis};
 use crate::telemetry::answers::SignedAnswer;
-use crate::telemetry::causes::{Cause, Diagnosis};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]

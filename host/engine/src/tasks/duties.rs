@@ -1,4 +1,4 @@
-//! Derives this node's current duties for each task from the ledger (the Raft state machine). The functions here do no I/O.
+//! Derives this node's current duties for each task from the ledger. The functions here do no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -11,7 +11,8 @@ use tokio::task::JoinError;
 
 use crate::outbox::IntentError;
 use crate::replication::ledger::CommandError;
-use crate::rpc::requests::RequestError;
+use crate::rpc::requests::{Dependency, RequestError};
+use crate::signing::guard::GuardError;
 use crate::telemetry::failures::Failure;
 
 /// Why this node could not complete a step that needs its RPC endpoint, its plugin or the cluster.
@@ -50,6 +51,26 @@ pub(crate) enum StepError {
     Job(#[from] JoinError),
 }
 
+impl From<StepError> for RequestError {
+    fn from(error: StepError) -> Self {
+        use StepError as E;
+        let dependency = match &error {
+            E::Chain(_) | E::UnknownBlock(_) | E::FutureBlock(_) | E::UnknownFinalBlock => Dependency::Chain,
+            E::Plugin(_) | E::Payload(_) | E::ActiveBundleNotLoaded | E::BundleNotLoaded => Dependency::Plugin,
+            E::Pool(_) | E::Job(_) => Dependency::Disk,
+            E::CertificateMismatch | E::NoSettings | E::Ledger(_) => Dependency::Cluster,
+            E::Cluster(error) => error.dependency,
+        };
+        Self::waiting_for(dependency, error)
+    }
+}
+
+impl From<GuardError> for RequestError {
+    fn from(error: GuardError) -> Self {
+        Self::waiting_for(Dependency::Disk, error)
+    }
+}
+
 impl Failure for StepError {
     fn label(&self) -> &'static str {
         match self {
@@ -58,7 +79,13 @@ impl Failure for StepError {
             Self::Plugin(error) | Self::Payload(ProcessError::Call(error)) => error.code(),
             Self::ActiveBundleNotLoaded | Self::BundleNotLoaded => "bundle-not-loaded",
             Self::Payload(ProcessError::Rejected { .. }) | Self::CertificateMismatch => "certificate",
-            Self::NoSettings | Self::Ledger(_) | Self::Cluster(_) => "cluster",
+            Self::NoSettings | Self::Ledger(_) => "cluster",
+            Self::Cluster(error) => match error.dependency {
+                Dependency::Chain => "chain",
+                Dependency::Plugin => "plugin",
+                Dependency::Disk => "internal",
+                Dependency::Cluster => "cluster",
+            },
             Self::Pool(_) | Self::Job(_) => "internal",
         }
     }

@@ -1,47 +1,41 @@
-//! The lifecycle of a task, with one module per role.
+//! The life of one attempt, with one module per role. [`questions`](crate::questions) decides which attempts run.
 //!
-//! [`duties`] derives this node's duties for each task from the ledger (the Raft state machine), and [`runner`] keeps one worker
+//! [`duties`] derives this node's duties for each task from the ledger, and [`runner`] keeps one worker
 //! per duty. Work therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the ledger's state, not
 //! the change, determines what the runner does.
 //!
 //! # Layout
 //! The roles, in the order in which a task passes through them:
-//! - [`triggers`] (leader): watches timers and contract events.
-//! - [`create`] (leader): turns those triggers, and manual requests, into tasks.
+//! - [`create`] (leader): turns events, slots and requests into tasks.
 //! - [`respond`] (every operator): validates a task, signs a response, and delivers it.
 //! - [`aggregate`] (aggregator): collects responses, and proposes certificates.
 //! - [`submit`] (aggregator): submits the result on chain, and closes the task.
 //! - [`verify`] (every member): checks what the leader and aggregators wrote to the ledger, and detects withheld work.
 //!
 //! Across the roles:
-//! - [`queue`]: retries each question (a contract event that needs a task) until it is answered, rejected or past its deadline.
 //! - [`sources`]: the events and timer slots that need tasks. [`validate`]: checks a task against them and the chain.
 //! - [`signer`]: the operator's key, and batch signatures. [`certificates`]: checks, holds and encodes certificates.
 //! - [`suspects`]: reports the failures of a bundle on trial that a rollback would fix.
 //! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.
-//! - `legacy`: event intake on ledger versions 2 and 3.
 //! - `outcomes`: logs and counts how tasks end.
 //!
 //! A folder imports only from folders before it in this order: `sources`, `validate`, `signer`, `certificates`,
-//! `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`, `triggers`.
+//! `aggregate`, `submit`, `create`, `verify`, `respond`.
 
 pub(crate) mod aggregate;
 pub(crate) mod certificates;
 pub(crate) mod create;
 pub(crate) mod duties;
 pub(crate) mod errors;
-pub(crate) mod queue;
 pub(crate) mod respond;
 pub(crate) mod runner;
 pub(crate) mod signer;
 pub(crate) mod sources;
 pub(crate) mod submit;
 pub(crate) mod suspects;
-pub(crate) mod triggers;
 pub(crate) mod validate;
 pub(crate) mod verify;
 
-mod legacy;
 mod outcomes;
 mod workers;

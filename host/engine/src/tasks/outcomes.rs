@@ -1,16 +1,16 @@
 //! Logs and counts how each task ended and how long its steps took, so that an operator can reconstruct what happened.
 
-use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
+use eigenshift_ledger::queue::{Closed, Closing, QuestionId, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{Address, Outcome, TaskIndex};
 
 use crate::context::AvsContext;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::EndedAttempt;
 use crate::status::Signers;
 use crate::tasks::submit::is_disposable;
-use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::{Counter, Counters, outcome_name};
-use crate::telemetry::findings::EndedAttempt;
 use crate::telemetry::history::Sample;
 use crate::telemetry::times::Times;
 
@@ -92,10 +92,24 @@ impl EndedTask {
     }
 }
 
+/// The task's question, slot or request, if it waits. A question may wait without its task.
+fn waiting<'a>(state: &'a State, task: &Task) -> Option<&'a Waiting> {
+    state.queue.waiting_for(task).or_else(|| state.queue.waiting.get(&QuestionId::of_task(task)?))
+}
+
+/// Whether an attempt has ended only because the plugin has asked for a later one. That is no failure.
+fn is_delayed(ctx: &AvsContext, state: &State, task: &Task) -> bool {
+    task.phase == Phase::Closed(Outcome::Expired)
+        && task.certificates.is_empty()
+        && state.deadline_ms().is_some()
+        && waiting(state, task).is_some()
+        && ctx.findings.call_cause(&task.trigger) == Some(Cause::Delayed)
+}
+
 /// Adds an attempt that has ended to its question's story, and to the history.
 fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, sample: &mut Sample) {
     let Phase::Closed(outcome) = &task.phase else { return };
-    let waiting = state.queue.waiting_for(task);
+    let waiting = waiting(state, task);
     let attempt = EndedAttempt {
         number: waiting.map_or(0, |waiting| waiting.attempts),
         bundle: task.spec.bundle_digest,
@@ -110,6 +124,8 @@ fn record_attempt(ctx: &AvsContext, state: &State, task: &Task, times: &Times, s
     let latency_ms = times.of(task.spec.index, ctx.now()).and_then(|times| times.ended_ms).filter(|_| is_answered);
     if is_answered {
         sample.latencies_ms.push(latency_ms);
+    } else if is_delayed(ctx, state, task) {
+        ctx.counters.add(Counter::Task, "delayed");
     } else {
         sample.failures += 1;
         // A closing says whether it is a loss.
@@ -142,7 +158,13 @@ impl Outcomes {
     }
 
     /// Reports the tasks and questions that have ended since the last call.
-    pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times, backlog: &Backlog) {
+    pub fn report_new(
+        &mut self,
+        ctx: &AvsContext,
+        answers: &Answers,
+        times: &Times,
+        count_open: impl Fn(&State) -> usize,
+    ) {
         let mut sample = Sample::default();
         let (ended, closed, retries): (Vec<EndedTask>, Vec<Closed>, Vec<_>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
@@ -162,8 +184,11 @@ impl Outcomes {
             };
             let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
             let ended = ended.inspect(|task| record_attempt(ctx, state, task, times, &mut sample));
-            let ended: Vec<_> = ended.filter_map(|task| EndedTask::of(state, task, own)).collect();
-            sample.backlog = backlog.open(state);
+            let ended: Vec<_> = ended
+                .filter(|task| !is_delayed(ctx, state, task))
+                .filter_map(|task| EndedTask::of(state, task, own))
+                .collect();
+            sample.backlog = count_open(state);
             sample.activated = (self.activations != before.activations).then_some(state.bundle);
             (ended, closed.collect(), retries.collect())
         });

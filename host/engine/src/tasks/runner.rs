@@ -18,7 +18,6 @@ use crate::tasks::outcomes::Outcomes;
 use crate::tasks::respond::Responder;
 use crate::tasks::submit::Submitter;
 use crate::tasks::verify::Verifier;
-use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::workers::Workers;
 use crate::telemetry::times::Times;
 
@@ -28,7 +27,8 @@ pub(crate) struct Runner {
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
     pub times: Arc<Times>,
-    pub backlog: Arc<Backlog>,
+    /// Counts the open questions, for the history.
+    pub count_open: Box<dyn Fn(&eigenshift_ledger::State) -> usize + Send + Sync>,
     /// Signalled on every reorg.
     pub reorgs: watch::Sender<()>,
 }
@@ -74,7 +74,7 @@ impl Runner {
             plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
-                outcomes.report_new(ctx, &submitter.answers, &self.times, &self.backlog);
+                outcomes.report_new(ctx, &submitter.answers, &self.times, &self.count_open);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },

@@ -22,7 +22,7 @@ use crate::logic::observed::ObservationRequest;
 use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
-use crate::tasks::signer::stance::stance;
+use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::find_event;
 use crate::tasks::sources::feeds::{feeds_of, plan_event};
 use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of, slot_at, slot_number};
@@ -243,7 +243,7 @@ async fn certified_task(ctx: &AvsContext, index: TaskIndex) -> Result<Option<Tas
     });
     let Some(task) = task else { return Ok(None) };
     // A leader can certify a forged task alone, with a fabricated operator set or a copied certificate.
-    let has_signed = stance(ctx, &task).await.is_ok_and(|stance| stance.is_locked);
+    let has_signed = lock_status(ctx, &task).await.is_ok_and(|stance| stance.is_locked);
     if !has_signed || check_operator_set(ctx, &task.spec).await.is_err() {
         return Err(unavailable("this operator has not confirmed the task"));
     }

@@ -90,7 +90,7 @@ impl Counter {
     pub fn initial_codes(self) -> Vec<&'static str> {
         match self {
             Self::Task => OUTCOME_NAMES.into(),
-            Self::Question => Closing::ALL.map(Closing::name).into(),
+            Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST]).collect(),
             Self::OwnResponse => vec!["in-certificate", "missed"],
             Self::TriggerGivenUp => vec!["slot", "request"],
             Self::Reorg => vec!["cursor"],
@@ -98,6 +98,9 @@ impl Counter {
         }
     }
 }
+
+/// The code of a question whose answer is in the ledger, but not on the finalized chain.
+pub(crate) const ANSWER_LOST: &str = "answer-lost";
 
 const OUTCOME_NAMES: [&str; 5] = ["finalized", "done", "expired", "answered", "failed"];
 

@@ -11,6 +11,7 @@
 //! - `types`: component types, without recursion, because hostile types are deeply nested.
 //! - this module: the counting pass, and the [`Report`] that it produces.
 
+mod schema;
 mod scopes;
 mod tally;
 mod types;
@@ -25,10 +26,10 @@ use wasmparser::{
 };
 use wasmtime::Engine;
 
-use crate::base::EmbeddedSchema;
 use crate::error::LoadError;
 pub use crate::limits::Limit;
 use crate::text::{MAX_TEXT_BYTES, clean};
+pub use schema::EmbeddedSchema;
 use scopes::Scopes;
 use tally::Tally;
 use types::Extents;

@@ -7,9 +7,10 @@ use eigenshift_env::sim::Dice;
 use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_types::logic::BatchSettings;
 
+use super::crowds::Crowd;
 use super::rows::{Change, Fault, MIN_RETENTION, Phase, Row};
 use crate::batches;
-use crate::releases::{Bug, Manifest};
+use crate::releases::{Bug, Hold, Manifest};
 use crate::slow_service::{CallLimits, DEFAULT_CAPACITY};
 
 const EVENTS: Manifest = Manifest {
@@ -39,6 +40,7 @@ const fn row(change: Change, phase: Phase) -> Row {
         fault: None,
         questions: 2,
         bystanders: 0,
+        crowd: None,
         retention: 1024,
         is_scripted: true,
     }
@@ -57,6 +59,18 @@ const fn rollback(bug: Bug) -> Row {
     row(Change::Rollback(bug), Phase::Unhindered)
 }
 
+const fn crowd(hold: Hold, size: u32, minutes: u32, max_calls: u64) -> Row {
+    Row {
+        crowd: Some(Crowd { hold, size, minutes, max_calls, is_released: size < 1_000 }),
+        // Even a small crowd fills the capacity.
+        questions: size / 8,
+        rotation: (Mode::Assignment, Policy::Sticky),
+        ..row(Change::Nothing, Phase::Unread)
+    }
+}
+
+const NOT_FINISHED: Hold = Hold::NotYet(Duration::from_secs(15));
+const TOMORROW: Hold = Hold::NotYet(Duration::from_secs(43_200));
 const SERVICE_DOWN: Row = row(Change::Nothing, Phase::Passed);
 const HALF_SIGNED: Row = Row { allows_rollback: true, ..row(Change::OtherAnswer, Phase::PartlySigned(2)) };
 const AGREED: Manifest = Manifest { agrees: true, ..OBSERVED };
@@ -134,7 +148,12 @@ pub const CASES: &[(&str, Row)] = &[
     ("guard-retired-keys", row(Change::Keys, Phase::Passed)),
     // The bystanders evict the older tasks, and last until the guard is pruned.
     ("guard-behind-the-cursor", Row { retention: 4, bystanders: 40, ..late_fix(Bug::TriggerIgnores) }),
-    ("backlog-beyond-the-quota", Row { questions: 600, retention: MIN_RETENTION, ..SERVICE_DOWN }),
+    ("backlog-beyond-the-quota", Row { questions: 600, bystanders: 5, retention: MIN_RETENTION, ..SERVICE_DOWN }),
+    ("crowd-of-20-delayed", crowd(NOT_FINISHED, 20, 1, 8)),
+    ("crowd-of-300-delayed", Row { manifest: AGREED, ..crowd(NOT_FINISHED, 300, 30, 20) }),
+    ("crowd-of-5000-delayed", crowd(TOMORROW, 5_000, 120, 1)),
+    ("crowd-of-50000-failing", crowd(Hold::ServiceDown, 50_000, 2, 20)),
+    ("crowd-without-effect", crowd(Hold::NoEffect, 16, 40, 1)),
     ("backlog-of-3000", Row { questions: 3_000, ..SERVICE_DOWN }),
     ("backlog-of-5000-failing", Row { questions: 5_000, bystanders: 20, ..late_fix(Bug::WorkTraps) }),
 ];

@@ -52,9 +52,10 @@ impl Run {
                 fail("every member names a split", format_args!("operator {}: {groups:?}", operator.number));
             }
         }
-        if agrees && (self.judge.signers(question) > 0 || self.read(|state| state.term) != term) {
+        // That the results differ is only the leader's word, so the voters try another leader after a minute.
+        if agrees && (self.judge.signers(question) > 0 || self.read(|state| state.term) > term + 1) {
             fail(
-                "differing results lock nothing, and depose nobody",
+                "differing results lock nothing, and rarely change the leader",
                 format_args!("{}", self.judge.describe_signatures(question)),
             );
         }

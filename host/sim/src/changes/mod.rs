@@ -3,9 +3,11 @@
 //!
 //! # Layout
 //! - this file: plays a row. It reads the ledger only to time its steps.
-//! - `rows`: what a seed selects. `cases`: named rows. `inputs`: unsteady services and endpoints. `judge`: the verdict.
+//! - `rows`: what a seed selects. `cases`: named rows. `inputs`: unsteady services and endpoints.
+//! - `crowds`: many questions without an answer. `judge`: the verdict.
 
 mod cases;
+mod crowds;
 mod inputs;
 mod judge;
 mod rows;
@@ -86,6 +88,9 @@ pub async fn run(cluster: &Arc<Cluster>, row: Row, dice: Dice) -> String {
     // A sweep must not answer this question again.
     run.ask(cluster.service.service_manager, 0, 1).await;
     run.judge.demand_all(false).await;
+    if let Some(crowd) = row.crowd {
+        return Box::pin(run.play_crowd(crowd)).await;
+    }
     // The hold lasts through both changes, so the first one's questions meet the second one too.
     cluster.catalogue.lock().hold = match row.phase {
         Phase::Passed => Some(Hold::ServiceDown),

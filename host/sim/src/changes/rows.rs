@@ -4,6 +4,7 @@ use eigenshift_bls::Scheme;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
 
+use super::crowds::Crowd;
 use crate::batches;
 use crate::cluster::Attack;
 use crate::questions::Style;
@@ -89,6 +90,8 @@ pub struct Row {
     pub questions: u32,
     /// The number of further events for each change, which must be answered while the affected ones fail.
     pub bystanders: u32,
+    /// If set, it takes the place of the changes.
+    pub crowd: Option<Crowd>,
     pub retention: u32,
     /// A scenario must reach its phase.
     pub is_scripted: bool,
@@ -199,6 +202,7 @@ impl Row {
                 fault,
                 questions: if is_flood { FLOOD_QUESTIONS } else { 1 + u32::from(mode == Mode::Assignment) },
                 bystanders: 0,
+                crowd: None,
                 retention: if is_flood { MIN_RETENTION } else { 1024 },
                 is_scripted: false,
             };

@@ -60,7 +60,9 @@ pub async fn run(cluster: &Arc<Cluster>, plan: Plan, dice: Dice) -> String {
     cluster.settled().await;
     let playing = async {
         Box::pin(run.play()).await;
-        run.drain().await;
+        if plan.script != Script::Overload {
+            run.drain().await;
+        }
     };
     tokio::select! {
         biased;

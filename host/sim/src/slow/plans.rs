@@ -50,7 +50,11 @@ pub enum Script {
     LeaderHidesQuestion,
     /// The leader stops working during the calls.
     LeaderHidesResult,
+    /// Questions arrive twice as fast as the operators can answer, for several [`SHORT_DEADLINE`]s.
+    Overload,
 }
+
+pub const SHORT_DEADLINE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -110,6 +114,7 @@ const CASES: &[(&str, Plan)] = &[
     ("timers", Plan { manifest: Manifest { has_slots: true, ..EVENTS }, ..plan(Script::Timers, 150, 130) }),
     ("leader-hides-question", Plan { rotation: ONE_LEADER, ..plan(Script::LeaderHidesQuestion, 150, 20) }),
     ("leader-hides-result", Plan { rotation: ONE_LEADER, ..plan(Script::LeaderHidesResult, 150, 20) }),
+    ("overload", Plan { questions: 360, limits: TWO_AT_ONCE, ..plan(Script::Overload, 60, 20) }),
     ("1000-at-once", Plan { questions: 1_000, ..plan(Script::Calm, 60, 20) }),
 ];
 
@@ -165,7 +170,7 @@ impl Plan {
             rotation: Some(self.rotation),
             is_scripted: !matches!(self.script, Script::Drawn(_)),
             is_honest: !self.is_attacked(),
-            deadline: Some(DAY),
+            deadline: Some(if self.script == Script::Overload { SHORT_DEADLINE } else { DAY }),
             manifest: Some(self.manifest),
             call_limits: Some(self.limits),
             capacity: self.questions.saturating_mul(4).clamp(16, 256),

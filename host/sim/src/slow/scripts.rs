@@ -9,7 +9,7 @@ use eigenshift_ledger::State;
 use eigenshift_types::keccak256;
 use tokio::time::sleep;
 
-use super::plans::{Fault, Plan, Script};
+use super::plans::{Fault, Plan, SHORT_DEADLINE, Script};
 use super::{RECOVERY_TIMEOUT, Run, judge};
 use crate::adversary;
 use crate::changes::OPERATORS;
@@ -79,6 +79,7 @@ impl Run {
                 }
             }
             Script::NoReply(max_requests) => self.hang(max_requests).await,
+            Script::Overload => self.overload().await,
             Script::Timers => self.fire_timers().await,
             Script::LeaderHidesQuestion => self.hide(1, Duration::ZERO).await,
             Script::LeaderHidesResult => {
@@ -87,6 +88,31 @@ impl Run {
                 self.hide(0, if self.plan.manifest.observes { limits.time * 2 } else { Duration::ZERO }).await;
             }
         }
+    }
+
+    /// Judges the second half of the questions, which meet a backlog that is one deadline old.
+    async fn overload(&self) {
+        let Plan { latency, limits, questions, .. } = self.plan;
+        let interval = latency / (2 * limits.capacity as u32);
+        for _ in 0..questions {
+            let asking = self.ask(1, |_| replies_after(self.dice.between(latency * 3 / 4, latency * 5 / 4)));
+            futures::join!(asking, sleep(interval));
+        }
+        sleep(SHORT_DEADLINE).await;
+        let open = self.judge.open().await;
+        let middle = AFFECTED | u64::from(questions / 2);
+        let paid: Vec<u64> =
+            self.calls().iter().map(|call| call.input.question).filter(|number| *number >= middle).collect();
+        let useful = paid.iter().filter(|number| !open.contains(number)).count();
+        let answered = questions as usize / 2 - open.range(middle..).count();
+        let outcome =
+            format!("{useful} of {} calls led to an answer, for {answered} of {} questions", paid.len(), questions / 2);
+        // The capacity suffices for half of them.
+        if useful * 5 < paid.len() * 4 || answered * 3 < questions as usize / 2 {
+            fail("under overload, four of five paid calls lead to an answer", format_args!("{outcome}"));
+        }
+        println!("{outcome}");
+        self.check_accusations();
     }
 
     /// An accusation reaches the ledger only if the accused still leads.

@@ -143,7 +143,7 @@ async fn the_descriptor_follows_the_contract_and_never_replaces_a_running_cluste
     let text = std::fs::read_to_string(&path).unwrap();
     let descriptor = Descriptor::parse(text.as_bytes()).unwrap();
     assert_eq!(Some(descriptor.service_manager), team.lock().unwrap().service_manager);
-    let cluster: toml::Table = "quorums = [0]\nthresholds = [66]\ndeadline = \"86400s\"".parse().unwrap();
+    let cluster: toml::Table = "quorums = [0]\nthresholds = [67]\ndeadline = \"86400s\"".parse().unwrap();
     assert_eq!(descriptor.cluster, Some(cluster));
 
     std::fs::write(&path, format!("cluster-id = \"{}\"\n{text}", B256::repeat_byte(1))).unwrap();

@@ -40,11 +40,15 @@ impl Fixture {
         let clock = Arc::new(ManualClock(watch::Sender::new(Duration::ZERO)));
         let mut env = Env::real();
         env.clock = clock.clone();
-        Self { calls: LongCalls::new(env, CancellationToken::new()), clock, limits: Limits { time: TIME, capacity } }
+        Self {
+            calls: LongCalls::new(env, CancellationToken::new(), SavedResults::new()),
+            clock,
+            limits: Limits { time: TIME, capacity },
+        }
     }
 
     fn hang(&self, index: TaskIndex) -> Ticket {
-        self.calls.request(key(index), self.limits, pending().boxed())
+        self.calls.request(key(index), self.limits, None, pending().boxed())
     }
 
     async fn advance(&self, duration: Duration) {
@@ -68,12 +72,12 @@ impl Fixture {
 async fn a_call_outlives_its_ticket_and_serves_only_the_same_input() {
     let test = Fixture::new(1);
     let work = test.clock.sleep(TIME).map(|()| Ok(vec![Bytes::new()]));
-    drop(test.calls.request(key(0), test.limits, work.boxed()));
+    drop(test.calls.request(key(0), test.limits, None, work.boxed()));
     test.calls.review(&BTreeMap::new(), |_| Demand::Needed);
     test.advance(TIME).await;
     assert_eq!(test.hang(0).finished().await.result, Ok(vec![Bytes::new()]));
     let other = CallKey { bundle: B256::repeat_byte(1), ..key(0) };
-    assert_eq!(test.calls.request(other, test.limits, pending().boxed()).success(), None);
+    assert_eq!(test.calls.request(other, test.limits, None, pending().boxed()).success(), None);
     assert!(test.holds_bundle(0));
     test.advance(HOLD_TIMEOUT).await;
     assert!(!test.holds_bundle(0));
@@ -117,7 +121,7 @@ async fn a_failing_service_is_called_seven_times_in_seven_minutes() {
     let mut starts = Vec::new();
     for _ in 0..420 {
         let work = ready(Err(CallError::Guest(String::new()))).boxed();
-        starts.push(test.calls.request(key(0), test.limits, work).finished().await.started_at.as_secs());
+        starts.push(test.calls.request(key(0), test.limits, None, work).finished().await.started_at.as_secs());
         test.advance(Duration::from_secs(1)).await;
     }
     starts.dedup();
@@ -129,11 +133,50 @@ async fn stopping_drops_running_and_queued_work() {
     let test = Fixture::new(1);
     let (mut senders, receivers): (Vec<_>, Vec<_>) = (0..2).map(|_| oneshot::channel::<CallResult>()).unzip();
     for (index, receiver) in (0..).zip(receivers) {
-        test.calls.request(key(index), test.limits, receiver.map(Result::unwrap).boxed());
+        test.calls.request(key(index), test.limits, None, receiver.map(Result::unwrap).boxed());
     }
     test.advance(Duration::ZERO).await;
     test.calls.stop.cancel();
     for sender in &mut senders {
         sender.closed().await;
     }
+}
+
+#[tokio::test]
+async fn no_call_starts_that_would_end_after_its_deadline() {
+    let test = Fixture::new(2);
+    let work = test.clock.sleep(TIME / 2).map(|()| Ok(Vec::new()));
+    let first = test.calls.request(key(0), test.limits, None, work.boxed());
+    test.advance(TIME / 2).await;
+    first.finished().await.result.unwrap();
+    let _tickets = [(1, TIME / 3), (2, TIME)]
+        .map(|(index, left)| test.calls.request(key(index), test.limits, Some(left), pending().boxed()));
+    assert_eq!([1, 2].map(|index| test.calls.progress(&key(index)).unwrap().stage), [Stage::Queued, Stage::Running]);
+    assert_eq!([1, 2, 6].map(|ahead| test.calls.time_needed(ahead, 2).as_secs()), [60, 150, 300]);
+    test.advance(HOLD_TIMEOUT).await;
+    assert_eq!(test.calls.time_needed(1, 2), Duration::ZERO);
+}
+
+#[tokio::test]
+async fn an_unused_result_survives_a_restart_until_it_is_forgotten() {
+    let test = Fixture::new(1);
+    let env = test.calls.env.clone();
+    let folder = tempfile::tempdir().unwrap();
+    let store = store::ResultStore {
+        env: env.clone(),
+        pool: env.threads.pool("disk", 1, 1).unwrap(),
+        directory: folder.path().join("results"),
+    };
+    let paid = vec![Bytes::from_static(b"paid")];
+    test.calls.request(key(0), test.limits, None, ready(Ok(paid.clone())).boxed()).finished().await;
+    let saved = test.calls.results();
+    store.update(&SavedResults::new(), &saved).await.unwrap();
+    std::fs::write(store.directory.join(key(1).digest().to_string()), "damaged").unwrap();
+
+    let restarted = LongCalls::new(env, CancellationToken::new(), store.read().await);
+    let result = |index| restarted.request(key(index), test.limits, None, pending().boxed()).success();
+    assert_eq!([0, 1].map(result), [Some(paid), None]);
+    restarted.forget(&key(0));
+    store.update(&saved, &restarted.results()).await.unwrap();
+    assert_eq!(std::fs::read_dir(&store.directory).unwrap().count(), 0);
 }

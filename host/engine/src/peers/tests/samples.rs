@@ -20,6 +20,8 @@ use eigenshift_types::{
 
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::{Fault, NodeReport, Report};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
 use crate::peers::bodies::Reports;
 use crate::peers::bodies::{
@@ -32,8 +34,6 @@ use crate::settings::{Proposal, SettingsApproval};
 use crate::tasks::aggregate::collect::{Ack, Rejection};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::answers::{Answer, SignedAnswer};
-use crate::telemetry::causes::Cause;
-use crate::telemetry::findings::{Fault, NodeReport, Report};
 
 const NODE: NodeId = NodeId(3);
 const TASK: TaskIndex = 7;

@@ -4,7 +4,7 @@
 //! 1. An operator without a lock signs the answer of the attempt's bundle, and locks it in the same write.
 //! 2. An operator with a lock signs only the locked messages, under any table or key.
 //! 3. The chain determines the table (`tasks::validate::check`).
-//! 4. A node gives no answer of its own if an earlier node of its account may have given one (`tasks::signer::stance`).
+//! 4. A node gives no answer of its own if an earlier node of its account may have given one (`tasks::signer::lock_status`).
 //! 5. Retired keys sign for the sets that list them, through the same guard (`tasks::signer::keys`).
 //! 6. Pruning stays behind every question that may get another attempt (`floor`).
 //!

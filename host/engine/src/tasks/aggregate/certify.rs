@@ -1,4 +1,4 @@
-//! Aggregates signatures and proposes the resulting certificates to the ledger (the Raft state machine). Runs on a task's aggregator.
+//! Aggregates signatures and proposes the resulting certificates to the ledger. Runs on a task's aggregator.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -9,6 +9,8 @@ use eigenshift_types::{Address, OperatorSet, Quorums};
 use crate::chain::operator_sets;
 use crate::chain::source_events::is_of_chain;
 use crate::context::fees::nobody_can_pay;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::reason;
 
 /// Half of the plans that the ledger holds.
 const MAX_APPLICATION_PLANS: usize = 32;
@@ -20,10 +22,8 @@ pub(crate) struct Demand {
     pub idle_term: Option<u64>,
     /// For each chain, the position of the waiting event. The key is none for the AVS's own chain.
     events: BTreeMap<Option<u64>, Position>,
-    /// Whether a question's retry is waiting. Capacity for one task is then reserved.
+    /// Whether a retry is waiting. Capacity for one task is then reserved.
     pub has_retry: bool,
-    /// The same for a slot or an application's request.
-    pub has_trigger_retry: bool,
     /// Whether a slot is due. Events and requests then leave capacity for its task.
     pub has_slot: bool,
     /// Whether the last task that this node created came from a request.
@@ -116,7 +116,7 @@ impl Capacity {
 
 /// Whether the leader may start `work` now.
 pub(crate) fn admits(capacity: Capacity, demand: &Demand, work: Work) -> bool {
-    let for_retries = usize::from(demand.has_retry || demand.has_trigger_retry);
+    let for_retries = usize::from(demand.has_retry);
     let has_unreserved = capacity.available() > for_retries + usize::from(demand.has_slot);
     match work {
         Work::Replacement => true,
@@ -164,7 +164,7 @@ fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<
     let absent =
         set.operators.iter().map(|record| record.address).filter(|account| state.member_of(*account).is_none());
     let absent: Vec<String> = absent.take(3).map(|account| account.to_string()).collect();
-    Some(format!("too few operators have joined: {missing}; not members: {}", absent.join(", ")))
+    Some(reason::encode(Cause::DepartedStake, format_args!("{missing}; not members: {}", absent.join(", "))))
 }
 
 /// Returns a message if the members, or the operators among them that are `up`, cannot reach the stake threshold in some quorum.

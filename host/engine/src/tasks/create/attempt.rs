@@ -100,7 +100,7 @@ impl TaskCreator {
                 own_spec.request = spec.request.clone();
             }
             if own.needs_index {
-                let flag = cluster_flag(ctx, logic.as_ref(), trigger).await.map_err(RequestError::not_now)?;
+                let flag = cluster_flag(ctx, logic.as_ref(), trigger).await?;
                 let is_unused = ctx.ledger.read(|state| {
                     let number = state.unflagged(spec.index);
                     (state.index_floor..state.next_index.saturating_add(MAX_INDEX_STEP)).contains(&number)

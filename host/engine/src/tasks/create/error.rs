@@ -6,9 +6,9 @@ use eigenshift_ledger::TriggerId;
 use eigenshift_types::B256;
 use eigenshift_types::logic::{CallError, TransactionError};
 
-use crate::status::diagnosis::cause_in;
-use crate::telemetry::causes::Cause;
-use crate::telemetry::findings::{Fault, Findings, Step};
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::{Fault, Findings, Step};
+use crate::diagnosis::reason;
 
 /// Why a trigger created no task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,19 +86,35 @@ impl TriggerError {
     /// Records for the diagnosis why an attempt of `bundle` could not start, or that it has started.
     pub(crate) fn record(error: Option<&Self>, findings: &Findings, trigger: &TriggerId, bundle: B256) {
         let Some(error) = error else { return findings.succeeded(trigger, Step::Creation) };
-        let text = error.to_string();
         let cause = match error {
             Self::NotLeader | Self::NoRoom(_) | Self::Observing => return,
             Self::Plugin(error) => Cause::of_call(error),
             Self::Chain(_) => Cause::Endpoint,
-            Self::NotObserved(_) => Cause::named_in(&text).unwrap_or(Cause::PluginError),
+            // The members report only text. These two causes are the same on all of them.
+            Self::NotObserved(_) => match findings.call_cause(trigger) {
+                Some(own @ (Cause::SchemaMismatch | Cause::Delayed)) => own,
+                _ => Cause::PluginError,
+            },
             Self::Reverted(_) => Cause::Revert,
             Self::Transaction(error) if error.is_operator_policy() => Cause::CannotSend,
-            Self::Transaction(_) => Cause::InvalidOutput,
-            Self::Invalid(_) => cause_in(&text).unwrap_or(Cause::InvalidOutput),
-            Self::NotNow(_) | Self::NoOperators(_) => cause_in(&text).unwrap_or(Cause::Unknown),
+            Self::Transaction(_) | Self::Invalid(_) => Cause::InvalidOutput,
+            Self::NotNow(_) | Self::NoOperators(_) => Cause::Unknown,
         };
-        findings.failed(trigger, bundle, Step::Creation, Fault::new(cause, &text));
+        let text = error.reason();
+        findings.failed(trigger, bundle, Step::Creation, Fault::new(reason::decode(&text).unwrap_or(cause), &text));
+    }
+
+    /// The text for the ledger. If the error carries a cause, that comes first.
+    pub(crate) fn reason(&self) -> String {
+        let detail: &str = match self {
+            Self::NotNow(why)
+            | Self::NoOperators(why)
+            | Self::NotObserved(why)
+            | Self::Plugin(CallError::InvalidTrigger(why)) => why,
+            Self::Invalid(why) => why,
+            _ => "",
+        };
+        if reason::decode(detail).is_some() { detail.to_owned() } else { self.to_string() }
     }
 
     pub(crate) fn not_now(error: impl std::fmt::Display) -> Self {

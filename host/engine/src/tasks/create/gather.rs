@@ -15,12 +15,13 @@ use super::error::TriggerError;
 use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::reason;
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules};
 use crate::logic::{Observer, catch_panic};
 use crate::peers::{self, messages};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::validate::observe::ObservationService;
-use crate::telemetry::causes::Cause;
 
 /// How long the leader waits for observations from enough operators to reach the stake threshold.
 pub(super) const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -44,7 +45,7 @@ pub(crate) enum GatherError {
         "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or change avs.toml: lower max-bytes in [observe], or without that table, set `agree = false`"
     )]
     TooLarge { count: usize, max_request_bytes: usize, missing: String },
-    #[error("{name}: the operators got {0} different results, and none has the threshold's stake", name = Cause::ResultsDiffer.name())]
+    #[error("the operators got {0} different results, and none has the threshold's stake")]
     Differ(usize),
     #[error("combine returned no result: {0}")]
     Combine(CallError),
@@ -59,6 +60,7 @@ impl From<GatherError> for TriggerError {
         match error {
             GatherError::Pending => Self::Observing,
             GatherError::QueueFull => Self::not_now(error),
+            GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
             _ => Self::NotObserved(error.to_string()),
         }
     }

@@ -4,7 +4,7 @@
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
 //! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
-//! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`gathers`]
+//! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`slow_gathers`]
 //!   runs it in the background.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 //! - [`read_ahead`]: queries plugin and chain about the next events of a backlog.
@@ -14,11 +14,11 @@ pub(crate) mod admission;
 mod attempt;
 mod error;
 pub(crate) mod gather;
-pub(crate) mod gathers;
 pub(crate) mod planned;
 mod poll;
 pub(crate) mod read_ahead;
 pub(crate) mod replacement;
+pub(crate) mod slow_gathers;
 pub(crate) mod standing;
 mod terms;
 
@@ -39,6 +39,7 @@ use crate::chain::feed::Event;
 use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
+use crate::diagnosis::{causes, reason};
 use crate::health::{ChainRead, Health};
 use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
@@ -47,8 +48,8 @@ use crate::replication::ledger::CommandError;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, is_previous, lacks_funds, lacks_stake};
 use crate::tasks::create::error::LedgerRefusal;
 use crate::tasks::create::gather::GatherError;
-use crate::tasks::create::gathers::Gathers;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
+use crate::tasks::create::slow_gathers::SlowGathers;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::numbering::{check_plugin_index, cluster_flag};
 use crate::tasks::submit::batch;
@@ -110,7 +111,7 @@ pub(crate) struct TaskCreator {
     outbox: Arc<Outbox>,
     health: Arc<Health>,
     observing: Arc<ObservationService>,
-    pub gathers: Arc<Gathers>,
+    pub gathers: Arc<SlowGathers>,
     request_permits: Arc<Semaphore>,
     /// Each request that is becoming a task holds a receiver.
     requests: watch::Sender<()>,
@@ -141,7 +142,7 @@ impl TaskCreator {
         Self {
             origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health), Arc::clone(&causes))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
-            gathers: Arc::new(Gathers::new(Arc::clone(&ctx), Arc::clone(&observing))),
+            gathers: Arc::new(SlowGathers::new(Arc::clone(&ctx), Arc::clone(&observing))),
             ctx,
             outbox,
             health,
@@ -194,8 +195,8 @@ impl TaskCreator {
         }
     }
 
-    /// Rejects a question that cannot be answered: no member can pay for a transaction, or the question's deadline has passed.
-    async fn check_question(&self, block: BlockRef) -> Result<(), TriggerError> {
+    /// Rejects a question that cannot be answered: no member can pay for a transaction, or too little time is left.
+    async fn check_question(&self, id: &TriggerId, block: BlockRef) -> Result<(), TriggerError> {
         let ctx = &self.ctx;
         if let Some(why) = ctx.ledger.read(lacks_funds) {
             return Err(TriggerError::NoOperators(why));
@@ -207,6 +208,15 @@ impl TaskCreator {
         let now = ctx.chain.heads().borrow().timestamp;
         if ctx.ledger.read(|state| state.is_past_deadline(asked_at, now)) {
             return Err(TriggerError::Invalid("the question's deadline has passed"));
+        }
+        // The leader sheds overload for all. If each operator did, they would pay for different questions.
+        if ctx.is_too_late(asked_at, ctx.long_calls.unfinished().max(self.gathers.unfinished()))
+            && !self.gathers.has_started(id)
+        {
+            return Err(TriggerError::NotNow(reason::encode(
+                causes::Cause::Overloaded,
+                "its call would end after the deadline",
+            )));
         }
         Ok(())
     }
@@ -304,7 +314,7 @@ impl TaskCreator {
             }
             TriggerPlan::Create(task) => {
                 if matches!(trigger, Trigger::Event(_)) {
-                    self.check_question(block).await?;
+                    self.check_question(id, block).await?;
                 }
                 if let Some(Err(error)) = task.index.map(|index| check_plugin_index(logic.as_ref(), index)) {
                     tracing::warn!("the plugin's task breaks a rule: {error}");
@@ -566,7 +576,7 @@ impl TaskCreator {
                 if matches!(trigger, Trigger::Event(_))
                     && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
             {
-                TriggerError::not_now(format_args!("index-taken: {message}"))
+                TriggerError::NotNow(reason::encode(causes::Cause::IndexTaken, message))
             }
             // The cluster assigned the index, so the next attempt takes another one.
             LedgerRefusal::IndexUsed if task.index.is_none() => TriggerError::not_now(&error),

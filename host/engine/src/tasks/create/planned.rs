@@ -1,6 +1,6 @@
 //! Transactions that create tasks on chain.
 //!
-//! For each trigger, the ledger (the Raft state machine) keeps a record of these transactions, called a *plan*. The leader records each
+//! For each trigger, the ledger keeps a record of these transactions, called a *plan*. The leader records each
 //! transaction before sending it, tracks it, and replaces it when needed.
 
 use std::sync::Arc;
@@ -238,12 +238,12 @@ async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt
 pub(crate) async fn approve_mined(ctx: &AvsContext, trigger: &TriggerId) -> Result<NodeSignature, RequestError> {
     let plan = ctx.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;
-    if is_misplanned(ctx, &plan.latest.cause).await.map_err(RequestError::not_now)? {
+    if is_misplanned(ctx, &plan.latest.cause).await? {
         return Err(RequestError::not_now("its plugin wants no transaction for this trigger"));
     }
-    let receipt = receipt(&*ctx.chain, &plan).await.map_err(RequestError::not_now)?;
+    let receipt = receipt(&*ctx.chain, &plan).await?;
     let block = receipt.map(|receipt| receipt.block).ok_or_else(|| RequestError::not_now("no transaction is mined"))?;
-    if !is_confirmed(ctx, block).await.map_err(RequestError::not_now)? {
+    if !is_confirmed(ctx, block).await? {
         return Err(RequestError::not_now("the transaction's block is not confirmed"));
     }
     Ok(approvals::grant::<messages::ApproveMined>(ctx, trigger))

@@ -49,16 +49,16 @@ pub(crate) async fn approve(
 /// Whether this node derives a task from a canonical event. Fails if it cannot tell yet.
 async fn is_genuine(ctx: &AvsContext, origins: &OriginChecker, task: &Task) -> Result<bool, RequestError> {
     let reference = task.spec.reference_block;
-    let head = ctx.chain.head().await.map_err(RequestError::not_now)?;
-    if is_far_ahead(&*ctx.chain, head, reference.number).await.map_err(RequestError::not_now)? {
+    let head = ctx.chain.head().await?;
+    if is_far_ahead(&*ctx.chain, head, reference.number).await? {
         return Ok(false);
     }
-    let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
+    let header = ctx.chain.header_by_number(reference.number).await?;
     let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {reference} is not known")))?;
-    if header.block != reference && !ctx.chain.is_canonical(reference).await.map_err(RequestError::not_now)? {
+    if header.block != reference && !ctx.chain.is_canonical(reference).await? {
         return Ok(false);
     }
-    let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     match origins.check_request(task, logic.as_ref()).await {
         Ok(()) => Ok(true),
         Err(NoResponse::Invalid(_) | NoResponse::Unconfirmed(_)) => Ok(false),

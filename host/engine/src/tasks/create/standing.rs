@@ -20,7 +20,7 @@ use crate::logic::refusals::Refusal;
 use crate::peers::bodies::Standing;
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
-use crate::tasks::signer::stance::{has_lost_guard, stance};
+use crate::tasks::signer::lock_status::{has_lost_guard, lock_status};
 use crate::tasks::submit::is_disposable;
 
 /// How this node's plugin has failed on a task. Once the attempt has ended, only a failure that would recur counts.
@@ -52,18 +52,18 @@ pub(crate) async fn own(ctx: &AvsContext, id: TaskId) -> Result<Standing, Reques
     let tolerated_failures = u32::from(!task.is_live());
     let hangs =
         former_call.is_some_and(|call| call.stage != Stage::Succeeded && call.slow_failures > tolerated_failures);
-    let stance = stance(ctx, &task).await.map_err(RequestError::not_now)?;
+    let lock = lock_status(ctx, &task).await?;
     // A former node of this operator may have taken the lock with it.
     let may_have_signed = is_guard_lost && !task.certificates.is_empty();
-    let is_bound = if stance.is_locked { stance.bundle != Some(active) } else { may_have_signed || holds_work };
+    let is_bound = if lock.is_locked { lock.bundle != Some(active) } else { may_have_signed || holds_work };
     // No unlock helps a former bundle, while the active one may derive the locked answer again.
     let is_blocked = is_former && ctx.guard.blocked.contradicts_lock(&task);
     Ok(Standing {
-        is_free: stance.is_unlocked || !is_bound,
-        is_locked: stance.is_locked,
-        is_unlocked: stance.is_unlocked,
+        is_free: lock.is_unlocked || !is_bound,
+        is_locked: lock.is_locked,
+        is_unlocked: lock.is_unlocked,
         has_failed: is_barred || is_blocked || hangs || own_failure(ctx, &task).is_some(),
-        unlocked_table: stance.unlocked_table,
+        unlocked_table: lock.unlocked_table,
     })
 }
 

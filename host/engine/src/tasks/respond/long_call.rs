@@ -35,7 +35,8 @@ impl Responder {
         let logic = Arc::clone(logic);
         let input = self.ctx.task(&task.spec);
         let work = async move { logic.on_task_request(&input).await };
-        self.ctx.long_calls.request(CallKey::of_task(task), limits, work.boxed())
+        let time_left = self.ctx.time_left(&task.trigger, task.spec.reference_time);
+        self.ctx.long_calls.request(CallKey::of_task(task), limits, time_left, work.boxed())
     }
 
     /// Waits for the call of an attempt that reached this node at `arrived`, and reports a failure.
@@ -50,15 +51,15 @@ impl Responder {
         let delay = retry_at.saturating_sub(self.ctx.now());
         let error = match result {
             Ok(_) => {
-                self.queue.note_result(task, None);
+                self.note_result(task, None);
                 return Ok(());
             }
             Err(CallError::RetryAfter(_)) => CallError::RetryAfter(delay),
             Err(error) => error,
         };
-        self.queue.note_result(task, Some(&error));
+        self.note_result(task, Some(&error));
         if let (Some(id), CallError::InvalidTask(_)) = (QuestionId::of_task(task), &error) {
-            self.queue.suspect(id);
+            (self.suggest_closing)(id);
         }
         failures::report(&self.bundles, &task.spec, &SignError::Call(error.clone()));
         if error == CallError::Deadline && started_at >= arrived && !self.is_last_attempt(task) {

@@ -4,7 +4,7 @@
 //! - this file: retries transient failures, and reports why there is no response.
 //! - `prepare`: validates the task, and gets the responses from the plugin or from the signing guard.
 //! - `long_call`: gets them from a slow plugin. [`release`]: cancels the long calls that nobody needs.
-//! - [`sign`]: signs responses, and persists them in the signing guard (the slashing protection database).
+//! - [`sign`]: signs responses, and persists them in the signing guard.
 //! - [`deliver`]: sends them to the aggregator until they are certified.
 //! - [`prune`]: prunes the signing guard.
 
@@ -28,10 +28,11 @@ use tokio::sync::watch;
 
 use crate::bundles::Bundles;
 use crate::context::AvsContext;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::{Fault, Step};
 use crate::logic::Callbacks;
 use crate::signing::guard::blocked::Blocker;
 use crate::tasks::duties::Destination;
-use crate::tasks::queue::Queue;
 use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::prepare::Unsigned;
 use crate::tasks::signer::keys::SigningKeys;
@@ -43,9 +44,7 @@ use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
-use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
-use crate::telemetry::findings::{Fault, Step};
 use crate::util::cache::Cache;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
@@ -68,7 +67,8 @@ pub(crate) struct Responder {
     pub answers: Arc<Answers>,
     pub origins: Arc<OriginChecker>,
     pub audit: Arc<Audit>,
-    pub queue: Arc<Queue>,
+    /// Called for a question that this node's plugin considers invalid or already answered.
+    pub suggest_closing: Box<dyn Fn(QuestionId) + Send + Sync>,
     /// The terms of slow tasks whose origin and stakes this node has verified. By the end of a long call, the endpoint
     /// may have pruned the state that these checks read, and the leader that knew the trigger may be gone.
     pub checked_terms: Cache<B256, (), MAX_CHECKED_TERMS>,
@@ -152,6 +152,18 @@ impl Responder {
         true
     }
 
+    /// Records whether this node's plugin has produced a response to a task.
+    fn note_result(&self, task: &Task, error: Option<&CallError>) {
+        let ctx = &self.ctx;
+        // Before version 5, a task keeps its bundle, so its result also stands for the active one.
+        let bundle = ctx
+            .ledger
+            .read(|state| if state.rules().has_durable_questions() { task.spec.bundle_digest } else { state.bundle });
+        ctx.findings.called(&task.trigger, task.spec.bundle_digest, error);
+        // An overloaded node has not tried yet.
+        ctx.refusals.note_under(bundle, &task.trigger, error.filter(|error| **error != CallError::Busy), ctx.now());
+    }
+
     /// Whether giving up on this attempt may lose the question.
     fn is_last_attempt(&self, task: &Task) -> bool {
         let head_time = self.ctx.chain.heads().borrow().timestamp;
@@ -180,7 +192,7 @@ impl Responder {
         }
         let note = |error: &CallError| ctx.findings.called(&task.trigger, task.spec.bundle_digest, Some(error));
         if is_answered(logic, &ctx.task(&task.spec), head.block).await.inspect_err(note).map_err(call_failed)? {
-            self.queue.suspect(id);
+            (self.suggest_closing)(id);
             return Err(NoResponse::Answered);
         }
         Ok(())

@@ -13,6 +13,7 @@ use super::Responder;
 use super::long_call::terms_digest;
 use super::sign::TaskSigner;
 use crate::bundles::failures;
+use crate::diagnosis::findings::Step;
 use crate::logic::long_calls::Ticket;
 use crate::logic::signer::SignError;
 use crate::logic::{Callbacks, Schedule, answer, catch_panic};
@@ -20,12 +21,11 @@ use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Answer, Permit, Question, Stored};
 use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
 use crate::tasks::signer::keys::SigningKeys;
-use crate::tasks::signer::stance::has_lost_guard;
+use crate::tasks::signer::lock_status::has_lost_guard;
 use crate::tasks::sources::slots::schedule_of;
 use crate::tasks::validate::check::{
     NoResponse, call_failed, check_against_chain, check_not_barred, check_reorged_out, first_table,
 };
-use crate::telemetry::findings::Step;
 
 /// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that
 /// equivocates.
@@ -292,9 +292,9 @@ impl Responder {
         } else {
             answer(logic.as_ref(), &input, &ctx.observations(&task.spec), &signer).await
         };
-        self.queue.note_result(task, plugin_output.as_ref().err());
+        self.note_result(task, plugin_output.as_ref().err());
         if let (Some(id), Err(CallError::InvalidTask(_))) = (question, &plugin_output) {
-            self.queue.suspect(id);
+            (self.suggest_closing)(id);
         }
         // A fix may have become active during the call.
         check_not_barred(ctx, task.spec.bundle_digest)?;
@@ -302,7 +302,7 @@ impl Responder {
         let signed = match plugin_output {
             Ok(signables) => signer.sign_all(signables).await.inspect_err(|error| {
                 if let SignError::Call(error) = error {
-                    self.queue.note_result(task, Some(error));
+                    self.note_result(task, Some(error));
                 }
             }),
             Err(error @ (CallError::Deadline | CallError::Guest(_))) if !is_long && logic.observer().is_none() => {

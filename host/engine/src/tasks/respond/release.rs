@@ -1,4 +1,4 @@
-//! Cancels the long calls, and drops the results, that nobody can use any more.
+//! Cancels the long calls, and drops the results, that nobody can use any more. Saves the other results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,28 @@ use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::B256;
 
 use crate::context::AvsContext;
+use crate::logic::long_calls::store::{ResultStore, SavedResults};
 use crate::logic::long_calls::{CallKey, Demand, Limits};
 
 const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(ctx: Arc<AvsContext>) {
+pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
+    let mut saved: SavedResults = ctx.long_calls.results();
     loop {
-        ctx.long_calls.wait_for_calls().await;
+        if saved.is_empty() {
+            ctx.long_calls.wait_for_calls().await;
+        }
         ctx.env.clock.sleep(REVIEW_INTERVAL).await;
         let limits_of = |digest: B256| Some((digest, Limits::of(ctx.versions.get(digest)?.as_ref())));
         let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect();
         ctx.ledger.read(|state| ctx.long_calls.review(&limits, |key| demand(state, key)));
+        let results = ctx.long_calls.results();
+        if results != saved
+            && let Err(error) = store.update(&saved, &results).await
+        {
+            tracing::warn!("failed to save the results of long calls in {}: {error}", store.directory.display());
+        }
+        saved = results;
     }
 }
 

@@ -3,9 +3,9 @@
 //! - [`batch_relay`]: carries batches to outbound-only members.
 //! - [`batch_signer`]: checks and signs batches.
 //! - [`keys`]: the key, and the retired ones.
-//! - [`stance`]: what this operator's guard allows for a question.
+//! - [`lock_status`]: what this operator's guard allows for a question.
 
 pub(crate) mod batch_relay;
 pub(crate) mod batch_signer;
 pub(crate) mod keys;
-pub(crate) mod stance;
+pub(crate) mod lock_status;

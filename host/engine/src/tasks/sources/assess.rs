@@ -1,9 +1,6 @@
-//! Assesses events using this node's own RPC endpoint and plugin, and determines where the scan for questions starts. A *question* is a
-//! contract event that the plugin turns into a task.
+//! Assesses events using this node's own RPC endpoint and plugin.
 
-use eigenshift_chain::Error;
-use eigenshift_chain::source::search::{boundary, header};
-use eigenshift_ledger::queue::{Closing, Position, QuestionId};
+use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::logic::{self, Blame, CallError, NewTask, TriggerPlan};
 use eigenshift_types::{BlockRef, TaskIndex};
@@ -12,7 +9,6 @@ use crate::chain::feed::Event;
 use crate::context::AvsContext;
 use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::errors::StepError;
-use crate::tasks::legacy;
 use crate::tasks::sources::feeds::{feeds, plan_event};
 
 /// Why the leader creates no task for an answered event.
@@ -119,31 +115,9 @@ pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64,
     header.map(|header| header.timestamp).ok_or(StepError::UnknownBlock(block))
 }
 
-/// The earliest chain position that may hold a question that is not recorded in the ledger.
-pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
-    let from = match ctx.ledger.read(|state| state.queue.cursor) {
-        Some(cursor) => cursor,
-        None => legacy::first_open(ctx).await?,
-    };
-    Ok(from.max(Position::start_of(ctx.ledger.read(State::start_block))))
-}
-
-/// Moves `from` past the blocks whose deadline passed at least `margin_seconds` ago.
-pub(crate) async fn skip_overdue(ctx: &AvsContext, from: Position, margin_seconds: u64) -> Result<Position, Error> {
-    let head = *ctx.chain.heads().borrow();
-    let age = ctx.ledger.read(State::deadline_ms).map(|ms| ms.div_ceil(1000).saturating_add(margin_seconds));
-    let limit = age.and_then(|age| head.timestamp.checked_sub(age));
-    let Some(limit) = limit.filter(|_| from.block < head.block.number) else { return Ok(from) };
-    let first = header(&*ctx.chain, from.block).await?;
-    if first.timestamp > limit {
-        return Ok(from);
-    }
-    Ok(Position::start_of(boundary(&*ctx.chain, limit, Some(first), head).await?.after.block.number))
-}
-
 #[cfg(test)]
 mod tests {
-    use eigenshift_ledger::queue::Closed;
+    use eigenshift_ledger::queue::{Closed, Position};
     use eigenshift_types::B256;
 
     use super::*;

@@ -22,6 +22,8 @@ use tokio::sync::watch;
 
 use crate::context::AvsContext;
 use crate::context::blocks::{head_from, is_confirmed};
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::{self, Fault};
 use crate::logic::catch_panic;
 use crate::outbox::spending::PaymentError;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx, Unpaid};
@@ -37,10 +39,11 @@ use crate::tasks::submit::submission::{
     next, step_after_offer, step_after_revert,
 };
 use crate::telemetry::answers::Answers;
-use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
-use crate::telemetry::findings::{self, Fault};
+
+/// Ethereum's, which is the longest among the supported chains.
+const MAX_BLOCK_TIME: Duration = Duration::from_secs(12);
 
 /// Whether another attempt follows if this one ends without a result.
 pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
@@ -52,6 +55,22 @@ pub(crate) fn is_disposable(state: &State, task: &Task) -> bool {
 /// Whether a task runs a former bundle, and its next attempt could run the active one.
 pub(crate) fn is_outdated(ctx: &AvsContext, task: &Task) -> bool {
     ctx.ledger.read(|state| task.is_live() && task.spec.bundle_digest != state.bundle && is_disposable(state, task))
+}
+
+/// Whether this operator leaves a question to a later attempt, because it has wasted too many transactions on it.
+pub(crate) fn is_budget_spent(outbox: &Outbox, task: &Task) -> bool {
+    outbox.ctx.rules().has_durable_questions() && outbox.budgets.is_spent(task, outbox.ctx.now())
+}
+
+/// Whether the next block will come after the question's deadline. A transaction would then pass estimation, and revert.
+async fn is_last_block(ctx: &AvsContext, task: &Task) -> bool {
+    let Some(left) = ctx.time_left(&task.trigger, task.spec.reference_time).filter(|left| *left < MAX_BLOCK_TIME)
+    else {
+        return false;
+    };
+    let head = *ctx.chain.heads().borrow();
+    let parent = ctx.chain.header_by_hash(head.parent).await.ok().flatten();
+    parent.is_some_and(|parent| head.timestamp.saturating_sub(parent.timestamp) > left.as_secs())
 }
 
 pub(crate) struct Submitter {
@@ -201,6 +220,14 @@ impl Submission<'_> {
                     if task.is_live() && is_past_deadline(self.ctx, task) =>
                 {
                     Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
+                }
+                Step::RecordIntent { replaced: None, .. } if task.is_live() && is_last_block(self.ctx, task).await => {
+                    Step::Wait(WakeUp::Block)
+                }
+                Step::RecordIntent { replaced: None, .. } | Step::Offer if is_budget_spent(self.outbox, task) => {
+                    let reason = "its transactions pass estimation, but have no effect on chain";
+                    self.note_fault(task, Cause::Revert, reason);
+                    Step::Close(Outcome::Failed { reason: reason.to_owned() })
                 }
                 Step::RecordIntent { replaced, same_call } => self.record_and_send(task, replaced, same_call).await?,
                 Step::Offer => step_after_offer(task, self.batcher.offer(task).await, &mut self.state),
@@ -446,7 +473,10 @@ impl Submission<'_> {
             // Those of an earlier attempt may be another bundle's.
             let is_current =
                 intent.assignment_epoch == task.assignment_epoch || !self.ctx.rules().has_durable_questions();
-            failed += usize::from(is_own && is_current);
+            if is_own && is_current {
+                failed += 1;
+                self.outbox.budgets.note_wasted(task, intent.nonce, self.ctx.now());
+            }
         }
         Ok(presumed.unwrap_or(Receipts::Failed(failed)))
     }

@@ -3,25 +3,26 @@
 //! An *observation* is a value that one operator's plugin fetched in `observe`, signed with the node key. Plugins use observations for data
 //! that may differ between operators.
 
+mod check;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::logic::{self, CallError, Question};
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, Quorums, TaskSpec, keccak256};
+use eigenshift_ledger::{Task, TriggerId};
+use eigenshift_types::logic::{CallError, Question};
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
-use crate::chain::delegations::{Credential, Purpose};
+use crate::chain::delegations::Credential;
 use crate::context::AvsContext;
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::reason;
 use crate::health::Health;
-use crate::logic::observed::{
-    Entry, InvalidObservations, MAX_LOGGED_AGE, ObservationError, ObservationRequest, Observed, Rules,
-    SignedObservation, VALUE_LIFETIME, signed,
-};
+use crate::logic::observed::{MAX_LOGGED_AGE, ObservationRequest, Observed, SignedObservation, VALUE_LIFETIME, signed};
 use crate::logic::{Observer, catch_panic};
 use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -29,9 +30,10 @@ use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of};
 use crate::tasks::validate::check::{NoResponse, check_block, check_not_barred, task_of_event};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::slow_values::{SlowValues, record};
-use crate::telemetry::causes::Cause;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
+pub(crate) use check::carry_over;
+use check::{Check, observing_bundles};
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -92,154 +94,6 @@ impl From<NoResponse> for RequestError {
             NoResponse::Answered => not_observed_error("the contract already has an answer"),
             NoResponse::NotLoaded => Self::not_now("the bundle is not active or not loaded here"),
             NoResponse::UnknownBlock(block) => Self::not_now(format_args!("its endpoint does not know block {block}")),
-        }
-    }
-}
-
-/// The bundles under which the observations of a later attempt may have been signed, the likeliest first.
-fn observing_bundles(state: &State, spec: &TaskSpec) -> Vec<B256> {
-    let others =
-        state.former_bundles.iter().rev().chain([&state.bundle]).filter(|_| state.rules().has_durable_questions());
-    [&spec.bundle_digest].into_iter().chain(others).copied().collect()
-}
-
-/// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
-pub(crate) async fn carry_over(
-    ctx: &AvsContext,
-    observer: &dyn Observer,
-    old: &Task,
-    spec: &TaskSpec,
-    set: &Arc<OperatorSet>,
-) -> Result<Option<Bytes>, NoResponse> {
-    let Some(Observed { entries, .. }) = Observed::decode(&old.spec.request) else { return Ok(None) };
-    let mut authors = ctx.delegations.members();
-    authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
-    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
-        // A failing endpoint is no reason to give up an observation.
-        if let Some(error) = failure {
-            return Err(NoResponse::later(error));
-        }
-        authors.remove(&node);
-    }
-    let bundles = ctx.ledger.read(|state| observing_bundles(state, spec));
-    // Positions are not signed, and differ between operator tables.
-    let relocate = |entry: Entry| {
-        let account = authors.get(&entry.node)?.operator;
-        Some(Entry { position: set.operators.iter().position(|record| record.address == account)?, ..entry })
-    };
-    let mut entries: Vec<Entry> = entries.into_iter().filter_map(relocate).collect();
-    entries.sort_by_key(|entry| entry.position);
-    let observed = Observed { request: spec.request.clone(), entries };
-    let query = ObservationRequest::of(&old.trigger, spec, spec.request.clone());
-    let check = Check::new(ctx, observer, query, bundles, spec, set, authors);
-    if check.fault(ctx, observed.entries.clone(), None).await?.is_some() {
-        return Ok(None);
-    }
-    let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
-    match catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await {
-        Err(error) if error.is_transient() => Err(NoResponse::later(error)),
-        combined => Ok(combined.is_ok().then(|| observed.encode())),
-    }
-}
-
-/// What a task's observations are validated against.
-struct Check {
-    /// All observations must be signed for the same one of these digests.
-    questions: Vec<B256>,
-    set: Arc<OperatorSet>,
-    quorums: Quorums,
-    max_bytes: u32,
-    requires_agreement: bool,
-    max_age: Duration,
-    authors: BTreeMap<NodeId, Credential>,
-    /// Whether this node has verified the signers of the observers' joins for an earlier attempt.
-    are_signers_verified: bool,
-    /// When this node first saw the task (monotonic), if a fault leads to a complaint.
-    arrived: Option<Duration>,
-}
-
-impl Check {
-    fn new(
-        ctx: &AvsContext,
-        observer: &dyn Observer,
-        query: ObservationRequest,
-        bundles: Vec<B256>,
-        spec: &TaskSpec,
-        set: &Arc<OperatorSet>,
-        authors: BTreeMap<NodeId, Credential>,
-    ) -> Self {
-        let digest = |bundle: B256| ObservationRequest { bundle, ..query.clone() }.digest(ctx.identity);
-        Self {
-            questions: bundles.into_iter().map(digest).collect(),
-            set: Arc::clone(set),
-            quorums: spec.quorums.clone(),
-            max_bytes: observer.settings().max_bytes,
-            requires_agreement: observer.requires_agreement(),
-            max_age: MAX_LOGGED_AGE + ctx.extra_time(spec.bundle_digest),
-            authors,
-            are_signers_verified: false,
-            arrived: None,
-        }
-    }
-
-    /// Why the entries are invalid. Their age is checked only if `now` is given.
-    async fn fault(
-        self,
-        ctx: &AvsContext,
-        entries: Vec<Entry>,
-        now: Option<u64>,
-    ) -> Result<Option<String>, NoResponse> {
-        let Self {
-            questions,
-            set,
-            quorums,
-            max_bytes,
-            requires_agreement,
-            max_age,
-            authors,
-            are_signers_verified,
-            arrived,
-        } = self;
-        let observers: BTreeMap<NodeId, Credential> =
-            entries.iter().filter_map(|entry| Some((entry.node, *authors.get(&entry.node)?))).collect();
-        let uncounted = if are_signers_verified {
-            BTreeMap::new()
-        } else {
-            ctx.delegations.uncounted(&observers, Purpose::Accept).await
-        };
-        let mut excused = None;
-        for (node, credential) in &observers {
-            if !matches!(uncounted.get(node), Some(None)) {
-                continue;
-            }
-            let fault = InvalidObservations::Entry { node: *node, source: ObservationError::UnauthorizedSigner };
-            // The leader chose the observers up to `max_age` earlier, perhaps before it could know of the revocation.
-            let chosen_at = arrived.map(|arrived| arrived.saturating_sub(max_age));
-            if chosen_at.is_none_or(|time| ctx.delegations.was_refusal_known(*credential, time)) {
-                return Ok(Some(fault.to_string()));
-            }
-            excused = Some(fault.to_string());
-        }
-        // A failure of this node's endpoint says nothing about the task.
-        if let Some(error) = uncounted.into_values().flatten().next() {
-            return Err(NoResponse::later(error));
-        }
-        let (now, oldest) = now.map_or((0, Duration::MAX), |now| (now, max_age));
-        let validate = move || {
-            let mut first_fault = None;
-            for question in questions {
-                let rules =
-                    Rules { question, set: &set, quorums: &quorums, max_bytes, requires_agreement, now, oldest };
-                let fault = rules
-                    .check(&entries, |node| observers.get(&node).map(|known| (known.operator, known.key)))
-                    .err()?;
-                first_fault = first_fault.or(Some(fault.to_string()));
-            }
-            first_fault
-        };
-        match (ctx.bls_pool.run(validate).await.map_err(NoResponse::never)?, excused) {
-            (None, Some(why)) => Err(NoResponse::later(why)),
-            (fault, _) => Ok(fault),
         }
     }
 }
@@ -364,7 +218,7 @@ impl ObservationService {
         let Some(id) = QuestionId::of_trigger(&query.trigger, query.reference_block.number) else { return };
         let attempts = ctx.ledger.read(|state| {
             let waiting = state.queue.waiting.get(&id)?;
-            (Cause::named_in(&waiting.reason) == Some(Cause::ResultsDiffer)).then_some(waiting.attempts)
+            (reason::decode(&waiting.reason) == Some(Cause::ResultsDiffer)).then_some(waiting.attempts)
         });
         let Some(attempts) = attempts else { return };
         if self
@@ -389,7 +243,7 @@ impl ObservationService {
     /// Lets a slot or request move to another block after a reorg. No call starts at a reorged block, because the
     /// leader could then choose between two values.
     async fn follow_reorg(&self, query: &ObservationRequest) -> Result<(), RequestError> {
-        if !self.ctx.chain.is_canonical(query.reference_block).await.map_err(RequestError::not_now)? {
+        if !self.ctx.chain.is_canonical(query.reference_block).await? {
             return Err(RequestError::not_now("the reference block is not in its endpoint's chain"));
         }
         if let Some(old) = self.slow.block_of(&query.trigger, query.bundle)
@@ -442,7 +296,7 @@ impl ObservationService {
         if next_block >= head.block.number {
             return Ok(());
         }
-        let header = chain.header_by_number(next_block).await.map_err(RequestError::not_now)?;
+        let header = chain.header_by_number(next_block).await?;
         let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {next_block} is not known")))?;
         // A slow gather keeps its block when the leader changes.
         let max_age = MAX_LOGGED_AGE + 2 * self.ctx.extra_time(bundle);
@@ -602,7 +456,7 @@ impl ObservationService {
             let expired: Vec<_> =
                 self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
             let is_withheld = |trigger: &TriggerId, bundle: B256, block: u64, term: u64| {
-                // Where operators must agree, differing results are the usual reason, and another leader would not help.
+                // Where operators must agree, differing results are the usual reason. The backlog's check still applies.
                 let logic = ctx.versions.get(bundle);
                 term > last_complaint_term
                     && !logic

@@ -239,16 +239,22 @@ async fn observe(
     let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
     let question = Question { request, service: ctx.service.clone(), reference_block, reference_time };
     let limits = Limits::of(logic.as_ref());
-    let ticket =
-        ctx.long_calls.request(CallKey::of_observation(&query), limits, Box::pin(call_plugin(logic, question)));
-    let Finished { result, finished_at, retry_at, .. } = ticket.finished().await;
+    let time_left = ctx.time_left(&query.trigger, reference_time);
+    let ticket = ctx.long_calls.request(
+        CallKey::of_observation(&query),
+        limits,
+        time_left,
+        Box::pin(call_plugin(logic, question)),
+    );
+    let Finished { result, finished_at, age, retry_at, .. } = ticket.finished().await;
     let value = match result {
         // The call was cancelled or got no slot, which says nothing about the plugin.
         Err(CallError::Busy) => Err(RequestError::not_now(CallError::Busy)),
         result => record(&ctx, &query, result.map(|mut values| values.pop().unwrap_or_default())),
     };
     let unix_ms = health.agreed_time().unwrap_or_else(|| ctx.env.clock.unix_ms());
-    let at = unix_ms.saturating_sub(millis(ctx.now().saturating_sub(finished_at)));
-    let until = if value.is_ok() { finished_at + VALUE_LIFETIME + ctx.extra_time(query.bundle) } else { retry_at };
+    let at = unix_ms.saturating_sub(millis(ctx.now().saturating_sub(finished_at) + age));
+    let lifetime = (VALUE_LIFETIME + ctx.extra_time(query.bundle)).saturating_sub(age);
+    let until = if value.is_ok() { finished_at + lifetime } else { retry_at };
     outcome.get_or_init(|| Outcome { until, value: value.map(|value| (at, value)) });
 }

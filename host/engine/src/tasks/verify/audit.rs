@@ -1,5 +1,5 @@
 //! Checks on each voter that the leader makes progress. The voter accuses the leader (requests a new leader) if a timer or schedule gets no
-//! task, if a task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::tasks::verify::backlog)
+//! task, if a task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::questions::backlog)
 //! does the same for events.
 //!
 //! An accusation can be wrong. That is harmless: an honest leader just transfers leadership, and further accusations about the same work

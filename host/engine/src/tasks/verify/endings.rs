@@ -22,8 +22,8 @@ use crate::tasks::create::replacement;
 use crate::tasks::create::standing::is_stalled;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
-use crate::tasks::submit::is_outdated;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
+use crate::tasks::submit::{is_budget_spent, is_disposable, is_outdated};
 use crate::tasks::validate::origin::OriginChecker;
 
 /// A voter may have first seen a task up to this much later than the leader did.
@@ -80,10 +80,9 @@ impl EndingApprover {
         let ctx = &self.outbox.ctx;
         let (task, _) = self.unsettled_task(from, id)?;
         let _check = self.checks.acquire().await;
-        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
-        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
-        let has_answer =
-            is_answered(logic.as_ref(), &ctx.task(&task.spec), head).await.map_err(RequestError::not_now)?;
+        let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+        let head = ctx.chain.head().await?.block;
+        let has_answer = is_answered(logic.as_ref(), &ctx.task(&task.spec), head).await?;
         // A task without valid certificates may have the index of another answer.
         if !has_answer || !self.is_certified(&task, logic.as_ref()).await? {
             return Err(RequestError::not_now("this node finds no answer to the task in the contract"));
@@ -118,7 +117,7 @@ impl EndingApprover {
     async fn is_certified(&self, task: &Task, logic: &dyn Callbacks) -> Result<bool, RequestError> {
         for certificate in task.certificates.values() {
             let fault = certificate_fault(&self.outbox.ctx, logic, &task.spec, certificate).await;
-            if fault.map_err(RequestError::not_now)?.is_some() {
+            if fault?.is_some() {
                 return Ok(false);
             }
         }
@@ -135,27 +134,28 @@ impl EndingApprover {
 
     async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
         let ctx = &self.outbox.ctx;
-        let newest = ctx.chain.head().await.map_err(RequestError::not_now)?;
+        let newest = ctx.chain.head().await?;
         let head = newest.block;
         let reference = task.spec.reference_block;
-        if is_far_ahead(&*ctx.chain, newest, reference.number).await.map_err(RequestError::not_now)? {
+        if is_far_ahead(&*ctx.chain, newest, reference.number).await? {
             // A failed task uses up its slot, so the voters first get time to reject it, which frees the slot.
             let has_slot = matches!(task.trigger, TriggerId::Timer { .. });
             return Ok(!has_slot || ctx.age(task.id()) >= ctx.timeouts.rejection_period());
         }
         if let TriggerId::Event { .. } = task.trigger {
-            let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
-            if header.is_some_and(|header| header.block != reference)
-                && !ctx.chain.is_canonical(reference).await.map_err(RequestError::not_now)?
-            {
+            let header = ctx.chain.header_by_number(reference.number).await?;
+            if header.is_some_and(|header| header.block != reference) && !ctx.chain.is_canonical(reference).await? {
                 return Ok(true);
             }
         }
-        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
+        let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
         let Some(submission) = logic.submission() else { return Ok(false) };
         // With an invalid certificate, an aggregator could make any task look impossible to finish.
         if !self.is_certified(task, logic.as_ref()).await? {
             return Ok(false);
+        }
+        if is_budget_spent(&self.outbox, task) && ctx.ledger.read(|state| is_disposable(state, task)) {
+            return Ok(true);
         }
         let plugin_task = ctx.task(&task.spec);
         // The active bundle may succeed where a former one fails.
@@ -168,7 +168,7 @@ impl EndingApprover {
         }
         let is_final = (task.phase != Phase::Open && is_complete(task))
             || expires_soon(task, settings.expiry, ctx.age(task.id()), head.number, ctx.timeouts.final_call);
-        let certificates = certificates(ctx, task).await.map_err(RequestError::not_now)?;
+        let certificates = certificates(ctx, task).await?;
         let decision = match catch_panic(submission.submit(&plugin_task, &certificates, is_final, head)).await {
             Ok(decision) => decision,
             Err(error) => return after_failure(error),

@@ -1,6 +1,6 @@
 //! Every member's role: verify what the leader and the aggregators wrote to the ledger.
 //!
-//! The ledger (the Raft state machine) verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own
+//! The ledger verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own
 //! plugin whether a certificate's payload yields the recorded response key and digest, and whether the plugin's rotation of leaders and
 //! aggregators chooses the recorded operator. The member checks receipts and operator sets through its own RPC endpoint, and proposes a
 //! complaint on any mismatch. If members disagree about the ledger's state, each proposes its own state digest.
@@ -8,14 +8,12 @@
 //! # Layout
 //! - this file: the checks above.
 //! - [`audit`]: accuses a leader that stalls tasks or does not fire timers.
-//! - [`backlog`]: counts questions without a task, and accuses a leader that withholds one.
-//! - `deadline`: when these two accuse, and for how long long calls excuse the leader.
+//! - `deadline`: when a voter accuses, and for how long long calls excuse the leader.
 //! - [`endings`]: a voter's approval for ending a task without a result.
 //! - `progress`: reports which ended tasks this voter has checked.
 
 pub(crate) mod audit;
-pub(crate) mod backlog;
-mod deadline;
+pub(crate) mod deadline;
 pub(crate) mod endings;
 mod progress;
 

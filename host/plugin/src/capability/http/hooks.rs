@@ -99,7 +99,8 @@ impl Access {
         let plugin = &*self.plugin;
         tracing::debug!(target: "eigenshift_plugin::egress", plugin, code, "request refused: {why}");
         if self.is_operator_policy(denied) {
-            self.hint.fail_locally(CallError::Internal(format!("{code}: {why}")));
+            // The engine reads the diagnosis from this tag.
+            self.hint.fail_locally(CallError::Internal(format!("missing-configuration: {code}: {why}")));
         }
     }
 }

@@ -16,17 +16,18 @@ use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
 use crate::context::blocks::{final_number, polled_confirmed_number};
 use crate::health::{ChainRead, Health};
-use crate::tasks::create::gathers::MAX_GATHERS;
+use crate::questions::backlog::Backlog;
+use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::questions::intake::{MAX_RETRY_DELAY, retry_delay};
+use crate::questions::legacy::{self, PrunedWait, window_floor};
+use crate::questions::state::Report;
+use crate::questions::{Queue, cursor};
 use crate::tasks::create::read_ahead::ReadAhead;
+use crate::tasks::create::slow_gathers::MAX_GATHERS;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
-use crate::tasks::legacy::{self, PrunedWait, window_floor};
-use crate::tasks::queue::{Queue, cursor};
-use crate::tasks::sources::assess::{ALREADY_ANSWERED, first_open};
+use crate::tasks::sources::assess::ALREADY_ANSWERED;
 use crate::tasks::sources::feeds::feed_of;
-use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
-use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
-use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::{Counter, Counters};
 use crate::telemetry::failures::Failures;
 
@@ -167,7 +168,7 @@ impl Events {
         let activations = ctx.ledger.read(|state| state.activations);
         if std::mem::replace(&mut self.activations, activations) != activations && ctx.rules().has_question_queue() {
             creator.forget_events();
-            self.queue.note_read(self.chain_id, Position::default());
+            self.queue.report(Report::Read(self.chain_id, Position::default()));
             self.ignored.clear();
             self.unread.clear();
             self.cursor = 0;
@@ -214,8 +215,10 @@ impl Events {
         let has_more = !self.unread.is_empty() || self.read(ctx, &feed).await?;
         let delay = self.create_tasks(ctx, creator).await;
         let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), |event| event.id.position);
-        self.queue
-            .note_read(self.chain_id, self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
+        self.queue.report(Report::Read(
+            self.chain_id,
+            self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min),
+        ));
         self.backoff.reset();
         Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
     }
@@ -285,7 +288,7 @@ impl Events {
                 if handled >= MAX_BATCH {
                     return Some(Duration::ZERO);
                 }
-                if self.queue.is_busy() || !self.may_overtake(ctx, id.position.block) {
+                if self.queue.summary.borrow().is_busy || !self.may_overtake(ctx, id.position.block) {
                     self.establish_cursor(ctx).await;
                     return Some(
                         self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)),
@@ -431,7 +434,7 @@ impl Events {
         let read = self.unread.front().map_or(self.cursor, |event| event.id.position.block);
         self.cursor = if ctx.rules().has_question_queue() {
             let read = if releases == self.releases { read.min(last_final).min(oldest_waiting_block) } else { 0 };
-            self.repeat_from = first_open(ctx).await?.block;
+            self.repeat_from = cursor::first_open(ctx).await?.block;
             read.max(self.repeat_from)
         } else {
             self.repeat_from = 0;
@@ -454,6 +457,7 @@ impl Events {
         let id = waiting.event.id;
         let block = id.block();
         let trigger = id.trigger(ctx.service.chain_id);
+        self.queue.report(Report::Arriving);
         let prepared = self.ahead.take(id).await.flatten();
         let created = creator.create(ctx, Firing::of_event(ctx, waiting.event.clone(), prepared)).await;
         let error = match created {
@@ -491,15 +495,16 @@ impl Events {
         }
         // Retry a brief failure locally, instead of deferring the question with a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
-        let is_short =
-            |delay: &Duration| waited + *delay < LOCAL_RETRY_PERIOD && !matches!(error, TriggerError::NotObserved(_));
+        // Many failing events must not use up the places of those that wait.
+        let may_wait = self.waiting.len() < MAX_WAITING / 2 && !matches!(error, TriggerError::NotObserved(_));
+        let is_short = |delay: &Duration| may_wait && waited + *delay < LOCAL_RETRY_PERIOD;
         if let Some(delay) = delay.filter(is_short) {
             return NextStep::Later(delay, error);
         }
         if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
             ctx.refusals.note(&trigger, Some(delay), ctx.now());
         }
-        self.queue.defer(id, &error.to_string());
+        self.queue.report(Report::Failed(id, error.reason()));
         self.ignored.insert(id);
         NextStep::Done
     }

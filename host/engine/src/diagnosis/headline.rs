@@ -1,6 +1,6 @@
 //! Says in one sentence whether an AVS answers its questions. Does no I/O.
 
-use crate::telemetry::causes::{Cause, DiagnosisGroup, Headline, Progress};
+use crate::diagnosis::causes::{Cause, DiagnosisGroup, Headline, Progress};
 
 /// For this many seconds, an answer or a loss describes the present.
 const RECENT_SECONDS: u64 = 300;
@@ -55,7 +55,7 @@ pub(crate) fn headline(situation: &Situation<'_>) -> Headline {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::diagnosis::Verdict;
+    use crate::diagnosis::rules::Verdict;
 
     fn group(cause: Cause, count: usize) -> DiagnosisGroup {
         DiagnosisGroup {

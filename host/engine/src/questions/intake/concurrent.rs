@@ -1,4 +1,4 @@
-//! Gathers the observations (the operators' signed values) for several new tasks concurrently, so that a slow data source delays only the
+//! SlowGathers the observations (the operators' signed values) for several new tasks concurrently, so that a slow data source delays only the
 //! tasks that use it.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::context::AvsContext;
 use crate::tasks::create::admission::Capacity;
-use crate::tasks::create::gathers::SPARE_GATHERS;
+use crate::tasks::create::slow_gathers::SPARE_GATHERS;
 use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 
 /// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.

@@ -9,6 +9,7 @@ use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::{State, TriggerId};
 
+use super::checks::MIN_CREATION_TIMEOUT;
 use crate::chain::event_log::OVERLAP;
 use crate::context::AvsContext;
 use crate::context::blocks::final_number;
@@ -18,8 +19,6 @@ use crate::context::blocks::final_number;
 const MAX_UNOBSERVED: usize = 1024;
 /// Maximum number of unobserved events that the leader retries concurrently.
 const MAX_CONCURRENT_RETRIES: usize = 2;
-/// A failing event waits at least this long for its task.
-const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long a scan waits at pruned logs before it skips them for good.
 const PRUNED_LOGS_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -79,7 +78,7 @@ fn last_event_block(state: &State) -> Option<u64> {
 }
 
 /// Returns a position before which every event has already had a task, even if the ledger no longer remembers that event. Until the ledger
-/// has a [cursor](crate::tasks::queue::cursor), it remembers only a fixed number of recent triggers: the *window*. If there is a cursor, or
+/// has a [cursor](crate::questions::cursor), it remembers only a fixed number of recent triggers: the *window*. If there is a cursor, or
 /// the window is not full, this returns the start of the chain.
 pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     let samples = |state: &State| {

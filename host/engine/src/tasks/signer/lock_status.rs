@@ -8,7 +8,7 @@ use crate::signing::guard::locks::Question;
 use crate::signing::guard::{GuardError, Owner};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stance {
+pub(crate) struct LockStatus {
     /// Whether this operator has answered the question.
     pub is_locked: bool,
     /// The bundle that gave that answer, if known.
@@ -21,7 +21,7 @@ pub(crate) struct Stance {
 }
 
 /// `task` is the question's latest attempt.
-pub(crate) async fn stance(ctx: &AvsContext, task: &Task) -> Result<Stance, GuardError> {
+pub(crate) async fn lock_status(ctx: &AvsContext, task: &Task) -> Result<LockStatus, GuardError> {
     let guard = ctx.guard.clone();
     let question = Question::of(task);
     let stored = ctx.io_pool.run(move || guard.stored(&question)).await.unwrap_or(Err(GuardError::Closed))?;
@@ -30,7 +30,7 @@ pub(crate) async fn stance(ctx: &AvsContext, task: &Task) -> Result<Stance, Guar
     let has_old_certificate = stored.permit.bundle == Some(active) && !task.certificates.values().all(is_own);
     // The unlock of a split may also have met a question that was about to be certified.
     let is_resolved = stored.bundle() == Some(active) && task.certificates.len() >= task.spec.keys_expected as usize;
-    Ok(Stance {
+    Ok(LockStatus {
         is_locked: stored.index.is_some(),
         bundle: stored.bundle(),
         is_unlocked: (stored.is_unlocked_for(active) && !is_resolved) || has_old_certificate,

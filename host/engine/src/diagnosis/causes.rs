@@ -5,6 +5,8 @@ use eigenshift_types::logic::CallError;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::reason;
+
 /// Who must act so that a question gets its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -170,19 +172,14 @@ impl Cause {
         matches!(self, Self::SchemaMismatch | Self::Panic | Self::ResourceLimit | Self::InvalidOutput)
     }
 
-    /// Finds a cause that only the text of an error or of the ledger's reason can carry.
-    pub(crate) fn named_in(text: &str) -> Option<Self> {
-        [Self::IndexTaken, Self::SchemaMismatch, Self::ResultsDiffer]
-            .into_iter()
-            .find(|cause| text.contains(cause.name()))
-    }
-
     pub(crate) fn of_call(error: &CallError) -> Self {
         match error {
-            CallError::Guest(why) | CallError::InvalidTrigger(why) if why.starts_with(Self::SchemaMismatch.name()) => {
+            CallError::Guest(why) | CallError::InvalidTrigger(why)
+                if reason::decode(why) == Some(Self::SchemaMismatch) =>
+            {
                 Self::SchemaMismatch
             }
-            CallError::Internal(why) if why.starts_with("egress-") => Self::MissingConfiguration,
+
             CallError::RetryAfter(_) => Self::Delayed,
             CallError::NotApplicable(_) | CallError::InvalidTask(_) | CallError::InvalidTrigger(_) => Self::Rejected,
             CallError::Unavailable(_) => Self::Endpoint,
@@ -191,7 +188,8 @@ impl Cause {
             CallError::Deadline => Self::TimeLimit,
             CallError::Trap(_) => Self::Panic,
             CallError::BadOutput(_) | CallError::Unsupported => Self::InvalidOutput,
-            CallError::Busy | CallError::Internal(_) => Self::Overloaded,
+            CallError::Internal(why) => reason::decode(why).unwrap_or(Self::Overloaded),
+            CallError::Busy => Self::Overloaded,
         }
     }
 }

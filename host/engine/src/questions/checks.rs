@@ -1,34 +1,38 @@
-//! Decides whether a question (a contract event that needs a task) should be closed without a result from this cluster. The leader and the
-//! voters run the same checks.
+//! Decides whether a question, slot or request is closed without a result from this cluster. The leader and the voters run
+//! the same checks.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_ledger::queue::{Closing, QuestionId};
+use eigenshift_ledger::queue::{Closing, Intake, QuestionId, QueueChange, short_reason};
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Rules, State, Task, TriggerId};
+use eigenshift_types::logic::{Blame, SubmissionDecision};
 use eigenshift_types::{BlockRef, NodeId};
 
-use super::MIN_CREATION_TIMEOUT;
+use super::Queue;
 use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
 use crate::logic::refusals::Refusal;
 use crate::logic::signer::DryRunSigner;
-use crate::logic::{answer, catch_panic};
+use crate::logic::{Schedule, answer, catch_panic};
 use crate::peers::{self, messages};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::errors::StepError;
-use crate::tasks::signer::stance::stance;
+use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
+use crate::tasks::sources::slots::{MAX_EARLY_MS, Progress, newest_slot, schedule_of, slot_at};
 use crate::tasks::submit::is_disposable;
 use crate::tasks::validate::check::{check_index, task_of_event};
 
-/// Other questions wait during a dry run.
+/// If no deadline is configured, an event waits at least this long for its task to be created.
+pub(super) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The leader waits for a voter during its dry run.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a question should be closed. None if it should get another attempt. Fails if no reason applies and at least one reason could not be
@@ -140,8 +144,31 @@ fn has_former_bundle(ctx: &AvsContext, task: &Task) -> bool {
 }
 
 /// Whether a reason is a bundle's verdict, which the next bundle may contradict.
-pub(super) fn is_verdict(ctx: &AvsContext, why: Closing) -> bool {
-    matches!(why, Closing::Rejected | Closing::Answered) && ctx.rules().has_durable_questions()
+pub(super) const fn is_verdict(rules: Rules, why: Closing) -> bool {
+    matches!(why, Closing::Rejected | Closing::Answered) && rules.has_durable_questions()
+}
+
+/// What the ledger must record about a checked question. `time` is that of its block, and `closing` comes with the count of
+/// activations before the check.
+pub(super) fn change_for(
+    state: &State,
+    id: QuestionId,
+    time: Option<u64>,
+    closing: Option<(u64, Closing)>,
+    failure: Option<String>,
+) -> Option<QueueChange> {
+    let Some((activations, why)) = closing else {
+        return Some(QueueChange::Defer { id, time: time?, reason: short_reason(&failure?) });
+    };
+    if !why.leaves_unanswered() && state.intake(&id) == Intake::New {
+        return None;
+    }
+    if !is_verdict(state.rules(), why) {
+        return Some(QueueChange::Close { id, why });
+    }
+    let reason =
+        failure.or_else(|| Some(state.queue.waiting.get(&id)?.reason.clone())).unwrap_or_else(|| why.to_string());
+    Some(QueueChange::Decline { activations, id, why, time: time?, reason: short_reason(&reason) })
 }
 
 /// Why the active bundle has no result for a trigger.
@@ -189,7 +216,7 @@ async fn awaits_unlock(ctx: &AvsContext, task: &Task) -> bool {
         return false;
     }
     let spec = &task.spec;
-    let Ok(own) = stance(ctx, task).await else { return true };
+    let Ok(own) = lock_status(ctx, task).await else { return true };
     if own.is_unlocked || !own.is_locked || own.bundle == Some(spec.bundle_digest) {
         return own.is_unlocked;
     }
@@ -267,4 +294,88 @@ async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, S
             logic.check_transaction(&call).is_err_and(|error| !error.is_operator_policy())
         }
     })
+}
+
+/// Why a slot or request gets no further attempt. Unless `is_thorough`, the ledger's timestamp can rule out the deadline.
+pub(super) async fn trigger_reason(queue: &Queue, id: TaskId, is_thorough: bool) -> Result<Option<Closing>, StepError> {
+    let ctx = &queue.ctx;
+    let waiting = ctx.ledger.read(|state| {
+        let task = state.tasks.get(&id.0).filter(|task| task.id() == id && !task.is_unsettled())?;
+        let waiting = state.queue.durable.retries.get(&task.trigger)?;
+        Some((task.trigger.clone(), task.spec.reference_block, waiting.time, task.spec.bundle_digest == state.bundle))
+    });
+    let Some((trigger, block, claimed_time, has_active_bundle)) = waiting else { return Ok(None) };
+    if is_slot_early(queue, &trigger) {
+        return Ok(Some(Closing::Abandoned));
+    }
+    if ctx.ledger.read(State::deadline_ms).is_none() || is_slot_over(queue, &trigger).await {
+        return Ok(Some(Closing::Deadline));
+    }
+    let now = ctx.chain.heads().borrow().timestamp;
+    let is_overdue = |asked_at: u64| ctx.ledger.read(|state| state.is_past_deadline(asked_at, now));
+    if is_thorough || is_overdue(claimed_time) {
+        match block_time(ctx, block).await {
+            Ok(asked_at) if is_overdue(asked_at) => return Ok(Some(Closing::Deadline)),
+            Ok(_) => {}
+            Err(StepError::UnknownBlock(_)) => return Ok(Some(Closing::Gone)),
+            Err(error) => return Err(error),
+        }
+    }
+    // A fix may accept the request. But invalid payloads must not fill the quota until their deadline.
+    let is_invalid = has_active_bundle && queue.rejects(&trigger) && ctx.ledger.read(State::is_request_quota_tight);
+    Ok((is_invalid && trigger.application_key().is_some()).then_some(Closing::Rejected))
+}
+
+/// Whether no honest leader can have used this slot yet. It must be given up, so that it can fire when it is due.
+fn is_slot_early(queue: &Queue, trigger: &TriggerId) -> bool {
+    let unix_ms = queue.health.agreed_time();
+    let head = queue.ctx.chain.heads().borrow().block.number;
+    let progress = Progress { unix_ms, head, ready_block: None };
+    match queue.ctx.active_logic().and_then(|logic| schedule_of(logic.source()?, trigger)) {
+        Some((schedule, start)) => start > progress.horizon(&schedule),
+        None => unix_ms.is_some_and(|now| trigger.begins_after(now.saturating_add(MAX_EARLY_MS))),
+    }
+}
+
+/// Whether the next slot has begun, by this node's own plugin and clock.
+async fn is_slot_over(queue: &Queue, trigger: &TriggerId) -> bool {
+    let ctx = &queue.ctx;
+    let TriggerId::Timer { name, start } = trigger else { return false };
+    let Some(logic) = ctx.active_logic() else { return false };
+    let unix_ms = queue.health.agreed_time();
+    let schedule = logic.source().and_then(|source| schedule_of(source, trigger)).map(|(schedule, _)| schedule);
+    let timer = logic.source().and_then(|source| source.timers().into_iter().find(|timer| timer.name == *name));
+    let ready_block = Progress::read(ctx, schedule.as_slice(), unix_ms).await.ready_block;
+    let current = match (schedule, timer) {
+        (Some(Schedule::Cron { schedule, .. }), _) => {
+            unix_ms.and_then(|now| schedule.last_firing(now / 1000)).map(|time| time.saturating_mul(1000))
+        }
+        (Some(Schedule::Blocks { every, .. }), _) => ready_block.map(|ready| ready - ready % every.max(1)),
+        (None, Some(timer)) => unix_ms.map(|now| slot_at(timer.every, now).1),
+        // Only the node whose configuration has this timer knows its period.
+        (None, None) => ctx.ledger.read(|state| newest_slot(state, name)),
+    };
+    current > Some(*start)
+}
+
+/// Whether a task still needs its answer, by this node's own plugin, endpoint and clock.
+pub(super) async fn needs_reopening(queue: &Queue, id: TaskId) -> Result<bool, StepError> {
+    let ctx = &queue.ctx;
+    let task = ctx
+        .ledger
+        .read(|state| state.tasks.get(&id.0).filter(|task| task.id() == id && state.may_reopen(task)).cloned());
+    let Some(task) = task else { return Ok(false) };
+    let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
+    let Some(submission) = logic.submission() else { return Ok(false) };
+    let head = *ctx.chain.heads().borrow();
+    let is_overdue = ctx.ledger.read(|state| state.is_past_deadline(task.spec.reference_time, head.timestamp));
+    if is_overdue || is_slot_over(queue, &task.trigger).await {
+        return Ok(false);
+    }
+    let plugin_task = ctx.task(&task.spec);
+    let is_answered = catch_panic(submission.is_answered(&plugin_task, head.block)).await;
+    match is_answered {
+        Err(error) if error.blame() == Blame::Node => Err(error.into()),
+        verdict => Ok(verdict == Ok(false)),
+    }
 }

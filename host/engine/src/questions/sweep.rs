@@ -1,7 +1,7 @@
 //! Runs the [sweep](eigenshift_ledger::durable), which shows a newly activated bundle the unanswered events behind the
 //! cursor, and moves the floor at which sweeps start.
 //!
-//! The leader adds the events that it finds to the waiting list, where [`retry`](super::retry) creates their tasks.
+//! The leader adds the events that it finds to the waiting list, where they get their tasks as retries.
 //! Each voter repeats the [cursor's](super::cursor) check before it lets the sweep move.
 
 use std::collections::BTreeMap;
@@ -9,18 +9,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::source::search::header;
+use eigenshift_env::Backoff;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, QueueChange, short_reason};
 
 use super::Queue;
-use super::cursor::{StopReason, check_page};
+use super::cursor::{StopReason, check_page, skip_overdue};
+use super::state::Report;
 use crate::chain::event_log::{MergedPager, probe};
 use crate::chain::feed::{Event, Feed};
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::tasks::errors::StepError;
-use crate::tasks::sources::assess::{block_time, skip_overdue};
+use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
@@ -105,7 +107,10 @@ impl SweepProgress {
         self.position = skip_overdue(ctx, self.position.max(sweep.next), 0).await?;
         let Some(last) = feed.readable(&*ctx.chain, sweep.end.block).await? else { return Ok(()) };
         let target = Position::start_of(last.saturating_add(1)).min(sweep.end);
-        while self.position < target && inputs(ctx) == Some((sweep.activations, true)) {
+        while self.position < target
+            && ctx.leads()
+            && ctx.ledger.read(unpaused).is_some_and(|current| current.activations == sweep.activations)
+        {
             let page = self.pager.read(&*ctx.chain, std::slice::from_ref(feed), self.position, last, true).await?;
             let confirmed = polled_confirmed_number(ctx).await?.ok_or(StepError::UnknownFinalBlock)?;
             match Box::pin(check_page(ctx, page, &mut self.position, target, confirmed)).await? {
@@ -173,71 +178,58 @@ impl Expectation {
     }
 }
 
-struct Sweeper {
+/// Sweeps and moves the floor while this node leads. Otherwise checks that the leader sweeps.
+pub(super) struct Sweeper {
     queue: Arc<Queue>,
     expectation: Option<Expectation>,
     /// A floor and the timestamp of its block.
     floor: Option<(Position, u64)>,
     /// How far each chain has been checked on its own. The key is that of [`Feed::chain_id`].
     ahead: BTreeMap<Option<u64>, SweepProgress>,
+    sweep_failures: Failures,
+    floor_failures: Failures,
+    backoff: Backoff,
 }
 
-/// Sweeps and moves the floor while this node leads. Otherwise checks that the leader sweeps.
-pub(crate) async fn run(queue: Arc<Queue>) {
-    let ctx = Arc::clone(&queue.ctx);
-    let mut sweeper = Sweeper { queue, expectation: None, floor: None, ahead: BTreeMap::new() };
-    let mut sweep_failures = Failures::new(Counter::SweepFailure, "failed to sweep earlier events");
-    let mut floor_failures = Failures::new(Counter::SweepFailure, "failed to move the floor");
-    let mut backoff = ctx.timeouts.backoff();
-    loop {
-        let known = inputs(&ctx);
-        let has_more = Box::pin(sweeper.step()).await;
-        sweep_failures.record(&ctx.counters, ctx.now(), &has_more);
-        if has_more.is_ok() {
-            backoff.reset();
-        }
-        if ctx.leads() {
-            if !matches!(has_more, Ok(true)) {
-                Box::pin(sweeper.open_ahead()).await;
-            }
-            let moved = Box::pin(sweeper.move_floor()).await;
-            floor_failures.record(&ctx.counters, ctx.now(), &moved);
-        }
-        let delay = match has_more {
-            Ok(true) => ctx.timeouts.tick,
-            Ok(false) => ctx.timeouts.scan_interval(),
-            Err(_) => backoff.next_delay(),
-        };
-        tokio::select! {
-            changed = changed(&ctx, known) => if changed.is_none() { return },
-            () = ctx.env.clock.sleep(delay) => {}
-        }
-    }
-}
-
-/// The activation whose sweep can proceed, and whether this node leads.
-fn inputs(ctx: &AvsContext) -> Option<(u64, bool)> {
-    ctx.ledger.read(unpaused).map(|sweep| (sweep.activations, ctx.leads()))
+/// The activation whose sweep can proceed, and whether this node leads. A step is due when these change.
+pub(super) fn inputs(state: &State, leads: bool) -> Option<(u64, bool)> {
+    unpaused(state).map(|sweep| (sweep.activations, leads))
 }
 
 fn unpaused(state: &State) -> Option<Sweep> {
     Sweep::of(state).filter(|_| !state.is_intake_paused())
 }
 
-/// Waits until the [`inputs`] change. Returns none when this node stops applying entries.
-async fn changed(ctx: &AvsContext, known: Option<(u64, bool)>) -> Option<()> {
-    let mut changes = ctx.ledger.changes();
-    while inputs(ctx) == known {
-        // A node may begin to lead without applying an entry.
-        if known.is_none() {
-            changes.changed().await.ok()?;
-        }
-        ctx.env.clock.sleep(ctx.timeouts.tick).await;
-    }
-    Some(())
-}
-
 impl Sweeper {
+    pub fn new(queue: Arc<Queue>) -> Self {
+        Self {
+            backoff: queue.ctx.timeouts.backoff(),
+            queue,
+            expectation: None,
+            floor: None,
+            ahead: BTreeMap::new(),
+            sweep_failures: Failures::new(Counter::SweepFailure, "failed to sweep earlier events"),
+            floor_failures: Failures::new(Counter::SweepFailure, "failed to move the floor"),
+        }
+    }
+
+    /// Takes one step, and returns the delay until the next.
+    pub async fn run(&mut self) -> Duration {
+        let ctx = Arc::clone(&self.queue.ctx);
+        let has_more = Box::pin(self.step()).await;
+        self.sweep_failures.record(&ctx.counters, ctx.now(), &has_more);
+        if ctx.leads() {
+            if !matches!(has_more, Ok(true)) {
+                Box::pin(self.open_ahead()).await;
+            }
+            let moved = Box::pin(self.move_floor()).await;
+            self.floor_failures.record(&ctx.counters, ctx.now(), &moved);
+        }
+        let Ok(has_more) = has_more else { return self.backoff.next_delay() };
+        self.backoff.reset();
+        if has_more { ctx.timeouts.tick } else { ctx.timeouts.scan_interval() }
+    }
+
     /// Handles one page. Returns whether the next step is due at once.
     async fn step(&mut self) -> Result<bool, StepError> {
         let queue = Arc::clone(&self.queue);
@@ -345,8 +337,8 @@ async fn open(queue: &Queue, missed: &[(Event, String)]) -> Result<(), StepError
     if !changes.is_empty()
         && let Err(error) = queue.propose_changes(0, changes).await
     {
-        // The retry loop proposes disputed changes one by one.
-        missed.iter().for_each(|(event, why)| queue.defer(event.id, why));
+        // The driver proposes disputed changes one by one.
+        missed.iter().for_each(|(event, why)| queue.report(Report::Failed(event.id, why.clone())));
         return Err(error.into());
     }
     Ok(())

@@ -15,15 +15,15 @@ use futures::future::join_all;
 
 use super::AvsHandle;
 use crate::context::fees::nobody_can_pay;
+use crate::diagnosis::causes::{Cause, DiagnosisGroup, Party};
+use crate::diagnosis::findings::{Fault, NodeReport, Report};
+use crate::diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
 use crate::peers::bodies::{MAX_REPORTS, Reports};
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
 use crate::signing::guard::blocked::Blocker;
-use crate::status::diagnosis::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
 use crate::tasks::create::RECENT_STATE_BLOCKS;
 use crate::telemetry::answers::Answer;
-use crate::telemetry::causes::{Cause, DiagnosisGroup, Party};
-use crate::telemetry::findings::{Fault, NodeReport, Report};
 
 /// A first attempt gets this long before its failures count.
 const FRESH_PERIOD: Duration = Duration::from_secs(2);

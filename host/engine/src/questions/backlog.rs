@@ -1,5 +1,4 @@
-//! Finds questions (contract events that need a task) that have no task yet, counts them, and accuses the leader (requests a new leader) if
-//! it withholds the task for one of them. Runs on every member.
+//! Finds and counts the questions that have no task yet, and accuses a leader that withholds one. Runs on every member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,9 +17,10 @@ use crate::chain::pruned::Gap;
 use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
+use crate::questions::cursor::first_open;
+use crate::questions::legacy::window_floor;
 use crate::tasks::errors::StepError;
-use crate::tasks::legacy::window_floor;
-use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, first_open};
+use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::Audit;
 use crate::tasks::verify::deadline::{Deadline, Excuse};
@@ -50,6 +50,56 @@ struct Questions {
     watched: BTreeMap<QuestionId, WatchedQuestion>,
     /// Number of events that follow the watched questions and have no task, keyed by block number. The plugin has not assessed them.
     counted: BTreeMap<u64, usize>,
+}
+
+/// One pass over the watched questions, oldest first. Does no I/O.
+#[derive(Default)]
+struct Review {
+    floor: Position,
+    has_queue: bool,
+    is_paused: bool,
+    /// A long waiting list takes time to drain. The driver notices if the leader neglects it.
+    is_draining: bool,
+    /// Whether an earlier event has just left the backlog. Slow observations drain it only a few events at a time.
+    has_advanced: bool,
+    /// Whether an earlier event is being observed. Other operators may have no capacity for more, and that event's own
+    /// deadline bounds the leader.
+    is_behind: bool,
+}
+
+impl Review {
+    fn of(state: &State, floor: Position) -> Self {
+        let rules = state.rules();
+        let is_draining = rules.has_durable_questions() && state.queue.waiting.len() > MAX_WATCHED;
+        Self {
+            floor,
+            has_queue: rules.has_question_queue(),
+            is_paused: state.is_intake_paused(),
+            is_draining,
+            ..Self::default()
+        }
+    }
+
+    /// When the leader must have created the question's task. None if it need not.
+    fn next_deadline(
+        &mut self,
+        id: &QuestionId,
+        intake: Intake,
+        is_asked: bool,
+        deadline: Deadline,
+        now: Duration,
+    ) -> Option<Deadline> {
+        let has_max_accusations = deadline.rounds >= MAX_ROUNDS && (!self.has_queue || intake == Intake::Deferred);
+        let is_handled = intake == Intake::Taken || (intake == Intake::Deferred && self.is_draining);
+        self.has_advanced |= is_handled;
+        self.is_behind |= is_asked && deadline.rounds == 0;
+        if is_handled || id.position < self.floor || has_max_accusations {
+            return None;
+        }
+        let is_excused =
+            self.is_paused || (self.is_behind && !is_asked) || (self.has_advanced && deadline.is_excused());
+        Some(if is_excused { deadline.restart(now) } else { deadline })
+    }
 }
 
 /// The backlogs of all chains.
@@ -84,7 +134,7 @@ struct ScanState {
     next_scan: Duration,
     /// Whether the last scan of the AVS's own chain left nothing to read or watch.
     is_idle: bool,
-    /// The last block before the ledger's [cursor](crate::tasks::queue::cursor), as this node first saw it. A different hash at that height
+    /// The last block before the ledger's [cursor](crate::questions::cursor), as this node first saw it. A different hash at that height
     /// later reveals a reorg.
     anchor: Option<BlockRef>,
     /// The head at which `anchor` was last checked.
@@ -247,42 +297,26 @@ impl ChainBacklog {
         let now = self.audit.ctx.now();
         let watched = self.known.lock().watched.clone();
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
-        let is_paused = ctx.ledger.read(State::is_intake_paused);
-        // A long waiting list takes time to drain. The retry loop notices if the leader neglects it.
-        let is_draining =
-            ctx.ledger.read(|state| state.rules().has_durable_questions() && state.queue.waiting.len() > MAX_WATCHED);
+        let mut review = ctx.ledger.read(|state| Review::of(state, floor));
         let mut has_accused = false;
-        // Whether an earlier event has just left the backlog. Slow observations drain it only a few events at a time.
-        let mut has_advanced = false;
-        // Whether an earlier event is being observed. Other operators may have no capacity for more, and that event's
-        // own deadline bounds the leader.
-        let mut is_behind = false;
         let observed = ctx.ledger.read(|state| ctx.observed_triggers(state));
         for (id, WatchedQuestion { time, deadline }) in watched {
-            let (intake, rules) = ctx.ledger.read(|state| (state.intake(&id), state.rules()));
+            let intake = ctx.ledger.read(|state| state.intake(&id));
             let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
-            let has_max_accusations =
-                deadline.rounds >= MAX_ROUNDS && (!rules.has_question_queue() || intake == Intake::Deferred);
-            let is_handled = intake == Intake::Taken || (intake == Intake::Deferred && is_draining);
-            has_advanced |= is_handled;
             let is_asked = observed.contains(&id.trigger(ctx.service.chain_id));
-            is_behind |= is_asked && deadline.rounds == 0;
-            let next = if is_handled || id.position < floor || has_max_accusations {
-                None
-            } else if is_paused || (is_behind && !is_asked) || (has_advanced && deadline.is_excused()) {
-                Some(deadline.restart(now))
-            } else if now < deadline.at {
-                continue;
-            } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_create_task(&id).await) {
-                None
-            } else if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await {
-                Some(deadline.restart(now))
-            } else if let Some(later) = self.audit.excuse(deadline, |_| Excuse { is_asked, is_busy: false }) {
-                Some(later)
-            } else if std::mem::replace(&mut has_accused, true) {
-                Some(deadline.next(now))
-            } else {
-                Some(self.audit.accuse(deadline, &format!("an event in block {} has no task", id.block())))
+            let next = match review.next_deadline(&id, intake, is_asked, deadline, now) {
+                next if next.is_none_or(|next| now < next.at) => next,
+                _ if !self.is_open(&id).await? => None,
+                _ if intake == Intake::Deferred && self.cannot_create_task(&id, time).await => None,
+                _ if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await => {
+                    Some(deadline.restart(now))
+                }
+                _ => Some(self.audit.excuse(deadline, |_| Excuse { is_asked, is_busy: false }).unwrap_or_else(|| {
+                    if std::mem::replace(&mut has_accused, true) {
+                        return deadline.next(now);
+                    }
+                    self.audit.accuse(deadline, &format!("an event in block {} has no task", id.block()))
+                })),
             };
             let watched = &mut self.known.lock().watched;
             match next {
@@ -305,14 +339,16 @@ impl ChainBacklog {
     }
 
     /// Whether this node could not create the task either.
-    async fn cannot_create_task(&self, id: &QuestionId) -> bool {
+    async fn cannot_create_task(&self, id: &QuestionId, asked_at: u64) -> bool {
         let ctx = &self.audit.ctx;
         let read = async {
             let settings = ctx.ledger.read(|state| state.settings.clone())?;
             let header = ctx.chain.header_by_hash(id.block_hash).await;
             ctx.operator_sets.for_attempt(&settings, &header.ok()??).await.ok()
         };
-        ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some() || read.await.is_none()
+        ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some()
+            || ctx.is_too_late(asked_at, ctx.long_calls.unfinished() * 2)
+            || read.await.is_none()
     }
 
     /// Reads the events since the last scan. Returns whether there are more.
@@ -415,4 +451,33 @@ impl ChainBacklog {
 async fn is_wanted(ctx: &AvsContext, event: &Event) -> bool {
     let head = ctx.chain.heads().borrow().block;
     matches!(assess(ctx, event, head).await, Ok(Assessment::Open | Assessment::Transacts))
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::B256;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_is_accused_only_of_an_event_that_nothing_holds_up() {
+        let id = QuestionId { position: Position::start_of(5), block_hash: B256::ZERO, tx: B256::ZERO };
+        let now = Duration::from_secs(100);
+        let usual = || Review { has_queue: true, ..Review::default() };
+        for (mut review, intake, rounds, is_accused) in [
+            (usual(), Intake::New, MAX_ROUNDS, Some(true)),
+            (usual(), Intake::Deferred, 0, Some(true)),
+            (usual(), Intake::Deferred, MAX_ROUNDS, None),
+            (usual(), Intake::Taken, 0, None),
+            (Review::default(), Intake::New, MAX_ROUNDS, None),
+            (Review { is_draining: true, ..usual() }, Intake::Deferred, 0, None),
+            (Review { floor: Position::start_of(6), ..usual() }, Intake::New, 0, None),
+            (Review { is_paused: true, ..usual() }, Intake::New, 0, Some(false)),
+            (Review { is_behind: true, ..usual() }, Intake::New, 0, Some(false)),
+        ] {
+            let mut deadline = Deadline::due(Duration::from_secs(30), now);
+            deadline.rounds = rounds;
+            assert_eq!(review.next_deadline(&id, intake, false, deadline, now).map(|next| next.at <= now), is_accused);
+        }
+    }
 }

@@ -14,7 +14,7 @@ use super::causes::Cause;
 use crate::util::cache::Cache;
 
 /// Exceeds the number of questions that can wait or run with the default settings.
-const MAX_OPEN: usize = 20_000;
+const MAX_OPEN: usize = 70_000;
 /// The default `retention`.
 const MAX_ENDED: usize = 1024;
 const MAX_ATTEMPTS: usize = 8;
@@ -221,6 +221,11 @@ impl Findings {
         self.ended.put(trigger.clone(), Past { attempts, latency_ms });
     }
 
+    /// Why this node's last call for a response or an observation failed.
+    pub fn call_cause(&self, trigger: &TriggerId) -> Option<Cause> {
+        Some(self.open.lock().peek(trigger)?.call.as_ref()?.cause)
+    }
+
     pub fn past(&self, trigger: &TriggerId) -> Past {
         let open =
             self.open.lock().peek(trigger).map(|open| Past { attempts: open.attempts.clone(), latency_ms: None });
@@ -234,7 +239,9 @@ impl Findings {
             return Report::default();
         };
         Report {
-            signed_ms: finding.signature.map(|signature| super::times::millis(now.saturating_sub(signature.at))),
+            signed_ms: finding
+                .signature
+                .map(|signature| crate::telemetry::times::millis(now.saturating_sub(signature.at))),
             fingerprint: finding.signature.filter(|signature| signature.is_public).map(|known| known.fingerprint),
             // A failed call also fails the check around it, which has only its text.
             response: finding.call.as_ref().or(finding.check.as_ref()).cloned(),

@@ -1,4 +1,4 @@
-//! The leader's loop over timers and contract events. It passes each trigger to [`create`](super::create).
+//! The leader's loop over timers and contract events. It passes each trigger to [`create`](crate::tasks::create).
 //!
 //! # Layout
 //! - this file: the loop.
@@ -22,13 +22,13 @@ use tokio::sync::watch;
 use crate::context::AvsContext;
 use crate::health::{ChainRead, Health};
 use crate::logic::Timer;
+use crate::questions::Queue;
+use crate::questions::backlog::Backlog;
+use crate::questions::intake::concurrent::ConcurrentCreator;
+use crate::questions::intake::events::Events;
+use crate::questions::intake::timers::Timers;
 use crate::replication::ledger::LedgerClient;
 use crate::tasks::create::{TaskCreator, TriggerError};
-use crate::tasks::queue::Queue;
-use crate::tasks::triggers::concurrent::ConcurrentCreator;
-use crate::tasks::triggers::events::Events;
-use crate::tasks::triggers::timers::Timers;
-use crate::tasks::verify::backlog::Backlog;
 
 /// Maximum delay between two attempts for a trigger.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);

@@ -1,25 +1,28 @@
-//! Advances the ledger's *cursor*: the chain position before which every question (a contract event that needs a task) is closed, has a
+//! Advances the ledger's *cursor*: the chain position before which every question is closed, has a
 //! task, or waits for a retry.
 //!
 //! The cursor moves only over final blocks. Each voter reads those blocks itself, so neither a leader nor one faulty endpoint can skip a
 //! question. Blocks with [pruned logs](crate::chain::pruned) hold it back until their deadline.
 
-use std::sync::Arc;
+use std::time::Duration;
 
+use eigenshift_chain::Error;
+use eigenshift_chain::source::search::{boundary, header};
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, MAX_CHANGES, Position, QueueChange};
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::Blame;
 use futures::future::join_all;
 
-use super::{MAX_CONCURRENT_CHECKS, Queue};
+use super::state::Report;
+use super::{MAX_CONCURRENT_CHECKS, Queue, legacy};
 use crate::chain::event_log::{MergedPager, OVERLAP, Page};
 use crate::chain::feed::Event;
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::{final_number, is_idle_check_due};
 use crate::tasks::errors::StepError;
-use crate::tasks::sources::assess::{Assessment, assess, assess_or_refuse, block_time, first_open, skip_overdue};
+use crate::tasks::sources::assess::{Assessment, assess, assess_or_refuse, block_time};
 use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
@@ -210,6 +213,28 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
     }
 }
 
+/// The earliest chain position that may hold a question that is not recorded in the ledger.
+pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
+    let from = match ctx.ledger.read(|state| state.queue.cursor) {
+        Some(cursor) => cursor,
+        None => legacy::first_open(ctx).await?,
+    };
+    Ok(from.max(Position::start_of(ctx.ledger.read(State::start_block))))
+}
+
+/// Moves `from` past the blocks whose deadline passed at least `margin_seconds` ago.
+pub(crate) async fn skip_overdue(ctx: &AvsContext, from: Position, margin_seconds: u64) -> Result<Position, Error> {
+    let head = *ctx.chain.heads().borrow();
+    let age = ctx.ledger.read(State::deadline_ms).map(|ms| ms.div_ceil(1000).saturating_add(margin_seconds));
+    let limit = age.and_then(|age| head.timestamp.checked_sub(age));
+    let Some(limit) = limit.filter(|_| from.block < head.block.number) else { return Ok(from) };
+    let first = header(&*ctx.chain, from.block).await?;
+    if first.timestamp > limit {
+        return Ok(from);
+    }
+    Ok(Position::start_of(boundary(&*ctx.chain, limit, Some(first), head).await?.after.block.number))
+}
+
 /// Gives the ledger its first cursor. Without one, scans start at the newest task's event, and would forget pruned
 /// blocks before it.
 pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
@@ -222,33 +247,36 @@ pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Advances the cursor while this node leads.
-pub(crate) async fn run(queue: Arc<Queue>) {
-    let ctx = &queue.ctx;
-    let mut delay = ctx.timeouts.scan_interval();
-    let mut failures = Failures::new(Counter::CursorFailure, "failed to advance the cursor");
-    // The head at which the last attempt found nothing more to do.
-    let mut idle_at = None;
-    loop {
-        ctx.env.clock.sleep(delay).await;
-        if ctx.wait_to_lead().await.is_none() {
-            return;
-        }
+/// The leader's side.
+pub(super) struct Advancer {
+    /// The head at which the last step found nothing more to do.
+    idle_at: Option<u64>,
+    failures: Failures,
+}
+
+impl Advancer {
+    pub const fn new() -> Self {
+        Self { idle_at: None, failures: Failures::new(Counter::CursorFailure, "failed to advance the cursor") }
+    }
+
+    /// Takes one step, and returns the delay until the next.
+    pub async fn run(&mut self, queue: &Queue) -> Duration {
+        let ctx = &queue.ctx;
         let head = ctx.chain.heads().borrow().block.number;
-        if ctx.ledger.read(|state| state.queue.marks.is_empty()) && !is_idle_check_due(idle_at, head) {
-            continue;
+        if ctx.ledger.read(|state| state.queue.marks.is_empty()) && !is_idle_check_due(self.idle_at, head) {
+            return ctx.timeouts.scan_interval();
         }
-        let has_more = advance(&queue).await;
-        idle_at = matches!(has_more, Ok(false)).then_some(head);
-        failures.record(&ctx.counters, ctx.now(), &has_more);
+        let has_more = advance(queue).await;
+        self.idle_at = matches!(has_more, Ok(false)).then_some(head);
+        self.failures.record(&ctx.counters, ctx.now(), &has_more);
         let has_many_marks = ctx.ledger.read(|state| {
             state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
         });
-        delay = match has_more {
+        match has_more {
             Ok(true) => ctx.timeouts.tick,
             _ if has_many_marks => ctx.timeouts.audit_interval(),
             _ => ctx.timeouts.scan_interval(),
-        };
+        }
     }
 }
 
@@ -297,7 +325,7 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     if let StopReason::Missed(missed) = &stop
         && !ctx.ledger.read(State::is_intake_paused)
     {
-        missed.iter().filter(|(event, _)| queue.has_read(event)).for_each(|(event, why)| queue.defer(event.id, why));
+        missed.iter().for_each(|(event, why)| queue.report(Report::Missed(event.chain_id, event.id, why.clone())));
     }
     if is_worth_advancing(progress.position)
         && let Err(error) =

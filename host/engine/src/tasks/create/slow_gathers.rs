@@ -139,14 +139,14 @@ impl Table {
     }
 }
 
-pub(crate) struct Gathers {
+pub(crate) struct SlowGathers {
     ctx: Arc<AvsContext>,
     service: Arc<ObservationService>,
     /// Lock order: never read the ledger while holding this.
     table: Mutex<Table>,
 }
 
-impl Gathers {
+impl SlowGathers {
     pub fn new(ctx: Arc<AvsContext>, service: Arc<ObservationService>) -> Self {
         Self { ctx, service, table: Mutex::default() }
     }
@@ -157,6 +157,10 @@ impl Gathers {
             job.asked_at = self.ctx.now();
             !matches!(job.stage, Stage::Ended { .. })
         })
+    }
+
+    pub(super) fn unfinished(&self) -> usize {
+        self.table.lock().jobs.values().filter(|job| !matches!(job.stage, Stage::Ended { .. })).count()
     }
 
     /// The reference block of the trigger's gather.
@@ -247,6 +251,23 @@ impl Gathers {
         }
     }
 
+    /// The gathers that would end after their deadlines. In a long queue, one needs a reserve to start: the oldest would
+    /// otherwise always have barely enough time, and most would miss.
+    fn too_late(&self) -> Vec<TriggerId> {
+        let ctx = &self.ctx;
+        let others = self.unfinished().saturating_sub(1);
+        let ahead = ctx.active_logic().map_or(0, |logic| others.min(logic.long_call_capacity()));
+        let facts = |(trigger, job): (&TriggerId, &Job)| {
+            (trigger.clone(), job.spec.reference_time, matches!(job.stage, Stage::Queued))
+        };
+        let jobs: Vec<_> = self.table.lock().jobs.iter().map(facts).collect();
+        let late = jobs.into_iter().filter(|(trigger, asked_at, is_queued)| {
+            ctx.time_left(trigger, *asked_at)
+                .is_some_and(|left| left.is_zero() || (*is_queued && ctx.is_too_late(*asked_at, ahead)))
+        });
+        late.map(|(trigger, ..)| trigger).collect()
+    }
+
     /// Cancels the gathers that nobody can use, and starts queued ones.
     fn review(&self) {
         let ctx = &self.ctx;
@@ -258,10 +279,11 @@ impl Gathers {
             ctx.ledger.read(|state| (state.bundle, state.activations, Capacity::of(state)));
         let own = self.service.slow.in_demand(bundle, now);
         let leads = ctx.leads();
+        let late = self.too_late();
         let mut table = self.table.lock();
         table.next_review = now + CHECK_INTERVAL / 2;
         let is_current = leads && table.activations >= activations;
-        table.jobs.retain(|_, job| is_current && job.is_wanted(now));
+        table.jobs.retain(|trigger, job| is_current && job.is_wanted(now) && !late.contains(trigger));
         table.admit(tasks.free(), own);
     }
 

@@ -8,12 +8,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eigenshift_types::{NodeId, OperatorRecord, OperatorSet, Quorums};
+use eigenshift_types::{NodeId, OperatorRecord, OperatorSet, Quorums, Stake};
 
-use super::stakes::can_certify;
+use super::reason;
 use crate::chain::operator_sets::missing_stake;
-use crate::telemetry::causes::{Cause, Diagnosis, Owner, Party};
-use crate::telemetry::findings::{Fault, Report};
+use crate::diagnosis::causes::{Cause, Diagnosis, Owner, Party};
+use crate::diagnosis::findings::{Fault, Report};
 
 const MAX_NODES: usize = 16;
 /// Maximum number of accounts that a departure names.
@@ -265,9 +265,18 @@ impl Circumstances {
     }
 }
 
-/// Recognizes a cause in the leader's reason for a failed attempt, which is all that the ledger stores.
-pub(crate) fn cause_in(reason: &str) -> Option<Cause> {
-    Cause::named_in(reason).or_else(|| reason.contains("too few operators have joined").then_some(Cause::DepartedStake))
+/// Whether these operators reach the threshold of each quorum.
+pub(crate) fn can_certify<'a>(
+    set: &OperatorSet,
+    quorums: &Quorums,
+    signers: impl Iterator<Item = &'a OperatorRecord> + Clone,
+) -> bool {
+    set.quorums.iter().enumerate().all(|(position, quorum)| {
+        let stakes = signers.clone().filter_map(|record| record.stakes.get(position));
+        let stake = stakes.fold(Stake::default(), |sum, stake| sum.checked_add(*stake).unwrap_or(Stake::MAX));
+        let mut required = quorums.numbers.iter().zip(&quorums.thresholds);
+        required.all(|(number, threshold)| *number != quorum.number || stake.reaches(quorum.total_stake, *threshold))
+    })
 }
 
 /// Diagnoses one open question. Without reports of other members, it takes constant time.
@@ -281,7 +290,7 @@ pub(crate) fn diagnose(circumstances: &Circumstances, case: &Case<'_>) -> Verdic
         }
         (Pace::Fresh | Pace::Running, _) => Verdict::plain(Cause::InProgress, ""),
         (Pace::Late | Pace::Waiting, _) => {
-            let cause = cause_in(case.reason).unwrap_or(Cause::Unknown);
+            let cause = reason::decode(case.reason).unwrap_or(Cause::Unknown);
             Verdict { is_confirmed: false, ..Verdict::plain(cause, case.reason) }
         }
     })

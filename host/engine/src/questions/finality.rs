@@ -1,0 +1,169 @@
+//! Compares the answers that the ledger records with the finalized chain, which has the last word.
+//!
+//! Receipts are verified only while their tasks are retained, and scans skip the events that have had a task. Without this
+//! check, a late reorg or a forged outcome could lose a question unnoticed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use eigenshift_ledger::queue::{Closing, Intake, QuestionId};
+use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_types::logic::{self, Blame, TriggerPlan};
+use eigenshift_types::{BlockRef, Outcome, TaskIndex};
+use futures::{StreamExt, stream};
+
+use super::next::{Action, View};
+use super::state::Report;
+use super::{MAX_CONCURRENT_CHECKS, Queue};
+use crate::context::AvsContext;
+use crate::context::blocks::final_number;
+use crate::logic::catch_panic;
+use crate::tasks::errors::StepError;
+use crate::tasks::sources::assess::{block_time, find_event};
+use crate::tasks::sources::feeds::plan_event;
+
+/// As many as the ledger has marks for events that are not final.
+const MAX_ANSWERS: usize = 65_536;
+const MAX_ANSWERS_PER_JOB: usize = 64;
+/// An answer is lost if this many checks have missed it. Until then, the other voters may join a dispute.
+const MAX_MISSES: u8 = 3;
+/// An answer that cannot be checked is forgotten after this many attempts.
+const MAX_CHECKS: u8 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Answer {
+    /// It is checked once this block is final: this node's head when it last heard of the answer.
+    block: u64,
+    id: QuestionId,
+    index: Option<TaskIndex>,
+    checks: u8,
+    misses: u8,
+}
+
+impl Answer {
+    fn task(self, state: &State) -> Option<&Task> {
+        state.tasks.get(&self.index?).filter(|task| QuestionId::of_task(task) == Some(self.id))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finality {
+    /// The answer is final, or there is nothing to check.
+    Settled,
+    Unknown,
+    Missing,
+}
+
+/// The answers that this voter has seen in the ledger, but not yet in a final block.
+#[derive(Default)]
+pub(super) struct Unconfirmed {
+    answers: BTreeSet<Answer>,
+    checked: Vec<(Answer, Finality)>,
+    /// The ledger's counts of ended tasks and of closed questions at the last call of `see`.
+    seen: Option<(u64, u64)>,
+}
+
+const fn is_submitted(task: &Task) -> bool {
+    matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }))
+}
+
+impl Unconfirmed {
+    pub fn note(&mut self, answer: Answer, finality: Finality) {
+        self.answers.remove(&answer);
+        self.checked.push((answer, finality));
+    }
+
+    /// Adds the ledger's new answers, and returns what follows from the checks so far. Does no I/O.
+    pub fn see(&mut self, state: &State, view: &View<'_>) -> Vec<Action> {
+        let queue = &state.queue;
+        let seen = self.seen.replace((state.ends, queue.closings));
+        if let Some((ends, closings)) = seen.filter(|_| view.is_voter && state.rules().has_question_queue()) {
+            let own = state.ended_since(ends).filter(|task| is_submitted(task));
+            let own = own.filter_map(|task| Some((QuestionId::of_task(task)?, Some(task.spec.index))));
+            let closed = queue.closed.iter().rev().zip(closings..queue.closings).map(|(closed, _)| closed);
+            let foreign =
+                closed.filter(|closed| closed.why == Closing::Answered).map(|closed| (closed.id, closed.task));
+            let new = own.chain(foreign).take(MAX_ANSWERS.saturating_sub(self.answers.len()));
+            self.answers.extend(new.map(|(id, index)| Answer { block: view.head, id, index, checks: 0, misses: 0 }));
+        }
+        let mut actions = Vec::new();
+        for (answer, finality) in self.checked.drain(..).filter(|(_, finality)| *finality != Finality::Settled) {
+            let id = answer.id;
+            // It is open again, or a scan will find it.
+            if state.intake(&id) != Intake::Taken || state.task_of(&id).is_some() {
+                continue;
+            }
+            let misses = answer.misses + u8::from(finality == Finality::Missing);
+            if misses == MAX_MISSES {
+                actions.push(Action::ReportLoss(id));
+            } else if answer.checks < MAX_CHECKS {
+                let task = answer.task(state).filter(|task| finality == Finality::Missing && is_submitted(task));
+                actions.extend(task.map(|task| Action::Dispute(task.spec.index)));
+                self.answers.insert(Answer { block: view.head + 1, checks: answer.checks + 1, misses, ..answer });
+            }
+        }
+        actions
+    }
+
+    pub fn oldest(&self) -> Option<Vec<Answer>> {
+        (!self.answers.is_empty()).then(|| self.answers.iter().take(MAX_ANSWERS_PER_JOB).copied().collect())
+    }
+}
+
+/// Checks those of the answers whose blocks are final. Returns the delay until the next ones are checked.
+pub(super) async fn confirm(queue: &Queue, mut answers: Vec<Answer>) -> Result<Duration, StepError> {
+    let ctx = &queue.ctx;
+    let last_final = final_number(&*ctx.chain).await?;
+    answers.retain(|answer| answer.block <= last_final);
+    let mut settled = 0;
+    if !answers.is_empty() {
+        let at = ctx.chain.header_by_number(last_final).await?.ok_or(StepError::UnknownFinalBlock)?.block;
+        let checks = stream::iter(answers)
+            .map(async |answer| (answer, check(ctx, answer, at).await.unwrap_or(Finality::Unknown)));
+        for (answer, finality) in checks.buffered(MAX_CONCURRENT_CHECKS).collect::<Vec<_>>().await {
+            settled += usize::from(finality == Finality::Settled);
+            queue.report(Report::Finality(answer, finality));
+        }
+    }
+    Ok(if settled > MAX_ANSWERS_PER_JOB / 2 { ctx.timeouts.tick } else { ctx.timeouts.scan_interval() })
+}
+
+async fn check(ctx: &AvsContext, answer: Answer, last_final: BlockRef) -> Result<Finality, StepError> {
+    let reference_block = answer.id.block();
+    let spec = ctx.ledger.read(|state| Some(answer.task(state)?.spec.clone()));
+    let (logic, task) = match spec.and_then(|spec| Some((ctx.logic_of(&spec)?, ctx.task(&spec)))) {
+        Some(retained) => retained,
+        None => {
+            let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
+            let Some((source, event)) = logic.source().zip(find_event(ctx, &answer.id).await?) else {
+                return Ok(Finality::Settled);
+            };
+            let TriggerPlan::Create(new) = plan_event(source, &event).await? else { return Ok(Finality::Settled) };
+            let index = new.index.or(answer.index).unwrap_or(TaskIndex::MAX);
+            let reference_time = block_time(ctx, reference_block).await?;
+            (
+                logic,
+                logic::Task {
+                    index,
+                    request: new.request,
+                    service: ctx.service.clone(),
+                    reference_block,
+                    reference_time,
+                },
+            )
+        }
+    };
+    let Some(submission) = logic.submission() else { return Ok(Finality::Settled) };
+    let is_final = catch_panic(submission.is_answered(&task, last_final)).await;
+    if is_final == Ok(true) || !ctx.chain.is_canonical(reference_block).await? {
+        return Ok(Finality::Settled);
+    }
+    let head = ctx.chain.heads().borrow().block;
+    Ok(match catch_panic(submission.is_answered(&task, head)).await {
+        Ok(false) => Finality::Missing,
+        Ok(true) if is_final.is_ok() => Finality::Unknown,
+        Err(error) if error.blame() == Blame::Node => Finality::Unknown,
+        // The endpoint has pruned the final block's state, or the plugin cannot tell.
+        _ => Finality::Settled,
+    })
+}
