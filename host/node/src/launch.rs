@@ -1,6 +1,4 @@
-//! Starts one AVS on this node, and closes it.
-
-mod lifecycle;
+//! Starts one AVS on this node.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -34,13 +32,13 @@ use crate::used_ids::UsedIds;
 pub(crate) const GUARD_FILE: &str = "guard.redb";
 const EVIDENCE_FILE: &str = "evidence.json";
 const SPENDING_FILE: &str = "spending.json";
-const PAUSED_FILE: &str = "paused";
+pub(crate) const PAUSED_FILE: &str = "paused";
 const GENESIS_HASH_FILE: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
 
 /// A node lets the leader replace a voter that it has not reached for half of its own `replace-after`, or for this long.
-const LONG_ABSENCE: Duration = Duration::from_secs(300);
+pub(crate) const LONG_ABSENCE: Duration = Duration::from_secs(300);
 
 /// Timeout for reading the chain's genesis block.
 const GENESIS_READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,9 +48,9 @@ const GENESIS_READ_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct AvsResources {
     #[cfg(feature = "wasm")]
     pub bundles: Option<Arc<crate::plugins::BundleFiles>>,
-    group: Option<Group>,
-    replica: Option<Replica>,
-    handle: Option<AvsHandle>,
+    pub group: Option<Group>,
+    pub replica: Option<Replica>,
+    pub handle: Option<AvsHandle>,
 }
 
 impl AvsResources {
@@ -71,7 +69,7 @@ impl AvsResources {
     }
 
     /// Resolves with the reason once one of the AVS's databases has a disk failure.
-    fn disk_failure(&self) -> impl Future<Output = String> + Send + use<> {
+    pub fn disk_failure(&self) -> impl Future<Output = String> + Send + use<> {
         let failures = self.handle.iter().map(AvsHandle::guard_failure);
         #[cfg(feature = "wasm")]
         let failures = failures.chain(self.keyvalue().map(|store| store.failure()));
@@ -99,11 +97,11 @@ impl AvsResources {
 }
 
 /// Waits for a disk failure and returns its reason. Returns `None` if the file is closed first.
-async fn reason(mut failure: watch::Receiver<Option<String>>) -> Option<String> {
+pub(crate) async fn reason(mut failure: watch::Receiver<Option<String>>) -> Option<String> {
     failure.wait_for(Option::is_some).await.ok()?.clone()
 }
 
-fn unusable_files(avs: &AvsId, why: &str) -> String {
+pub(crate) fn unusable_files(avs: &AvsId, why: &str) -> String {
     format!("the files of {avs} can no longer be used: {why}; repair the disk or free up space, then restart the node")
 }
 

@@ -70,7 +70,8 @@
 //!
 //! # Layout
 //! - [`node`]: options and startup: listeners, stores, threads. `setup`: advanced options.
-//! - `hosting`: adds, pauses, resumes and removes AVSs. `launch` starts one AVS. `leave` takes this node out of an
+//! - `hosting`: adds, pauses, resumes and removes AVSs. `launch` starts one AVS, and `lifecycle` watches and closes it.
+//!   `leave` takes this node out of an
 //!   AVS's cluster.
 //! - [`membership`]: bootstraps a cluster, or joins one. [`statement`]: the join authorization that an operator signs in a wallet.
 //! - [`identity`]: a node's persistent identity and memberships.
@@ -109,6 +110,7 @@ pub mod identity;
 mod key_claim;
 mod launch;
 mod leave;
+mod lifecycle;
 #[cfg(feature = "wasm")]
 mod load_failure;
 pub mod local;

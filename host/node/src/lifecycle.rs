@@ -11,12 +11,12 @@ use eigenshift_env::Env;
 use eigenshift_types::{AvsId, NodeId};
 use tokio_util::sync::CancellationToken;
 
-use super::{AvsResources, BUNDLES, GUARD_FILE, KEYVALUE, LONG_ABSENCE, PAUSED_FILE, unusable_files};
 use crate::error::{NodeError, directory_error};
 use crate::hosting::Slot;
 use crate::identity::{self, Record};
+use crate::launch::{AvsResources, BUNDLES, GUARD_FILE, KEYVALUE, LONG_ABSENCE, PAUSED_FILE, unusable_files};
 use crate::node::Inner;
-use crate::recovery::{self};
+use crate::recovery;
 use crate::reversion;
 
 impl Inner {
@@ -95,7 +95,7 @@ impl Inner {
         let stop = self.stop.clone();
         self.env.spawn(async move {
             tokio::select! {
-                Some(why) = super::reason(failure) => drop(fatal.send_replace(Some(unusable_files(&avs, &why)))),
+                Some(why) = crate::launch::reason(failure) => drop(fatal.send_replace(Some(unusable_files(&avs, &why)))),
                 () = ended.cancelled() => {}
                 () = stop.cancelled() => {}
             }
@@ -103,7 +103,7 @@ impl Inner {
     }
 
     /// Passes the signing guard (slashing protection) from this operator's previous node on this host to the new node.
-    pub(super) async fn inherit_guard(&self, directory: &Path, record: &Record) -> Result<(), NodeError> {
+    pub async fn inherit_guard(&self, directory: &Path, record: &Record) -> Result<(), NodeError> {
         let Some(predecessor) = record.predecessor.filter(|_| !record.guarded) else { return Ok(()) };
         let path = directory.join(GUARD_FILE);
         let key = self.key.public();
