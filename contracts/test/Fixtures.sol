@@ -18,6 +18,7 @@ interface Vm is Cheats {
     function etch(address account, bytes calldata code) external;
     function fee(uint256 baseFee) external;
     function lastCallGas() external view returns (Gas memory);
+    function load(address account, bytes32 slot) external view returns (bytes32);
     function mockCall(address callee, bytes4 selector, bytes calldata reply) external;
     function prank(address sender, address origin) external;
     function revertToState(uint256 snapshot) external returns (bool);

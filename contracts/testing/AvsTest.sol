@@ -87,7 +87,11 @@ abstract contract AvsTest {
     {
         bytes32 questionHash = keccak256(abi.encode(question));
         // The stored hash ends with the contract's schema, if it states one.
-        bytes32 stored = cheats.load(address(avs), keccak256(abi.encode(question.index, UNANSWERED_SLOT)));
+        // `Cheats` must gain no function, because users' interfaces extend it.
+        bytes32 slot = keccak256(abi.encode(question.index, UNANSWERED_SLOT));
+        (bool ok, bytes memory word) =
+            address(cheats).staticcall(abi.encodeWithSignature("load(address,bytes32)", avs, slot));
+        bytes32 stored = ok ? abi.decode(word, (bytes32)) : bytes32(0);
         if (stored >> 32 == questionHash >> 32) questionHash = stored;
         return keccak256(abi.encode(block.chainid, avs, questionHash, keccak256(response)));
     }

@@ -19,7 +19,6 @@ interface Cheats {
     function expectRevert(bytes calldata revertData) external;
     function getBlockNumber() external view returns (uint256);
     function getRecordedLogs() external returns (Log[] memory);
-    function load(address account, bytes32 slot) external view returns (bytes32);
     function prank(address sender) external;
     function recordLogs() external;
     function roll(uint256 blockNumber) external;
