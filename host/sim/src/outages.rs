@@ -146,12 +146,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> Str
         checker.set_hindered(true);
         let has_mishap = !is_scripted && !matches!(outage, Outage::LostMajority(_) | Outage::ClusterDown(_));
         let playing = futures::future::join(play(cluster, &checker, dice, *outage), mishap(cluster, dice, has_mishap));
-        if matches!(outage, Outage::LostMajority(_)) {
-            // The survivors run `cluster recover` only once, and it needs their endpoints' logs.
-            playing.await;
-        } else {
-            faults::during(cluster, playing).await;
-        }
+        faults::during(cluster, playing).await;
         checker.set_hindered(false);
         sleep(seconds(dice, 20)).await;
     }

@@ -55,6 +55,7 @@ use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
+use crate::tasks::respond::repeats::Repeats;
 use crate::tasks::respond::{prune, release};
 use crate::tasks::runner::Runner;
 use crate::tasks::signer::batch_signer::BatchSigner;
@@ -310,6 +311,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         origins,
         audit: audit.clone(),
         checked_terms: Cache::default(),
+        repeats: Repeats::default(),
         suggest_closing: Box::new(move |id| closing_queue.suggest_closing(id)),
     };
     let certifier = Certifier {

@@ -276,10 +276,11 @@ fn start_queued(calls: &mut Calls, durations: &Durations, now: Duration) {
     }
 }
 
-/// Removes the oldest eligible call, preferably one without a result. Returns false if there is none.
+/// Removes the oldest eligible call, preferably one without demand or result. Returns false if there is none.
 fn evict(calls: &mut Calls, is_eligible: impl Fn(&CallKey, &Call) -> bool) -> bool {
     let eligible = calls.iter().filter(|(key, call)| is_eligible(key, call));
-    let oldest = eligible.min_by_key(|(_, call)| (call.stage == Stage::Succeeded, call.since));
+    let oldest =
+        eligible.min_by_key(|(_, call)| (call.demand != Demand::Gone, call.stage == Stage::Succeeded, call.since));
     let Some(key) = oldest.map(|(key, _)| key.clone()) else { return false };
     calls.remove(&key).is_some()
 }
@@ -423,14 +424,16 @@ impl LongCalls {
             let is_blank = call.stage == Stage::Queued && call.failures == 0;
             let is_stale = key.index.is_none() && now >= call.since + HOLD_TIMEOUT;
             let is_abandoned = (is_blank || is_stale) && !call.is_requested();
-            call.demand != Demand::Gone && !is_abandoned
+            // A reorg or a malicious member can make a question look settled for a while.
+            let may_return = call.stage == Stage::Succeeded && now < call.since + HOLD_TIMEOUT;
+            (call.demand != Demand::Gone || may_return) && !is_abandoned
         });
         start_queued(&mut calls, &self.durations, now);
     }
 
     pub fn progress(&self, key: &CallKey) -> Option<Progress> {
         let calls = self.calls.lock();
-        let call = calls.get(key)?;
+        let call = calls.get(key).filter(|call| call.demand != Demand::Gone)?;
         let holds_bundle = match call.stage {
             Stage::Running => call.slow_failures == 0,
             Stage::Succeeded => self.now() < call.since + HOLD_TIMEOUT,
@@ -460,7 +463,8 @@ impl LongCalls {
         let calls = self.calls.lock();
         let mut restored = self.restored.lock();
         restored.retain(|_, saved| self.age_of(saved) < HOLD_TIMEOUT);
-        restored.clone().into_iter().chain(calls.values().filter_map(|call| call.saved.clone())).collect()
+        let in_demand = calls.values().filter(|call| call.demand != Demand::Gone);
+        restored.clone().into_iter().chain(in_demand.filter_map(|call| call.saved.clone())).collect()
     }
 
     /// How long a new call needs if `ahead` calls share `capacity` slots before it. If it must wait, the estimate has a reserve,

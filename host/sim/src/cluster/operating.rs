@@ -333,9 +333,15 @@ impl Cluster {
     /// Simulates `eigenshift cluster recover` for an operator, and waits until its node is in the successor cluster.
     pub async fn recover(&self, operator: &Operator, request: RecoverRequest) -> Recovering {
         let Some(node) = operator.node.lock().clone() else { untested("a survivor runs") };
-        let recovering = match node.recover(self.avs_setup(operator, &operator.env()), request).await {
-            Ok(recovering) => recovering,
-            Err(error) => fail("survivors can recover", format_args!("operator {}: {error}", operator.number)),
+        let recovering = loop {
+            let lacks_logs = || operator.endpoint.missing.lock().logs_before > 0;
+            let lacked_logs = lacks_logs();
+            match node.recover(self.avs_setup(operator, &operator.env()), request.clone()).await {
+                Ok(recovering) => break recovering,
+                // The command must refuse to skip questions. The operator repeats it with a complete endpoint.
+                Err(_) if lacked_logs || lacks_logs() => tokio::time::sleep(Duration::from_secs(5)).await,
+                Err(error) => fail("survivors can recover", format_args!("operator {}: {error}", operator.number)),
+            }
         };
         let epoch = recovering.epoch;
         let is_outside =

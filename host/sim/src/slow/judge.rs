@@ -61,8 +61,7 @@ fn check_repetitions(plan: &Plan, own: &[Call]) {
             fail("a running call is not started again", format_args!("{}", list(own)));
         }
         let may_be_stale = plan.manifest.observes && next.started >= call.started + call.time_limit;
-        // A malicious member can make a question look settled for a while.
-        if call.has_reply && !may_be_stale && !plan.is_attacked() {
+        if call.has_reply && !may_be_stale {
             fail("the result of a long call is reused", format_args!("{}", list(own)));
         }
     }

@@ -180,3 +180,14 @@ async fn an_unused_result_survives_a_restart_until_it_is_forgotten() {
     store.update(&saved, &restarted.results()).await.unwrap();
     assert_eq!(std::fs::read_dir(&store.directory).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn a_result_serves_a_question_that_only_seemed_settled() {
+    let test = Fixture::new(1);
+    test.calls.request(key(0), test.limits, None, ready(Ok(vec![Bytes::new()])).boxed()).finished().await;
+    test.calls.review(&BTreeMap::new(), |_| Demand::Gone);
+    assert!(test.hang(0).success().is_some() && test.calls.results().is_empty());
+    test.advance(HOLD_TIMEOUT).await;
+    test.calls.review(&BTreeMap::new(), |_| Demand::Gone);
+    assert_eq!(test.hang(0).success(), None);
+}

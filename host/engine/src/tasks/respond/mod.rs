@@ -1,7 +1,7 @@
 //! The operator's role: validate a task, sign a response, and deliver it. Runs on every node.
 //!
 //! # Layout
-//! - this file: retries transient failures, and reports why there is no response.
+//! - this file: retries transient failures, and reports why there is no response. [`repeats`]: spaces the retries.
 //! - `prepare`: validates the task, and gets the responses from the plugin or from the signing guard.
 //! - `long_call`: gets them from a slow plugin. [`release`]: cancels the long calls that nobody needs.
 //! - [`sign`]: signs responses, and persists them in the signing guard.
@@ -13,6 +13,7 @@ mod long_call;
 mod prepare;
 pub(crate) mod prune;
 pub(crate) mod release;
+pub(crate) mod repeats;
 pub(crate) mod sign;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use crate::signing::guard::blocked::Blocker;
 use crate::tasks::duties::Destination;
 use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::prepare::Unsigned;
+use crate::tasks::respond::repeats::Repeats;
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
 use crate::tasks::submit::is_disposable;
@@ -72,6 +74,7 @@ pub(crate) struct Responder {
     /// The terms of slow tasks whose origin and stakes this node has verified. By the end of a long call, the endpoint
     /// may have pruned the state that these checks read, and the leader that knew the trigger may be gone.
     pub checked_terms: Cache<B256, (), MAX_CHECKED_TERMS>,
+    pub repeats: Repeats,
 }
 
 impl Responder {
@@ -87,10 +90,13 @@ impl Responder {
         let mut has_accused = false;
         self.answers.missing(index, "its plugin has not returned a response yet");
         let mut failures = 0;
+        let mut has_repeated = false;
         let signed = loop {
             let mut unlocks = ctx.guard.unlocks();
             destination.mark_unchanged();
-            let why = match Box::pin(self.prepare(&task, creator, arrived)).await {
+            let prepared = Box::pin(self.prepare(&task, creator, arrived)).await;
+            let has_failed = matches!(prepared, Err(Unsigned::PluginFailed(_) | Unsigned::WorkFailed(_)));
+            let why = match prepared {
                 Ok(signed) => break signed,
                 Err(Unsigned::Refused(why)) => why,
                 Err(Unsigned::PluginFailed(error)) => after_plugin_failure(error, &mut failures),
@@ -120,7 +126,14 @@ impl Responder {
             if !wait(ctx, &task, why, &mut backoff).await {
                 return;
             }
+            if has_failed && !self.is_last_attempt(&task) {
+                self.repeats.wait_for_turn(&ctx.env).await;
+                has_repeated = true;
+            }
         };
+        if has_repeated {
+            self.repeats.note_success();
+        }
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
         let fingerprint = keccak256(signed.iter().map(|response| response.digest.0).collect::<Vec<_>>().as_flattened());

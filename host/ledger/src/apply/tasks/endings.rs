@@ -9,7 +9,7 @@ use crate::apply::retention::forget_old_tasks;
 use crate::apply::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions, retries};
 use crate::command::{Claim, ComplaintKind, EndTask};
 use crate::reply::{Refusal, Reply};
-use crate::rotation::{self};
+use crate::rotation;
 use crate::settings::{Expiry, Mode, Order, Policy};
 use crate::state::{Phase, State, Task};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::logic::{self};
+use eigenshift_types::logic;
 use eigenshift_types::{B256, Bytes, NodeId, OperatorSet, Quorums, TaskSpec};
 
 use crate::chain::delegations::{Credential, Purpose};
