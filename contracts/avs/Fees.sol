@@ -2,14 +2,15 @@
 pragma solidity ^0.8.28;
 
 import {AvsBase, ICertificateChecker} from "./AvsBase.sol";
+import {ReceiptMeter} from "./ReceiptMeter.sol";
 
 /// @title Escrows a fee for each question, and refunds the gas of its answer
 /// @notice Inherit this contract instead of `AvsBase`, and make the function that asks `payable`. The answer refunds
 /// its sender, credits the premium to the owner, and returns the rest to the payer. Without an answer, `reclaim`
-/// returns everything.
+/// returns all but the nonrefundable part.
 /// @dev Invariant: `reserved()` is the sum of all escrows and credits, and the balance covers it. A proxy needs no
 /// initializer.
-abstract contract Fees is AvsBase {
+abstract contract Fees is AvsBase, ReceiptMeter {
     /// @param answerGas the most gas that is refunded for an answer, without its callback
     /// @param minGasPrice the lowest price that a fee assumes, in wei per gas
     /// @param maxTip the highest priority fee that is refunded, in wei per gas
@@ -21,6 +22,29 @@ abstract contract Fees is AvsBase {
         uint48 maxTip;
         uint56 dataFee;
         uint72 premium;
+    }
+
+    /// @notice Further terms, which are zero until the owner sets them. A request's first 1,024 bytes are not priced.
+    /// @param gasPerByte added to `answerGas` for each byte of the request
+    /// @param extraGas added to the gas of each refund, for costs that the contract cannot see
+    /// @param dataFeePerByte added to `dataFee` for each byte of the request, in wei
+    /// @param nonrefundable the wei of a fee that the owner keeps if no listed sender answers
+    struct FeePrices {
+        uint32 gasPerByte;
+        uint32 extraGas;
+        uint56 dataFeePerByte;
+        uint72 nonrefundable;
+    }
+
+    /// @param change the wei that the sender and the payer divide
+    /// @param measuredUntil the value of `gasleft()` up to which `gasUsed` counts
+    struct FeeSettlement {
+        uint256 change;
+        uint256 maxGas;
+        uint256 gasPrice;
+        uint256 dataFee;
+        uint256 gasUsed;
+        uint256 measuredUntil;
     }
 
     struct Escrow {
@@ -43,15 +67,19 @@ abstract contract Fees is AvsBase {
         mapping(uint32 index => Escrow) escrows;
         mapping(address account => uint256) credits;
         mapping(address sender => bool) refundable;
+        mapping(uint24 id => FeePrices) prices;
     }
 
     /// @notice The sender of an answer got `amount` wei, as a transfer or else as a credit.
     event Refunded(uint32 indexed index, address indexed sender, uint256 amount);
     /// @notice The question expired, and its payer got the fee back, as a transfer or else as a credit.
     event Reclaimed(uint32 indexed index, address indexed payer, uint256 amount);
+    /// @notice The account's credit has grown by `amount` wei. `withdraw` sends it.
+    event FeeCredited(address indexed account, uint256 amount);
     event Withdrawn(address indexed account, uint256 amount);
     event RefundableSet(address indexed sender, bool refundable);
     event TermsSet(Terms terms);
+    event FeePricesSet(FeePrices prices);
     event SponsorshipSet(uint256 balance, uint256 dailyLimit);
     event OwnershipTransferred(address indexed previousOwner, address indexed newOwner);
 
@@ -77,29 +105,24 @@ abstract contract Fees is AvsBase {
     error ZeroOwner();
 
     bytes32 private constant FEES_SLOT = 0x9f91c3b576426a823a4c43520b575ccf10c02c3c9e89f59954764d0f4cdcce00;
-    uint256 private constant INTRINSIC_GAS = 21_000;
-    /// @dev A transfer to a warm account, less the stipend that it returns.
-    uint256 private constant TRANSFER_GAS = 6800;
-    /// @dev What an answer uses outside the measurement, without the change, less the EVM's refund for two cleared slots.
-    uint256 private constant UNMEASURED_GAS = 1900;
-    /// @dev What a batch uses outside the measurements: once, and again for each call.
-    uint256 private constant BATCH_GAS = 2000;
+    uint256 private constant MIN_ANSWER_GAS = 21_000;
+    /// @dev `fee` covers a request of this length under any prices.
+    uint256 private constant UNPRICED_BYTES = 1024;
+    /// @dev What an answer uses before and after the measurement, without its transfers or its payer's credit. It is
+    /// computation, warm access and events, so forks leave it alone. It suffices without the optimizer.
+    uint256 private constant UNMEASURED_GAS = 4850;
+    uint256 private constant CREDIT_GAS = 2470;
+    /// @dev Warm access to a wallet's delegate, and the stipend that its code may use.
+    uint256 private constant DELEGATE_GAS = 2400;
     /// @dev Covers the end of an answer with three new credits, and `AvsBase`'s own margin for the callback.
     uint256 private constant SETTLEMENT_GAS = 130_000;
 
     address private immutable _firstOwner;
 
     bool private transient _isSponsored;
-    uint32 private transient _batchCalls;
-    uint32 private transient _batchCallBytes;
-    uint64 private transient _batchCalldataGas;
-    /// @dev Until the first call, the gas left when the batch began, plus the intrinsic gas. Then, how much was used.
-    uint64 private transient _batchGas;
-    /// @dev The running call's part of the batch's gas. Zero outside a batch.
-    uint256 private transient _batchShare;
 
     modifier onlyOwner() {
-        if (msg.sender != owner()) revert NotOwner(msg.sender);
+        _requireFeesOwner();
         _;
     }
 
@@ -117,10 +140,9 @@ abstract contract Fees is AvsBase {
         _requireUnanswered(question);
         // forge-lint: disable-next-line(block-timestamp)
         if (block.timestamp <= question.deadline) revert ResponseWindowOpen(question.index, question.deadline);
-        Escrow memory escrow = _release(question.index);
-        if (escrow.amount == 0) revert NothingToReclaim(question.index);
-        emit Reclaimed(question.index, escrow.payer, escrow.amount);
-        _payPayer(escrow.payer, escrow.amount);
+        (address payer, uint256 amount, uint24 termsId,) = _release(question.index);
+        if (amount == 0) revert NothingToReclaim(question.index);
+        emit Reclaimed(question.index, payer, _returnFee(payer, amount, termsId));
     }
 
     /// @notice Sends an account its credit. Anybody may call it, so a running node's account needs no transaction.
@@ -141,10 +163,12 @@ abstract contract Fees is AvsBase {
 
     /// @notice Sets the terms of new questions. Open questions keep theirs.
     function setTerms(Terms calldata newTerms) external onlyOwner {
-        if (newTerms.answerGas < INTRINSIC_GAS || newTerms.minGasPrice == 0) revert InvalidTerms();
-        FeesStorage storage state = _feesStorage();
-        state.terms[++state.termsId] = newTerms;
-        emit TermsSet(newTerms);
+        _setFeeTerms(newTerms, feePrices());
+    }
+
+    /// @notice Sets the prices of new questions. Open questions keep theirs.
+    function setFeePrices(FeePrices memory prices) external onlyOwner {
+        _setFeeTerms(terms(), prices);
     }
 
     /// @notice Adds the value to the balance that pays for `_askSponsored`, which is this contract's own credit.
@@ -176,7 +200,7 @@ abstract contract Fees is AvsBase {
         bytes calldata proof,
         bytes[] calldata calls
     ) public override {
-        _measureBatch(calls);
+        _meterBatch(calls);
         super.submitBatch(referenceBlock, quorumNumbers, digests, proof, calls);
     }
 
@@ -184,10 +208,21 @@ abstract contract Fees is AvsBase {
     /// is sent is escrowed, and the unused part is returned, so send more if the base fee may rise first.
     /// @dev Some endpoints run an `eth_call` without a gas price at a base fee of zero. Give the call a gas price.
     function fee(uint32 callbackGas) public view returns (uint256) {
-        Terms memory current = terms();
+        return feeForRequest(callbackGas, 0);
+    }
+
+    /// @notice Like `fee`, for a request whose encoding may be longer than 1,024 bytes.
+    function feeForRequest(uint32 callbackGas, uint256 requestBytes) public view returns (uint256) {
+        (Terms memory current, FeeSettlement memory most) =
+            _feeLimits(_feesStorage().termsId, callbackGas, requestBytes);
         uint256 price = 2 * block.basefee + current.maxTip;
         if (price < current.minGasPrice) price = current.minGasPrice;
-        return (uint256(current.answerGas) + callbackGas) * price + current.dataFee + current.premium;
+        return most.maxGas * price + most.dataFee + current.premium;
+    }
+
+    /// @notice Returns the prices of new questions.
+    function feePrices() public view returns (FeePrices memory) {
+        return _feePrices(_feesStorage().termsId);
     }
 
     /// @notice Returns the terms of new questions.
@@ -236,13 +271,14 @@ abstract contract Fees is AvsBase {
     }
 
     function _afterAsk(Question memory question) internal virtual override {
-        uint256 needed = fee(question.callbackGas);
+        uint256 needed = feeForRequest(question.callbackGas, question.request.length);
         (address payer, uint256 amount) = _isSponsored ? _drawSponsorship(needed) : _payment(question);
         if (amount < needed) revert InsufficientFee(amount, needed);
         if (amount > type(uint72).max) revert FeeTooHigh(amount);
         _requireReceived(amount);
-        _reserve(amount);
+        _setFeesReserved(reserved() + amount);
         FeesStorage storage state = _feesStorage();
+        state.isUsed = true;
         // forge-lint: disable-next-line(unsafe-typecast)
         state.escrows[question.index] = Escrow({payer: payer, amount: uint72(amount), termsId: state.termsId});
     }
@@ -250,22 +286,23 @@ abstract contract Fees is AvsBase {
     /// @dev Gas is estimated at another price than the transaction's, often zero. So no branch depends on the price, and
     /// both refund and change are at least 1 wei: a transfer of nothing would need less gas.
     function _afterAnswer(Question calldata question, uint256 startGas) internal virtual override {
-        Escrow memory escrow = _release(question.index);
+        uint32 index = question.index;
+        (address payer, uint256 amount, uint24 termsId, uint256 clearingGas) = _release(index);
         // The question was asked before an upgrade added fees.
-        if (escrow.amount == 0) return;
-        Terms memory agreed = _terms(escrow.termsId);
-        if (agreed.premium != 0) _credit(owner(), agreed.premium);
-        uint256 change = escrow.amount - agreed.premium;
-        if (isRefundable(msg.sender)) {
-            uint256 gasUsed = _sharedGas() + _changeGas(escrow.payer) + UNMEASURED_GAS + startGas;
-            gasUsed = _min(gasUsed - gasleft(), uint256(agreed.answerGas) + question.callbackGas);
-            uint256 cost = gasUsed * _min(tx.gasprice, block.basefee + agreed.maxTip) + agreed.dataFee;
-            uint256 refund = _min(cost + 1, change - 1);
-            change -= refund;
-            emit Refunded(question.index, msg.sender, refund);
-            if (!_transfer(msg.sender, refund, 0)) _credit(msg.sender, refund);
+        if (amount == 0) return;
+        (Terms memory agreed, FeeSettlement memory settlement) =
+            _feeLimits(termsId, question.callbackGas, question.request.length);
+        _creditFeesOwner(agreed.premium);
+        settlement.change = amount - agreed.premium;
+        if (!isRefundable(msg.sender)) {
+            _returnFee(payer, settlement.change, termsId);
+            return;
         }
-        _payPayer(escrow.payer, change);
+        settlement.gasPrice = _min(tx.gasprice, block.basefee + agreed.maxTip);
+        settlement.measuredUntil = startGas;
+        uint256 refund = _payChange(settlement, payer, _meterAnswer(clearingGas));
+        emit Refunded(index, msg.sender, refund);
+        if (!_transfer(msg.sender, refund, 0)) _credit(msg.sender, refund);
     }
 
     /// @dev A consumer may use little gas in the estimate, and all of it on chain. The answer must still end, so an
@@ -286,65 +323,92 @@ abstract contract Fees is AvsBase {
         if (gasleft() < needed) revert InsufficientCallbackGas(needed);
     }
 
-    /// @dev The calls share the signature check equally, and the calldata by their sizes. Failed calls' shares are lost.
     function _runBatchCall(uint256 position, bytes calldata data) internal override returns (bool succeeded) {
-        if (position == 0) _batchGas -= uint64(gasleft());
-        _batchShare = BATCH_GAS + _batchGas / _batchCalls + _batchCalldataGas * data.length / _batchCallBytes;
+        _meterBatchCall(position, data.length);
         succeeded = super._runBatchCall(position, data);
-        _batchShare = 0;
+        _meterBatchCallEnd();
     }
 
-    function _measureBatch(bytes[] calldata calls) private {
-        bool isTransaction = _isTransaction();
-        // forge-lint: disable-next-line(unsafe-typecast)
-        _batchGas = uint64(gasleft() + BATCH_GAS + (isTransaction ? INTRINSIC_GAS : 0));
-        _batchCalldataGas = uint64(isTransaction ? _calldataGas() : 0);
-        _batchCalls = uint32(calls.length);
-        uint32 callBytes = 1;
-        for (uint256 i = 0; i < calls.length; i++) {
-            callBytes += uint32(calls[i].length);
-        }
-        _batchCallBytes = callBytes;
-    }
-
-    /// @dev Returns this answer's part of the gas that was spent before `answer` began.
-    function _sharedGas() private returns (uint256 share) {
-        share = _batchShare;
-        if (share != 0) _batchShare = 0;
-        else if (_isTransaction()) share = INTRINSIC_GAS + _calldataGas();
-    }
-
-    /// @dev Whether the sender has paid intrinsic gas and calldata for this very call. A contract, or an account that
-    /// delegates to one (EIP-7702), can make many calls in a transaction, and pads their calldata almost for free.
-    function _isTransaction() private view returns (bool) {
-        return msg.sender == tx.origin && msg.sender.code.length == 0;
-    }
-
-    /// @dev 4 gas for a zero byte, and 16 for any other. A flat rate would make padding with zeros profitable.
-    function _calldataGas() private pure returns (uint256) {
-        uint256 nonzeroBytes;
-        assembly ("memory-safe") {
-            let ones := div(not(0), 0xff)
-            let lowBits := mul(ones, 0x7f)
-            for { let offset := 0 } lt(offset, calldatasize()) { offset := add(offset, 32) } {
-                let word := calldataload(offset)
-                // Each byte of `flags` is 1 if that byte of `word` is not zero. The product sums them in its top byte.
-                let flags := and(shr(7, or(word, add(and(word, lowBits), lowBits))), ones)
-                nonzeroBytes := add(nonzeroBytes, shr(248, mul(flags, ones)))
+    /// @dev Gives the payer all but the refund. Whatever the payer can make expensive happens before the measurement ends.
+    function _payChange(FeeSettlement memory settlement, address payer, uint256 transferGas)
+        private
+        returns (uint256 refund)
+    {
+        unchecked {
+            // The first transfer to an address creates its account.
+            if (payer.codehash == 0 && _transfer(payer, 1, 0)) settlement.change--;
+            uint256 change = settlement.change;
+            if (_isFeeWallet(payer)) {
+                refund = _refundDue(settlement, 2 * transferGas + (payer.code.length == 0 ? 0 : DELEGATE_GAS));
+                if (_transfer(payer, change - refund, 0)) return refund;
             }
+            mapping(address => uint256) storage all = _feesStorage().credits;
+            all[payer] += change;
+            refund = _refundDue(settlement, transferGas + CREDIT_GAS);
+            all[payer] -= refund;
+            _noteFeeCredit(payer, change - refund);
         }
-        return 4 * msg.data.length + 12 * nonzeroBytes;
     }
 
-    /// @dev What `_payPayer` will use.
-    function _changeGas(address payer) private view returns (uint256) {
-        if (payer.code.length == 0) return TRANSFER_GAS;
-        return credits(payer) == 0 ? 21_000 : 1000;
+    /// @dev Measures up to here, and assumes `remainingGas` for the payments. A second call corrects the first.
+    function _refundDue(FeeSettlement memory settlement, uint256 remainingGas) private returns (uint256) {
+        unchecked {
+            uint256 end = gasleft() - remainingGas - UNMEASURED_GAS;
+            uint256 gasUsed = settlement.gasUsed += _meterGas(settlement.measuredUntil - end);
+            settlement.measuredUntil = end;
+            uint256 cost = _min(gasUsed, settlement.maxGas) * settlement.gasPrice + settlement.dataFee;
+            return _min(cost + 1, settlement.change - 1);
+        }
     }
 
-    /// @dev A contract always gets a credit. Otherwise it could accept a transfer in the estimate, and refuse it on chain.
-    function _payPayer(address payer, uint256 amount) private {
-        if (payer.code.length != 0 || !_transfer(payer, amount, 0)) _credit(payer, amount);
+    /// @dev Ends a question without a refund. Returns what its payer got.
+    function _returnFee(address payer, uint256 amount, uint24 termsId) private returns (uint256 returned) {
+        uint256 kept = _min(amount - 1, _feePrices(termsId).nonrefundable);
+        _creditFeesOwner(kept);
+        returned = amount - kept;
+        if (!_isFeeWallet(payer) || !_transfer(payer, returned, 0)) _credit(payer, returned);
+    }
+
+    /// @dev Whether a key controls the account. A contract always gets a credit, because it may not expect ether.
+    function _isFeeWallet(address account) private view returns (bool isWallet) {
+        assembly ("memory-safe") {
+            extcodecopy(account, 0, 0, 32)
+            isWallet := iszero(extcodesize(account))
+            // An EIP-7702 delegation. The test of the delegate's size is always true, and makes its account warm.
+            if eq(shr(232, mload(0)), 0xef0100) { isWallet := lt(extcodesize(shr(72, mload(0))), 0xffffffff) }
+        }
+    }
+
+    /// @dev Fills in `maxGas`, `dataFee` and the extra `gasUsed`.
+    function _feeLimits(uint24 id, uint256 callbackGas, uint256 requestBytes)
+        private
+        view
+        returns (Terms memory agreed, FeeSettlement memory settlement)
+    {
+        agreed = _terms(id);
+        FeePrices memory prices = _feePrices(id);
+        uint256 pricedBytes = requestBytes - _min(requestBytes, UNPRICED_BYTES);
+        settlement.maxGas = callbackGas + agreed.answerGas + pricedBytes * prices.gasPerByte;
+        settlement.dataFee = agreed.dataFee + pricedBytes * prices.dataFeePerByte;
+        settlement.gasUsed = prices.extraGas;
+    }
+
+    function _feePrices(uint24 id) private view returns (FeePrices memory) {
+        return _feesStorage().prices[id];
+    }
+
+    function _setFeeTerms(Terms memory newTerms, FeePrices memory prices) private {
+        if (newTerms.answerGas < MIN_ANSWER_GAS || newTerms.minGasPrice == 0) revert InvalidTerms();
+        FeesStorage storage state = _feesStorage();
+        uint24 id = ++state.termsId;
+        state.terms[id] = newTerms;
+        state.prices[id] = prices;
+        emit TermsSet(newTerms);
+        emit FeePricesSet(prices);
+    }
+
+    function _requireFeesOwner() private view {
+        if (msg.sender != owner()) revert NotOwner(msg.sender);
     }
 
     function _drawSponsorship(uint256 amount) private returns (address, uint256) {
@@ -366,31 +430,47 @@ abstract contract Fees is AvsBase {
         if (address(this).balance < reserved() + amount) revert PaymentNotReceived(amount);
     }
 
-    function _release(uint32 index) private returns (Escrow memory escrow) {
+    /// @dev `clearingGas` is what the deletion has cost, which tells the chain's fork
+    function _release(uint32 index)
+        private
+        returns (address payer, uint256 amount, uint24 termsId, uint256 clearingGas)
+    {
         FeesStorage storage state = _feesStorage();
-        escrow = state.escrows[index];
-        delete state.escrows[index];
-        state.reserved -= escrow.amount;
+        Escrow storage escrow = state.escrows[index];
+        payer = escrow.payer;
+        amount = escrow.amount;
+        termsId = escrow.termsId;
+        assembly ("memory-safe") {
+            clearingGas := gas()
+            sstore(escrow.slot, 0)
+            clearingGas := sub(clearingGas, gas())
+        }
+        _setFeesReserved(reserved() - amount);
+    }
+
+    function _creditFeesOwner(uint256 amount) private {
+        if (amount != 0) _credit(owner(), amount);
     }
 
     function _credit(address account, uint256 amount) private {
         _feesStorage().credits[account] += amount;
-        _reserve(amount);
+        _noteFeeCredit(account, amount);
+    }
+
+    function _noteFeeCredit(address account, uint256 amount) private {
+        _setFeesReserved(reserved() + amount);
+        emit FeeCredited(account, amount);
     }
 
     function _debit(address account, uint256 amount) private {
-        FeesStorage storage state = _feesStorage();
-        state.credits[account] -= amount;
-        // forge-lint: disable-next-line(unsafe-typecast)
-        state.reserved -= uint128(amount);
+        _feesStorage().credits[account] -= amount;
+        _setFeesReserved(reserved() - amount);
     }
 
     /// @dev `amount` is part of the balance, which is far below 2^128 wei.
-    function _reserve(uint256 amount) private {
-        FeesStorage storage state = _feesStorage();
+    function _setFeesReserved(uint256 amount) private {
         // forge-lint: disable-next-line(unsafe-typecast)
-        state.reserved += uint128(amount);
-        state.isUsed = true;
+        _feesStorage().reserved = uint128(amount);
     }
 
     /// @dev The recipient gets `gasLimit`, plus the EVM's stipend of 2,300, which cannot change storage.

@@ -125,6 +125,38 @@ contract FeesTest is FeesKit {
         vm.assertFalse(avs.isAnswered(0));
     }
 
+    function test_theOwnerKeepsTheNonrefundablePartUnlessAListedSenderAnswers() public {
+        vm.prank(OWNER);
+        avs.setFeePrices(Fees.FeePrices(0, 0, 0, 7));
+        _setTerms(1_000_000, 0, 0);
+        uint256 refund = _refund(_answerCall(_ask(PAYER, 1 ether, 0)));
+        vm.assertTrue(_send(CONSUMER, _answerCall(_ask(PAYER, 1 ether, 0)), 1e6));
+        AvsBase.Question memory question = questionOf(avs, _ask(PAYER, 1 ether, 0));
+        vm.prank(OWNER);
+        avs.setFeePrices(Fees.FeePrices(0, 0, 0, 1 ether));
+        vm.warp(question.deadline + 1);
+        avs.reclaim(question);
+        vm.assertEq(avs.credits(OWNER), 14);
+        vm.assertEq(PAYER.balance, 3 ether - refund - 14);
+    }
+
+    function test_pricesApplyOnlyToTheBytesBeyondThoseThatFeeCovers() public {
+        uint256 fee = avs.fee(0);
+        vm.assertEq(avs.feeForRequest(0, 60_000), fee);
+        vm.prank(OWNER);
+        avs.setFeePrices(Fees.FeePrices(64, 5000, 3, 7));
+        vm.assertEq(avs.fee(0), fee);
+        vm.assertEq(avs.feeForRequest(0, 1026), fee + 2 * (64 * 22 gwei + 3));
+    }
+
+    function test_aCreditHasAnEvent() public {
+        vm.etch(PAYER, BURNS_GAS);
+        bytes memory data = _answerCall(_ask(PAYER, 1 ether, 0));
+        vm.expectEmit(true, false, false, false);
+        emit Fees.FeeCredited(PAYER, 0);
+        _send(SENDER, data, 3e6);
+    }
+
     function test_anEarlierDeadlineCannotBeClaimed() public {
         AvsBase.Question memory question = questionOf(avs, _ask(PAYER, 1 ether, 0));
         question.deadline = 0;
@@ -152,9 +184,10 @@ contract FeesTest is FeesKit {
 
     function test_onlyTheOwnerAdministersAlsoBehindAProxy() public {
         avs = PaidService(address(new Proxy(address(avs))));
-        bytes[4] memory calls = [
+        bytes[5] memory calls = [
             abi.encodeCall(Fees.setRefundable, (SENDER, true)),
             abi.encodeCall(Fees.setTerms, avs.terms()),
+            abi.encodeCall(Fees.setFeePrices, avs.feePrices()),
             abi.encodeCall(Fees.sponsor, 1),
             abi.encodeCall(Fees.transferOwnership, PAYER)
         ];
@@ -232,6 +265,11 @@ contract RefundGasTest is FeesKit {
         _assertCovers(_answerCall(_ask(CONSUMER, 1 ether, 300_000)), 1);
     }
 
+    function test_aContractThatHasACredit() public {
+        this.transact(address(avs), _answerCall(_ask(CONSUMER, 1 ether, 0)));
+        _assertCovers(_answerCall(_ask(CONSUMER, 1 ether, 0)), 1);
+    }
+
     function test_aBatch() public {
         for (uint160 i = 0; i < 16; i++) {
             _ask(address(uint160(PAYER) + i), 1 ether, i % 4 == 0 ? 50_000 : 0);
@@ -273,10 +311,11 @@ contract RefundGasTest is FeesKit {
         (bool succeeded,) = target.call(data);
         Vm.Gas memory gas = vm.lastCallGas();
         require(succeeded);
-        used = 21_000 + gas.used - uint64(gas.refunded);
+        used = 21_000 + gas.used;
         for (uint256 i = 0; i < data.length; i++) {
             used += data[i] == 0 ? 4 : 16;
         }
+        used -= uint64(gas.refunded) < used / 5 ? uint64(gas.refunded) : used / 5;
     }
 
     function _assertCovers(bytes memory data, uint256 answers) private {

@@ -68,6 +68,11 @@ contract FeesHandler is FeesKit {
         avs.setTerms(Fees.Terms(21_000 + uint32(answerGas), 1, maxTip, dataFee, premium));
     }
 
+    function setFeePrices(uint16 extraGas, uint56 nonrefundable) external {
+        vm.prank(OWNER);
+        avs.setFeePrices(Fees.FeePrices(64, extraGas, 1, nonrefundable));
+    }
+
     function pass(uint16 time, uint40 baseFee, uint40 tip) external {
         vm.warp(block.timestamp + uint256(time) * 3);
         _setPrices(baseFee, tip);

@@ -16,6 +16,7 @@ interface Vm is Cheats {
     function assertLe(uint256 left, uint256 right) external pure;
     function cool(address account) external;
     function etch(address account, bytes calldata code) external;
+    function expectEmit(bool topic1, bool topic2, bool topic3, bool data) external;
     function fee(uint256 baseFee) external;
     function lastCallGas() external view returns (Gas memory);
     function load(address account, bytes32 slot) external view returns (bytes32);

@@ -8,13 +8,15 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 7] = [
+const LINTED: [&str; 9] = [
     "contracts/avs/AvsBase.sol",
     "contracts/avs/Fees.sol",
+    "contracts/avs/ReceiptMeter.sol",
     "contracts/interfaces/IAvsConsumer.sol",
     "contracts/launch",
     "contracts/test",
     "contracts/testing",
+    "testing/support/contracts/PaidEcho.sol",
     "testing/support/contracts/PaidSquares.sol",
 ];
 

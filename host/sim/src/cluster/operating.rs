@@ -339,7 +339,7 @@ impl Cluster {
             match node.recover(self.avs_setup(operator, &operator.env()), request.clone()).await {
                 Ok(recovering) => break recovering,
                 // The command must refuse to skip questions. The operator repeats it with a complete endpoint.
-                Err(_) if lacked_logs || lacks_logs() => tokio::time::sleep(Duration::from_secs(5)).await,
+                Err(_) if lacked_logs || lacks_logs() => sleep(Duration::from_secs(5)).await,
                 Err(error) => fail("survivors can recover", format_args!("operator {}: {error}", operator.number)),
             }
         };
