@@ -138,6 +138,20 @@ tests:
               description: "Send ether to the account that `eigenshift status` shows."
   - interval: 1m
     input_series:
+      - series: 'eigenshift_transaction_losses_total{avs="x",instance="a",reason="short-refund"}'
+        values: 0 0 1
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EigenShiftSenderLosesMoney
+      - eval_time: 2m
+        alertname: EigenShiftSenderLosesMoney
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a", reason: "short-refund"}
+            exp_annotations:
+              summary: "Transactions of x cost more than comes back: short-refund"
+              description: "`eigenshift status` shows how much, and `eigenshift doctor` checks the terms. The page Risks and earnings explains each reason."
+  - interval: 1m
+    input_series:
       - series: 'eigenshift_spent_today_ether{avs="x",instance="a"}'
         values: 0.5 0.81 0.9
       - series: 'eigenshift_spending_limit_ether{avs="x",instance="a"}'

@@ -135,6 +135,11 @@ groups:
         annotations:
           summary: "The account that pays for transactions of {{ $labels.avs }} has less than 0.05 ether"
           description: Send ether to the account that `eigenshift status` shows.
+      - alert: EigenShiftSenderLosesMoney
+        expr: increase(eigenshift_transaction_losses_total[1h]) > 0
+        annotations:
+          summary: "Transactions of {{ $labels.avs }} cost more than comes back: {{ $labels.reason }}"
+          description: "`eigenshift status` shows how much, and `eigenshift doctor` checks the terms. The page Risks and earnings explains each reason."
       - alert: EigenShiftSpendingLimit
         expr: eigenshift_spent_today_ether > 0.8 * eigenshift_spending_limit_ether
         annotations:

@@ -277,6 +277,7 @@ function overviewRow(index) {
     pending_approvals: index === 5 ? 1 : 0,
     gas_paid_wei: String(BigInt(index) * 13_700_000_000_000_000n),
     gas_refunded_wei: String(BigInt(index) * 13_100_000_000_000_000n),
+    margin: null,
     rewards_submitted:
       index % 2 === 1
         ? { until_block: 9000, tokens: [{ token: hash(7, 40), amount: "12500000", decimals: 6 }] }

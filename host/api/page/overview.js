@@ -62,6 +62,9 @@ function withHealth(row) {
 /** @param {Row} row */
 const since = ({ since_ms }) => (since_ms > 0 ? `Since ${new Date(since_ms).toLocaleString()}` : "");
 
+/** @param {Row} row */
+const margin = (row) => (row.margin ? `${since(row)}. Today, ${row.margin}` : since(row));
+
 const TOKEN_AMOUNT = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
 
 /** @param {TokenReward} reward */
@@ -102,7 +105,7 @@ const COLUMNS = [
     warns: (row) => row.pending_approvals > 0,
   },
   { name: "Gas paid", value: (row) => Number(row.gas_paid_wei), format: ether, hint: since },
-  { name: "Refunds", value: (row) => Number(row.gas_refunded_wei), format: ether, hint: since },
+  { name: "Refunds", value: (row) => Number(row.gas_refunded_wei), format: ether, hint: margin },
   {
     name: "Rewards submitted",
     // Amounts of different tokens can be neither compared nor added.

@@ -244,6 +244,7 @@ export interface OverviewRow extends Usage {
   pending_approvals: number;
   gas_paid_wei: string;
   gas_refunded_wei: string;
+  margin: string | null;
   rewards_submitted: { until_block: number; tokens: TokenReward[] } | null;
   sender: Hex | null;
   balance_wei: string | null;

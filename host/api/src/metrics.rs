@@ -102,7 +102,8 @@ const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
 ];
 
 /// Events with a metric of their own: counter, metric name, help text and label.
-const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 5] = [
+const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 6] = [
+    (Counter::Loss, "transaction_losses", "Transactions that cost their sender more than came back", "reason"),
     (Counter::TriggerGivenUp, "triggers_given_up", "Slots and requests that ended without a result", "kind"),
     (Counter::Reorg, "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across"),
     (

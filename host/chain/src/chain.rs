@@ -68,6 +68,9 @@ impl SignedTransaction {
 /// The address at which [`Chain::run_code`] runs code: the text `eigenshift reader` in ASCII. Nobody has its key.
 pub(crate) const READER: Address = address!("0x656967656e736869667420726561646572202020");
 
+/// EVM code that returns `balance(calldataload(0))`.
+const BALANCE: [u8; 9] = [0x5f, 0x35, 0x31, 0x5f, 0x52, 0x60, 32, 0x5f, 0xf3];
+
 /// Cumulative statistics of the requests to an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTotals {
@@ -149,6 +152,12 @@ pub trait Chain: Send + Sync + 'static {
 
     /// Returns an account's balance in wei.
     async fn balance(&self, account: Address) -> Result<U256, Error>;
+
+    /// Returns an account's balance after the canonical block with the hash `at`.
+    async fn balance_at(&self, account: Address, at: B256) -> Result<U256, Error> {
+        let reply = self.run_code(BALANCE.to_vec().into(), account.into_word().into(), at).await?;
+        U256::try_from_be_slice(&reply).ok_or_else(|| Error::malformed("a balance has more than 32 bytes"))
+    }
 
     /// Simulates a transaction, sets its gas limit and fees, and signs it. Fails if the simulated transaction reverts, or
     /// if the account cannot pay for it.

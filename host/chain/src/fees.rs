@@ -50,6 +50,8 @@ pub struct Bid {
     pub is_cancellation: bool,
     /// The lowest gas limit. A higher estimate takes precedence.
     pub min_gas: u64,
+    /// The wei that the account's earlier pending transactions may cost. A pool refuses what the rest does not cover.
+    pub committed: U256,
 }
 
 /// What a transaction draws from which account.
@@ -65,6 +67,7 @@ impl Bid {
     /// Chooses the fees: headroom for a rising base fee, as far as limit, budget and balance allow it.
     pub(crate) fn offer(&self, price: GasPrice, payment: Payment) -> Result<Fees, Error> {
         let Payment { account, balance, gas, value } = payment;
+        let balance = balance.saturating_sub(self.committed);
         let limit = self.max_fee_per_gas.unwrap_or(u128::MAX);
         let floor = self.floor.map(|floor| floor.max.min(limit));
         let lowest = match floor {
@@ -156,6 +159,13 @@ mod tests {
         let within =
             |budget: u64| offer(Bid { budget: Some(U256::from(budget)), ..Bid::default() }, 100, u64::MAX).unwrap();
         assert_eq!([1507, 0].map(within), [150, 101]);
+    }
+
+    #[test]
+    fn a_balance_that_covers_one_transaction_does_not_cover_two() {
+        let second = Bid { committed: U256::from(2017), ..Bid::default() };
+        assert!(matches!(offer(second, 100, 3000), Err(Error::NoFunds { have, .. }) if have == U256::from(983)));
+        assert_eq!(offer(second, 100, 3524), Ok(150));
     }
 
     #[test]

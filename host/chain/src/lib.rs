@@ -12,6 +12,7 @@
 //! - [`source`]: a further chain that the AVS reads, and the block at which all operators read it.
 //! - [`batch`]: the digest and the call of a batch of answers.
 //! - [`refunds`], [`rewards`]: what an operator earns, read from receipts and from EigenLayer's events.
+//! - [`networks`]: the known public chains, with their default terms and limits.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`development`]: recognize keys whose secret is public, such as anvil's.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
@@ -43,6 +44,7 @@ pub mod embedded;
 pub mod error;
 pub mod ethereum;
 mod fees;
+pub mod networks;
 pub mod refunds;
 pub mod registry;
 pub mod revert;

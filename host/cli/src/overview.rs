@@ -78,6 +78,12 @@ fn render(overview: &Overview) -> String {
     };
     let mut lines: Vec<String> =
         rows.iter().map(|row| row.iter().zip(widths).enumerate().map(align).collect::<Vec<_>>().join("  ")).collect();
+    let margin = |row: &AvsOverview| Some(format!("  {}: {}", row.avs, one_line(row.margin.as_ref()?)));
+    let margins: Vec<String> = overview.avss.iter().filter_map(margin).collect();
+    if !margins.is_empty() {
+        lines.push("\nMargins today (`eigenshift doctor` compares the terms with the chain's prices):".to_owned());
+        lines.extend(margins);
+    }
     let rewards: Vec<String> = overview.avss.iter().flat_map(reward_lines).collect();
     if !rewards.is_empty() {
         lines.push("\nRewards submitted for you (not claimed, and before your stakers' share):".to_owned());

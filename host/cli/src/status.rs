@@ -83,7 +83,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
     if let Some(halted) = &status.halted {
         println!("HALTED: {halted}");
     }
-    let SpendingStatus { account, today, most_per_day, most_per_gas, balance, unpaid, unaffordable, pending } =
+    let SpendingStatus { account, today, most_per_day, most_per_gas, balance, unpaid, unaffordable, pending, margin } =
         &status.spending;
     let price = most_per_gas.map_or(String::new(), |max| format!(", and at most {max} per gas"));
     let balance = balance.map_or(String::new(), |balance| format!(", which has {balance}"));
@@ -92,6 +92,9 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         let offer = offered_fee.map_or(String::new(), |fee| format!(", and offers up to {fee} per gas"));
         let base_fee = base_fee.map_or(String::new(), |fee| format!("; the base fee is {fee}"));
         println!("pending transactions: {count}; the next has nonce {nonce}{offer}{base_fee}");
+    }
+    if let Some(margin) = margin {
+        println!("margin today: {margin}");
     }
     if let Some(why) = unaffordable {
         println!("NOT SENT: {why}");

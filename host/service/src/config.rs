@@ -426,14 +426,14 @@ pub struct AvsConfig {
     pub sender: Option<Address>,
     /// The highest fee per gas that this node offers, including the tip. As fees rise, it reprices its transactions up
     /// to this limit. While the base fee is at or above it, other members send the transactions.
-    /// Default: `1000 gwei`.
+    /// Default: `1000 gwei` on most chains.
     /// Example: `max-fee-per-gas = "100 gwei"`
     #[serde(default, with = "text")]
     max_fee_per_gas: Option<Amount>,
     /// Daily (UTC) limit on the cost of the AVS's transactions, including their value. Once the limit is reached, other members send
     /// the transactions. A pending transaction counts at the most that it can cost. Its receipt replaces that with the
-    /// actual cost, including a rollup's L1 data fee.
-    /// Default: `1 ether`.
+    /// actual cost, including a rollup's L1 data fee, less the refund.
+    /// Default: `1 ether` on most chains.
     /// Example: `max-spending-per-day = "0.2 ether"`
     #[serde(default, with = "text")]
     pub max_spending_per_day: Option<Amount>,

@@ -47,6 +47,7 @@
 //! - [`logs`]: the log filter, each AVS's recent lines, and the audit trail.
 //! - [`join`]: reviews an AVS's descriptor. [`operator`]: registration. [`authorize`]: join authorizations.
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
+//! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
 //! - [`releases`]: finds members that are too old for a feature.
 //!
@@ -60,6 +61,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod applications;
+pub mod authority;
 pub mod authorize;
 mod channel;
 pub mod check;
@@ -70,7 +72,9 @@ mod error;
 pub mod join;
 pub mod keys;
 pub mod logs;
+pub mod margin;
 pub mod operator;
+mod probe;
 pub mod releases;
 mod run;
 mod source_chains;

@@ -37,6 +37,15 @@ fn parse(text: &str) -> Option<U256> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| U256::from_str_radix(&digits, 10).ok())?
 }
 
+impl Amount {
+    /// Keeps three significant digits, for estimates and averages.
+    #[must_use]
+    pub fn rounded(self) -> Self {
+        let unit = U256::from(10).pow(U256::from(self.0.to_string().len().saturating_sub(3)));
+        Self(self.0.saturating_add(unit >> 1_u8) / unit * unit)
+    }
+}
+
 impl FromStr for Amount {
     type Err = InvalidAmount;
 

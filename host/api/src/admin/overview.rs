@@ -58,6 +58,9 @@ pub struct AvsOverview {
     pub gas_paid_wei: String,
     /// What the AVS's contracts have refunded to the sender in those receipts, in decimal.
     pub gas_refunded_wei: String,
+    /// What today's transactions have cost, what has come back, and why the two differ. Null before the first receipt.
+    #[serde(default)]
+    pub margin: Option<String>,
     /// Null if the AVS has no operator set or no rewards coordinator, and until the node has first read that chain.
     pub rewards_submitted: Option<SubmittedRewards>,
     /// The account that sends the AVS's transactions.
@@ -101,6 +104,7 @@ impl AvsOverview {
             gas_paid_wei: costs.gas_paid.0.to_string(),
             gas_refunded_wei: costs.gas_refunded.0.to_string(),
             rewards_submitted: costs.rewards,
+            margin: None,
             sender: None,
             balance_wei: None,
             days_left: None,
@@ -126,6 +130,7 @@ impl AvsOverview {
             self.max_memory_bytes = Some(budget.max_memory_bytes);
             self.limits_reached = budget.limits_reached.into_iter().map(str::to_owned).collect();
         }
+        self.margin = spending.margin;
         self.sender = Some(spending.account);
         self.balance_wei = spending.balance.map(|balance| balance.0.to_string());
         self.days_left = rates.days_left(avs.service().chain_id, spending.account, spending.balance);

@@ -195,7 +195,7 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
         "halted": null,
         "source_chains": [{ "id": 8453, "lag_seconds": 60, "head": 7, "head_time": 1000, "waiting": "why" }],
         "spending": { "account": address(), "today": "0.1 ether", "most_per_day": "1 ether", "most_per_gas": "90 gwei",
-                      "balance": "2 ether", "unpaid": "insufficient-funds: why", "unaffordable": "why",
+                      "balance": "2 ether", "unpaid": "insufficient-funds: why", "unaffordable": "why", "margin": "why",
                       "pending": { "count": 2, "nonce": 7, "offered_fee": "2 gwei", "base_fee": "6 gwei" } },
         "head": block(),
         "head_age_ms": 7,

@@ -160,6 +160,10 @@ impl Chain for LazyChain {
         self.connected()?.balance(account).await
     }
 
+    async fn balance_at(&self, account: Address, at: B256) -> Result<U256, Error> {
+        self.connected()?.balance_at(account, at).await
+    }
+
     async fn prepare(
         &self,
         signer: &dyn Signer,

@@ -17,6 +17,7 @@ mod poll;
 mod replies;
 mod retention;
 mod rhythm;
+pub mod rules;
 mod scans;
 mod shared;
 mod spans;
@@ -439,6 +440,10 @@ impl Chain for EthereumChain {
 
     async fn balance(&self, account: Address) -> Result<U256, Error> {
         self.read_balance(account).await
+    }
+
+    async fn balance_at(&self, account: Address, at: B256) -> Result<U256, Error> {
+        self.provider.get_balance(account).block_id(BlockId::hash_canonical(at)).await.map_err(request_error)
     }
 
     async fn prepare(

@@ -12,6 +12,7 @@ use super::convert::{request_error, simulation_error};
 use super::replies::METHOD_NOT_FOUND;
 use super::{EthereumChain, rpc_request};
 use crate::fees::{Bid, Fees, GasPrice, Payment, gas_limit};
+use crate::networks::Network;
 use crate::signer::sign_transaction;
 use crate::{Chain, Error, SignedTransaction, Signer, TransactionRequest};
 
@@ -52,7 +53,8 @@ impl EthereumChain {
         };
         let (estimate, balance, price) = futures::future::join3(estimating, self.balance(from), self.price()).await;
         let gas = request.gas.unwrap_or(gas_limit(estimate?));
-        Ok((Payment { account: from, balance: balance?, gas, value: request.value }, price?))
+        let balance = balance?.saturating_sub(Network::of(self.chain_id()).data_fee_reserve(request.data.len()));
+        Ok((Payment { account: from, balance, gas, value: request.value }, price?))
     }
 
     pub(super) async fn price(&self) -> Result<GasPrice, Error> {

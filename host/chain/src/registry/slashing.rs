@@ -100,7 +100,8 @@ impl Slashing {
 
 /// Some endpoints mark a revert without data only by its text. No other refusal may count: on a newer core, the operator
 /// would be shown the wrong slasher.
-fn is_revert(error: &Error) -> bool {
+#[must_use]
+pub fn is_revert(error: &Error) -> bool {
     match error {
         Error::Reverted(_) => true,
         Error::Refused { message, .. } => message.to_ascii_lowercase().contains("revert"),

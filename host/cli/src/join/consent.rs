@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::io::{BufRead, IsTerminal, Read};
 
-use eigenshift_chain::registry::slashing::Slashing;
 use eigenshift_release::descriptor::Descriptor;
 use eigenshift_service::join::{JoinError, Review, one_line};
+use eigenshift_service::operator::Risks;
 use eigenshift_types::{B256, RegistryKind, sha256};
 
 use super::args::JoinArgs;
@@ -73,8 +73,17 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
 }
 
 /// The digest does not cover these terms, because the AVS can change them after the operator has consented.
-pub(super) fn show_slashing(slashing: &Slashing) {
-    rows("slashing", slashing.to_string().lines());
+pub(super) fn show_risks(risks: &Risks) {
+    if let Some(slashing) = &risks.slashing {
+        rows("slashing", slashing.to_string().lines());
+    }
+    rows("admins", risks.authority.lines());
+    match &risks.forecast {
+        Ok(forecast) => {
+            rows("margin", [forecast.to_string()].into_iter().chain(forecast.gaps.iter().map(ToString::to_string)))
+        }
+        Err(error) => row("margin", format_args!("unknown, because {error}")),
+    }
 }
 
 /// Succeeds if the operator consents, with `--accept` or at the terminal. Blocks.

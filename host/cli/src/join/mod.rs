@@ -92,9 +92,7 @@ async fn configure(
     let mut section = block_in_place(|| Section::new(args, descriptor, &folder))?;
     let review = review(env, &args.review_options(), descriptor, &section.parse()?).await?;
     let digest = consent::show(args, descriptor, &review, &quorums(args, descriptor));
-    if let Some(slashing) = operator::slashing(env, &section.parse()?).await? {
-        consent::show_slashing(&slashing);
-    }
+    consent::show_risks(&operator::risks(env, &section.parse()?).await?);
     review.manifest.check_own_chain(descriptor.chain_id).map_err(|why| JoinError::Release(why.to_string()))?;
     for warning in &review.warnings {
         eprintln!("warning: {warning}");

@@ -8,6 +8,7 @@ use eigenshift_types::{Address, Amount, U256};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::account::Account;
 use super::policy::{Blocked, Decision};
 use super::shortage::{Demand, REFUSAL_LIFETIME, RecentCalls};
 use super::spending::{PaymentError, PendingStatus, Spending, SpendingStatus};
@@ -68,6 +69,7 @@ pub(crate) struct Funds {
     ctx: Arc<AvsContext>,
     /// The account that sends transactions.
     pub account: Address,
+    shared: Arc<Account>,
     pub(super) spending: Spending,
     /// Cleared by the next transaction that is sent, or by [`Funds::recheck`].
     refusal: Mutex<Option<Refusal>>,
@@ -85,10 +87,11 @@ fn amount(wei: u128) -> Amount {
 }
 
 impl Funds {
-    pub(super) fn new(ctx: Arc<AvsContext>, account: Address, spending: Spending) -> Self {
+    pub(super) fn new(ctx: Arc<AvsContext>, account: Address, shared: Arc<Account>, spending: Spending) -> Self {
         Self {
             ctx,
             account,
+            shared,
             spending,
             refusal: Mutex::default(),
             unaffordable: Mutex::default(),
@@ -125,6 +128,24 @@ impl Funds {
         {
             self.record_error(why, None);
         }
+    }
+
+    /// The most that the pending transactions below `nonce` may cost, including those of other AVSs.
+    pub(super) fn committed(&self, nonce: u64) -> U256 {
+        let mined = self.decision().map_or(0, |decision| decision.seen.mined).min(nonce);
+        let nonces = self.shared.nonces();
+        let pending =
+            nonces.slots.range(mined..nonce).filter(|(_, slot)| !slot.was_mined && !slot.has_broadcast_failed);
+        let costs =
+            pending.filter_map(|(_, slot)| slot.signed.as_ref()).flat_map(|signed| [signed.max_fee, signed.value]);
+        costs.fold(U256::ZERO, U256::saturating_add)
+    }
+
+    /// Explains a pool's refusal if transactions that were signed at the same time exceed the balance together.
+    pub(super) async fn overdraft(&self, refused: &SignedTransaction) -> Option<PaymentError> {
+        let have = Amount(self.balance(true).await?.saturating_sub(self.committed(u64::MAX)));
+        let need = Amount(refused.max_fee.saturating_add(refused.value));
+        (have < need).then_some(PaymentError::NoFunds { account: self.account, have, need })
     }
 
     fn exceeds_limit(&self, fee: u128) -> Option<PaymentError> {
@@ -207,7 +228,9 @@ impl Funds {
             PaymentError::FeeLimit { .. } => {
                 return Some(chain.gas_price().await.ok()??.total() <= chain.max_fee_per_gas()?);
             }
-            PaymentError::NoFunds { need, .. } => (self.balance(true).await?, need),
+            PaymentError::NoFunds { need, .. } => {
+                (self.balance(true).await?.saturating_sub(self.committed(u64::MAX)), need)
+            }
             PaymentError::DayLimit { next, .. } => (self.spending.budget(None), next),
             PaymentError::NotAllowed(_) | PaymentError::Endpoint(_) | PaymentError::Signer(_) => return None,
         };
@@ -286,6 +309,7 @@ impl Funds {
             unpaid: self.unpaid().map(|why| why.to_string()),
             unaffordable: self.unaffordable(),
             pending: pending.filter(|pending| pending.count > 0),
+            margin: self.spending.margin(),
         }
     }
 }

@@ -13,6 +13,7 @@ use super::account::{Moment, Slot};
 use super::policy::{Action, Decision, Observation, Sender, decide};
 use super::records::{intent_nonces, wanted_transactions};
 use super::{IntentError, Outbox};
+use crate::telemetry::counters::Counter;
 
 /// The account is read again after this time, even without a new block.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -141,7 +142,9 @@ impl Outbox {
     async fn settle(&self, seen: Observation) {
         let is_displaced =
             |nonce| self.account.nonces().slots.get(&nonce).is_some_and(|slot| slot.owner != self.ctx.service.avs);
-        self.funds.spending.settle(self.ctx.chain.as_ref(), seen.mined, &is_displaced).await;
+        for reason in self.funds.spending.settle(self.ctx.chain.as_ref(), seen.mined, &is_displaced).await {
+            self.ctx.counters.add(Counter::Loss, reason.name());
+        }
     }
 
     async fn rebroadcast(&self, nonce: u64, tx: Option<B256>) -> Result<(), Error> {

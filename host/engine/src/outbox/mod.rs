@@ -12,11 +12,12 @@
 //! - `policy`: decides which transactions to reprice, rebroadcast or cancel. [`manager`]: does so at each block.
 //! - `records`: the calls that this process has signed.
 //! - `funds`, `shortage`: whether this node can pay.
-//! - [`spending`]: the operator's daily spending limit. `budget`: the limit for one question.
+//! - [`spending`], `day`: the operator's daily spending limit. `budget`: the limit for one question.
 //! - [`reorgs`]: detects reorgs.
 
 mod account;
 mod budget;
+mod day;
 #[cfg(test)]
 mod fixtures;
 mod funds;
@@ -34,7 +35,7 @@ use eigenshift_chain::batch::{Statement, excessive_gas};
 use eigenshift_chain::{Bid, Error, Receipt, SignedTransaction, Signer, TransactionRequest};
 use eigenshift_ledger::Command;
 use eigenshift_types::logic::{Transaction, TransactionError};
-use eigenshift_types::{Address, B256, Bytes};
+use eigenshift_types::{Address, B256, Bytes, U256};
 use parking_lot::Mutex;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span};
@@ -140,7 +141,7 @@ pub(crate) struct Outbox {
 impl Outbox {
     pub fn new(ctx: Arc<AvsContext>, sender: Arc<dyn Signer>, account: Arc<Account>, spending: Spending) -> Self {
         let unsettled = spending.unsettled();
-        let funds = Arc::new(Funds::new(Arc::clone(&ctx), sender.address(), spending));
+        let funds = Arc::new(Funds::new(Arc::clone(&ctx), sender.address(), Arc::clone(&account), spending));
         let outbox = Self {
             ctx,
             sender,
@@ -234,7 +235,9 @@ impl Outbox {
                 // A replacement may be rejected because the original is pending. Some accounts may have only one pending
                 // transaction (EIP-7702).
                 let is_refused = replaced.is_none() && matches!(error, Error::Refused { .. });
-                if is_refused && chain.transaction_count(account).await.is_ok_and(|mined| mined == nonce) {
+                if is_refused && let Some(why) = self.funds.overdraft(&record.signed).await {
+                    self.funds.decline(why, record.signed.value).await;
+                } else if is_refused && chain.transaction_count(account).await.is_ok_and(|mined| mined == nonce) {
                     self.funds.decline(PaymentError::Endpoint(error), record.signed.value).await;
                 }
             }
@@ -251,6 +254,8 @@ impl Outbox {
         let replaced = self.account.nonces().slots.get(&nonce).filter(may_be_pending).and_then(|slot| slot.fees);
         let mut bid = Bid::default();
         bid.bump = bump;
+        // A pool needs only the difference for a replacement, and the lowest nonce must always be replaceable.
+        bid.committed = if bump == 0 { self.funds.committed(nonce) } else { U256::ZERO };
         bid.floor = replaced.map(|fees| fees.bumped(1));
         bid.max_fee_per_gas = self.ctx.chain.max_fee_per_gas();
         // One transaction's headroom must not use up what the others need.

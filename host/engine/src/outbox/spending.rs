@@ -2,22 +2,22 @@
 //!
 //! The AVS's logic decides how many transactions are sent and how much gas they use, so the operator sets a limit. A transaction is counted
 //! before its intent is recorded in the ledger, and counts at its maximum gas cost until its receipt is known. A rollup's L1 data fee
-//! appears only in the receipt.
+//! appears only in the receipt, as does a refund, which is deducted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use eigenshift_chain::{Chain, Error, Fees, SignedTransaction, refunds};
+use eigenshift_chain::refunds::{self, LossReason, Mined, Outcome};
+use eigenshift_chain::{Chain, Error, Fees, SignedTransaction, networks};
 use eigenshift_types::logic::TransactionError;
-use eigenshift_types::{Address, Amount, B256, EventLog, U256, schemas};
+use eigenshift_types::{Address, Amount, B256, U256, schemas};
 use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+use super::day::{Day, add};
 use crate::util::json_file::JsonFile;
-
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Maximum number of nonces awaiting a receipt. Beyond this limit, the lowest ones count as paid at their maximum cost.
 const MAX_OPEN: usize = 1024;
@@ -26,16 +26,16 @@ const MAX_TXS_PER_NONCE: usize = 8;
 /// How long the node looks for a receipt once the nonce is used.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The daily spending limit of an AVS if the operator sets none: 1 ether.
+/// The daily spending limit of an AVS on most chains, if the operator sets none: 1 ether.
 #[must_use]
 pub fn default_limit() -> Amount {
-    Amount(U256::from(10).pow(U256::from(18)))
+    Amount(networks::OTHER.max_spending_per_day())
 }
 
 /// Why this node cannot pay for a transaction now. Other members take over its duties until it can pay again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PaymentError {
-    /// The account that sends the AVS's transactions has insufficient funds.
+    /// The account that sends the AVS's transactions has insufficient funds, besides what its pending transactions may cost.
     #[error("account {account} has {have}, and a transaction may cost {need}: send ether to the account")]
     NoFunds { account: Address, have: Amount, need: Amount },
     /// The gas price exceeds the operator's limit.
@@ -102,7 +102,7 @@ pub struct SpendingStatus {
     /// The account that sends the transactions.
     #[schema(value_type = schemas::Address)]
     pub account: Address,
-    /// The cost of today's transactions (UTC). Transactions without a receipt count at their maximum cost.
+    /// The cost of today's transactions (UTC), less their refunds. Transactions without a receipt count at their maximum cost.
     pub today: Amount,
     /// The operator's daily limit.
     pub most_per_day: Amount,
@@ -118,6 +118,9 @@ pub struct SpendingStatus {
     pub unaffordable: Option<String>,
     #[serde(default)]
     pub pending: Option<PendingStatus>,
+    /// What today's transactions have cost, what has come back, and why the two differ. Null before the first receipt.
+    #[serde(default)]
+    pub margin: Option<String>,
 }
 
 /// The sender account's unmined transactions.
@@ -147,6 +150,9 @@ struct PendingCost {
     /// The contract that the latest of them calls, ignoring cancellations. Only its refunds count.
     #[serde(default)]
     contract: Option<Address>,
+    /// Whether the latest of them is a cancellation.
+    #[serde(default)]
+    is_cancelled: bool,
     /// When the nonce was first seen as used (monotonic).
     #[serde(skip)]
     used_since: Option<Duration>,
@@ -154,14 +160,13 @@ struct PendingCost {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct DailySpending {
-    /// Days since 1970 (UTC).
-    number: u64,
-    /// Total cost of the settled transactions.
-    paid: Amount,
+    /// Pending transactions carry over, because they are paid on the day on which they are mined.
+    #[serde(flatten)]
+    today: Day,
     /// The fees in all receipts so far. It is stored with `open`, so that a crash neither loses nor repeats a fee.
     #[serde(default)]
     gas_paid: Amount,
-    /// The refunds in the same receipts. They do not raise the daily limit.
+    /// The refunds in the same receipts.
     #[serde(default)]
     refunded: Amount,
     /// The account to which the nonces belong.
@@ -173,7 +178,7 @@ struct DailySpending {
 
 impl DailySpending {
     fn spent(&self) -> Amount {
-        Amount(self.open.values().fold(self.paid.0, |sum, open| sum.saturating_add(open.cost.0)))
+        Amount(self.open.values().fold(self.today.paid.0, |sum, open| sum.saturating_add(open.cost.0)))
     }
 
     /// The most that a transaction may cost. Only one transaction per nonce is mined, so a replacement reuses its
@@ -182,7 +187,7 @@ impl DailySpending {
         let reserved = nonce.and_then(|nonce| self.open.get(&nonce)).map_or(U256::ZERO, |open| open.cost.0);
         // Queued transactions must leave something for the lowest nonce, or none of them could ever be mined.
         let is_queued = self.open.range(..nonce.unwrap_or(u64::MAX)).next().is_some();
-        let margin = if is_queued { limit.0.saturating_sub(self.paid.0) / U256::from(10) } else { U256::ZERO };
+        let margin = if is_queued { limit.0.saturating_sub(self.today.paid.0) / U256::from(10) } else { U256::ZERO };
         limit.0.saturating_sub(self.spent().0).saturating_sub(margin).saturating_add(reserved)
     }
 
@@ -196,6 +201,7 @@ impl DailySpending {
         open.value = open.value.max(Amount(transaction.value));
         open.fees = transaction.fees_and_gas().map(|(fees, _)| fees);
         open.contract = transaction.recipient().filter(|recipient| *recipient != transaction.from).or(open.contract);
+        open.is_cancelled = transaction.recipient() == Some(transaction.from);
         open.txs.retain(|tx| *tx != transaction.hash);
         open.txs.push(transaction.hash);
         if open.txs.len() > MAX_TXS_PER_NONCE {
@@ -211,25 +217,16 @@ impl DailySpending {
         while self.open.len() > keep
             && let Some((_, oldest)) = self.open.pop_first()
         {
-            self.paid.0 = self.paid.0.saturating_add(oldest.cost.0);
+            add(&mut self.today.paid, oldest.cost.0);
         }
     }
 
-    /// Pending transactions carry over, because they are paid on the day on which they are mined.
-    fn start_day(&mut self, number: u64) {
-        if std::mem::replace(&mut self.number, number) != number {
-            self.paid = Amount::default();
-        }
-    }
-
-    /// Settles a nonce with the fee and the events from its receipt. On a rollup, the fee can exceed the estimate.
-    fn pay(&mut self, nonce: u64, fee: U256, logs: &[EventLog]) {
+    /// Settles a nonce by its receipt. On a rollup, the fee can exceed the estimate.
+    fn pay(&mut self, nonce: u64, outcome: &Outcome) {
         if let Some(open) = self.open.remove(&nonce) {
-            self.paid.0 = self.paid.0.saturating_add(fee).saturating_add(open.value.0);
-            self.gas_paid.0 = self.gas_paid.0.saturating_add(fee);
-            if let Some((contract, account)) = open.contract.zip(self.account) {
-                self.refunded.0 = self.refunded.0.saturating_add(refunds::refunded(logs, contract, account));
-            }
+            self.today.add_receipt(outcome, open.value.0);
+            add(&mut self.gas_paid, outcome.fee);
+            add(&mut self.refunded, outcome.reported);
         }
     }
 
@@ -241,7 +238,7 @@ impl DailySpending {
             return false;
         }
         if !is_displaced {
-            self.paid.0 = self.paid.0.saturating_add(open.cost.0);
+            add(&mut self.today.paid, open.cost.0);
         }
         self.open.remove(&nonce).is_some()
     }
@@ -267,13 +264,18 @@ impl Spending {
 
     fn today(&self) -> MutexGuard<'_, DailySpending> {
         let mut day = self.day.lock();
-        day.start_day(self.file.env.clock.unix_ms() / DAY_MS);
+        let clock = &self.file.env.clock;
+        day.today.advance(clock.unix_ms(), clock.monotonic());
         day
     }
 
     /// Today's spending, with each transaction that awaits a receipt counted at its maximum cost.
     pub fn spent(&self) -> Amount {
         self.today().spent()
+    }
+
+    pub fn margin(&self) -> Option<String> {
+        self.today().today.describe_margin()
     }
 
     pub fn gas_paid(&self) -> Amount {
@@ -313,26 +315,41 @@ impl Spending {
     }
 
     /// Replaces maximum costs with actual costs for the nonces below `mined`. `is_displaced` tells whether another AVS has
-    /// sent a later transaction with a nonce.
-    pub async fn settle(&self, chain: &dyn Chain, mined: u64, is_displaced: &(dyn Fn(u64) -> bool + Sync)) {
-        let used: Vec<_> = self.today().open.range(..mined).map(|(nonce, open)| (*nonce, open.txs.clone())).collect();
-        let lookups = used.into_iter().map(|(nonce, txs)| async move {
+    /// sent a later transaction with a nonce. Returns the reason of each loss.
+    pub async fn settle(
+        &self,
+        chain: &dyn Chain,
+        mined: u64,
+        is_displaced: &(dyn Fn(u64) -> bool + Sync),
+    ) -> Vec<LossReason> {
+        let used: Vec<_> = self.today().open.range(..mined).map(|(nonce, open)| (*nonce, open.clone())).collect();
+        let count = used.len();
+        let lookups = used.into_iter().map(|(nonce, open)| async move {
             let mut is_displaced = is_displaced(nonce);
-            for tx in txs.into_iter().rev() {
+            for tx in open.txs.into_iter().rev() {
                 match chain.receipt(tx).await {
                     Ok(Some(receipt)) => {
-                        self.today().pay(nonce, receipt.fee, &receipt.logs);
-                        return true;
+                        // The call may have been mined before its cancellation.
+                        let contract = open.contract.filter(|_| !open.is_cancelled || !receipt.logs.is_empty());
+                        return Some((nonce, Mined { receipt, contract, value: open.value.0 }));
                     }
                     Ok(None) => {}
                     Err(_) => is_displaced = false,
                 }
             }
-            self.today().miss_receipt(nonce, is_displaced, self.file.env.clock.monotonic())
+            self.today().miss_receipt(nonce, is_displaced, self.file.env.clock.monotonic());
+            None
         });
-        if join_all(lookups).await.contains(&true) {
+        let (nonces, found): (Vec<u64>, Vec<Mined>) = join_all(lookups).await.into_iter().flatten().unzip();
+        let account = self.today().account.unwrap_or_default();
+        let outcomes = refunds::assess(chain, account, &found).await;
+        for (nonce, outcome) in nonces.into_iter().zip(&outcomes) {
+            self.today().pay(nonce, outcome);
+        }
+        if self.today().open.range(..mined).count() != count {
             self.persist().await;
         }
+        outcomes.iter().filter_map(|outcome| Some(outcome.loss?.0)).collect()
     }
 
     /// Returns once the current state is on disk. Concurrent callers share one write.
@@ -363,17 +380,18 @@ mod tests {
         let mut day = DailySpending::default();
         day.add(&SignedTransaction { value: wei(5).0, ..signed(7, 100) }, wei(1000)).unwrap();
         assert_eq!(day.spent(), wei(105));
-        day.pay(7, wei(300).0, &[]);
+        day.pay(7, &Outcome { fee: wei(300).0, ..Outcome::default() });
         assert_eq!(day.spent(), wei(305));
     }
 
     #[test]
     fn a_nonce_counts_once_and_until_it_is_mined_even_across_midnight() {
-        let mut day = DailySpending { paid: wei(30), ..DailySpending::default() };
+        let mut day = DailySpending::default();
+        day.today.paid = wei(30);
         let fits =
             [(7, 50), (7, 70), (7, 71), (8, 1)].map(|(nonce, cost)| day.add(&signed(nonce, cost), wei(100)).is_ok());
         assert_eq!(fits, [true, true, false, false]);
-        day.start_day(1);
+        day.today.advance(u64::MAX, Duration::ZERO);
         assert_eq!(day.spent(), wei(70));
     }
 
@@ -382,9 +400,9 @@ mod tests {
         let mut day = DailySpending::default();
         day.add(&SignedTransaction { value: wei(5).0, ..signed(7, 100) }, wei(1000)).unwrap();
         assert_eq!(day.gas_paid, wei(0));
-        day.pay(7, wei(30).0, &[]);
-        day.pay(7, wei(30).0, &[]);
-        day.start_day(1);
+        day.pay(7, &Outcome { fee: wei(30).0, ..Outcome::default() });
+        day.pay(7, &Outcome { fee: wei(30).0, ..Outcome::default() });
+        day.today.advance(u64::MAX, Duration::ZERO);
         assert_eq!(day.gas_paid, wei(30));
     }
 

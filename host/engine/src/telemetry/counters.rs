@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use eigenshift_chain::refunds::LossReason;
 use eigenshift_ledger::queue::Closing;
 use eigenshift_types::Outcome;
 use parking_lot::Mutex;
@@ -57,6 +58,7 @@ counters! {
     HealthIssue = "health-issue",
     JoinRefused = "join-refused",
     Leader = "leader",
+    Loss = "loss",
     Membership = "membership",
     NoAnswer = "no-answer",
     Observation = "observation",
@@ -93,6 +95,7 @@ impl Counter {
             Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST]).collect(),
             Self::OwnResponse => vec!["in-certificate", "missed"],
             Self::TriggerGivenUp => vec!["slot", "request"],
+            Self::Loss => LossReason::ALL.map(LossReason::name).into(),
             Self::Reorg => vec!["cursor"],
             _ => Vec::new(),
         }

@@ -44,6 +44,14 @@ async fn refunds_are_summed_from_receipts_and_survive_a_restart() {
         cluster.run(0, cluster.native(0)).await;
         assert_eq!(overview(&cluster).await.avss[0].gas_refunded_wei, refunded);
     }
+    // The contract has paid nothing.
+    answer(&cluster, "third").await;
+    let is_counted = async {
+        while !cluster.handle(0).status().counters.get("loss/not-received").is_some_and(|count| *count > 0) {
+            cluster.env.clock.sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    within("the false refund counts as a loss", is_counted).await;
     cluster.end().await;
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eigenshift_bls::Scheme;
-use eigenshift_chain::EthereumOptions;
+use eigenshift_chain::networks::Network;
 use eigenshift_config::{ValueError, listener_url};
 use eigenshift_engine::Urls;
 use eigenshift_env::files::FileError;
@@ -153,7 +153,13 @@ impl AvsConfig {
     /// Returns the highest fee that the node pays for gas, in wei.
     pub fn max_fee_per_gas(&self) -> u128 {
         let configured_fee = self.max_fee_per_gas.map(|Amount(wei)| wei.try_into().unwrap_or(u128::MAX));
-        configured_fee.unwrap_or_else(|| EthereumOptions::default().max_fee_per_gas)
+        configured_fee.unwrap_or_else(|| Network::of(self.chain_id).max_fee_per_gas.into())
+    }
+
+    /// Returns `max-spending-per-day`, or the chain's default.
+    #[must_use]
+    pub fn daily_limit(&self) -> Amount {
+        self.max_spending_per_day.unwrap_or_else(|| Amount(Network::of(self.chain_id).max_spending_per_day()))
     }
 
     /// Returns the operator registry.

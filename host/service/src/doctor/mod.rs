@@ -1,11 +1,12 @@
 //! Checks everything that a node needs, and suggests fixes.
 //!
 //! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `sources`, `scheme`, `tables`, `batch`,
-//! `permissions`, `history` and `cluster` have the other checks. `finding` collects their outcomes.
+//! `permissions`, `earnings`, `history` and `cluster` have the other checks. `finding` collects their outcomes.
 
 mod batch;
 mod chain;
 mod cluster;
+mod earnings;
 mod finding;
 mod history;
 mod hosts;
@@ -194,6 +195,10 @@ async fn check_avs(
             let findings = chain::check_sender(&operator, files.sender()).await;
             for finding in findings.unwrap_or_else(|error| vec![Failed(error.to_string())]) {
                 report.add(&label("sender"), finding);
+            }
+            let unknown = |error| vec![("margin", Warning(format!("unknown, because {error}")))];
+            for (what, finding) in earnings::check(&operator, files.sender()).await.unwrap_or_else(unknown) {
+                report.add(&label(what), finding);
             }
         }
         Err(error) => report.add(&label("chain"), Failed(format!("{error}; check `rpc` and `chain-id`"))),

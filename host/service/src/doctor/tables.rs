@@ -1,12 +1,13 @@
 //! Checks that the former operators of an EigenLayer operator set lose their signing power.
 
-use alloy_sol_types::{SolCall, sol};
+use alloy_sol_types::sol;
 use eigenshift_chain::registry::table;
 use eigenshift_chain::{Chain, Error};
-use eigenshift_types::{Address, TableRegistry, duration};
+use eigenshift_types::{TableRegistry, duration};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use crate::operator::Operator;
+use crate::probe::probe;
 
 sol! {
     function allocationManager() returns (address);
@@ -37,8 +38,8 @@ async fn check_staleness(operator: &Operator, set: &TableRegistry) -> Result<Opt
     let head = operator.chain.head().await?.block.hash;
     let Some(table) = table::newest(&operator.chain, set, head).await? else { return Ok(None) };
     let unknown = || Error::Malformed("the registry names no allocation manager with a deallocation delay".to_owned());
-    let manager = read(&operator.source, set.registry, allocationManagerCall {}).await?.ok_or_else(unknown)?;
-    let delay_blocks = read(&operator.source, manager, DEALLOCATION_DELAYCall {}).await?.ok_or_else(unknown)?;
+    let manager = probe(&operator.source, set.registry, allocationManagerCall {}).await?.ok_or_else(unknown)?;
+    let delay_blocks = probe(&operator.source, manager, DEALLOCATION_DELAYCall {}).await?.ok_or_else(unknown)?;
     Ok(Some(judge_staleness(table.max_staleness, delay_blocks)))
 }
 
@@ -61,27 +62,17 @@ fn judge_staleness(staleness_seconds: u32, delay_blocks: u32) -> Finding {
 async fn check_checker(operator: &Operator, set: &TableRegistry) -> Result<Finding, Error> {
     let chain = &operator.chain;
     let unknown = Note("the service manager's `registry()` names no table checker, so it is unknown whether it refuses superseded tables".to_owned());
-    let Some(checker) = read(chain, operator.avs.service_manager, registryCall {}).await? else { return Ok(unknown) };
-    if read(chain, checker, verifierCall {}).await? != Some(set.verifier) {
+    let Some(checker) = probe(chain, operator.avs.service_manager, registryCall {}).await? else { return Ok(unknown) };
+    if probe(chain, checker, verifierCall {}).await? != Some(set.verifier) {
         return Ok(unknown);
     }
-    Ok(match read(chain, checker, notedTableAtCall { blockNumber: 0 }).await? {
+    Ok(match probe(chain, checker, notedTableAtCall { blockNumber: 0 }).await? {
         Some(_) => Passed(format!("the checker {checker} refuses superseded operator tables")),
         None => Warning(format!(
             "the checker {checker} has no noteTable, so ejected operators can answer new questions until their table \
              is stale: ask the AVS's team to redeploy it, as SECURITY.md describes"
         )),
     })
-}
-
-/// `None` if the contract has no such function.
-async fn read<C: SolCall>(chain: &dyn Chain, contract: Address, call: C) -> Result<Option<C::Return>, Error> {
-    let head = chain.head().await?.block.hash;
-    match chain.call(contract, call.abi_encode().into(), head).await {
-        Ok(reply) => Ok(C::abi_decode_returns_validate(&reply).ok()),
-        Err(Error::Reverted(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod delegate;
 mod error;
 mod readiness;
 mod register;
+mod risks;
 pub mod safe;
 mod send;
 mod stake_registry;
@@ -24,7 +25,9 @@ use eigenshift_types::Address;
 
 pub use self::error::{NotYet, OperatorError};
 pub use self::readiness::Shortfall;
-pub use self::register::{Registration, slashing};
+pub use self::register::Registration;
+pub(crate) use self::risks::forecast;
+pub use self::risks::{Risks, risks};
 use self::steps::{NAME_SENDER, Step};
 pub use self::steps::{PUBLISH, is_foreign_socket};
 use crate::config::{AvsConfig, NodeConfig};

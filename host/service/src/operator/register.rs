@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 
 use eigenshift_chain::registry::slashing::Slashing;
-use eigenshift_chain::{Chain, Error, EthereumChain};
-use eigenshift_env::Env;
+use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, RegistryKind};
 
 use super::steps::{BECOME_OPERATOR, REGISTER, Step};
 use super::{Delivery, Operator, OperatorError};
 use crate::ServiceError;
-use crate::config::AvsConfig;
 
 const APPOINT: &str = "appoint the signer of join authorizations";
 
@@ -38,24 +36,10 @@ impl TakenSteps {
     }
 }
 
-/// Reads who can slash the stake in an AVS's operator set. `None` for other registries.
-pub async fn slashing(env: &Env, avs: &AvsConfig) -> Result<Option<Slashing>, ServiceError> {
-    if avs.registry().tables().is_none() {
-        return Ok(None);
-    }
-    Ok(read_slashing(&super::connect_source(env, avs).await?, avs).await?)
-}
-
-async fn read_slashing(source: &EthereumChain, avs: &AvsConfig) -> Result<Option<Slashing>, Error> {
-    let Some(set) = avs.registry().tables() else { return Ok(None) };
-    let head = source.head().await?.block.hash;
-    Slashing::read(source, set, head).await.map(Some)
-}
-
 impl Operator {
     /// Reads who can slash the stake in the operator set. `None` for other registries.
     pub async fn slashing(&self) -> Result<Option<Slashing>, Error> {
-        read_slashing(&self.source, &self.avs).await
+        super::risks::read_slashing(&self.source, &self.avs).await
     }
 
     /// Sends the missing transactions sequentially until the operator is registered.

@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use eigenshift_chain::{Chain, Endpoints, EthereumChain};
 use eigenshift_engine::Timer;
 use eigenshift_engine::http::HttpClient;
-use eigenshift_engine::spending::default_limit;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
     AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Publishers, Source,
@@ -17,7 +16,7 @@ use eigenshift_node::{
 };
 use eigenshift_plugin::egress::{Host, Target};
 use eigenshift_plugin::{Manifest, TenantLimits, TenantOptions};
-use eigenshift_types::{AvsId, U256};
+use eigenshift_types::AvsId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -152,10 +151,7 @@ async fn avs_options(
         bls: files.signing_key.into(),
         share_bls_key: avs.share_bls_key,
         wallet: files.wallet,
-        transactions: TransactionOptions {
-            sender: files.sender,
-            max_per_day: avs.max_spending_per_day.unwrap_or_else(default_limit),
-        },
+        transactions: TransactionOptions { sender: files.sender, max_per_day: avs.daily_limit() },
         chain: Arc::new(chain),
         source: source.map(|source| Arc::new(source) as Arc<dyn Chain>),
         logic: Logic::Plugin(Box::new(PluginOptions {
@@ -219,20 +215,12 @@ async fn check_registry(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), No
     }
 }
 
-/// Fails if contracts see block numbers that differ from the chain's, as on Arbitrum. Operator registries compare these numbers with a
-/// task's reference block; operator tables do not.
 async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), NodeError> {
-    if avs.registry_kind.has_tables() {
-        return Ok(());
-    }
-    // Some endpoints execute only deployed code in `eth_call`. Skip the check for those.
-    let Ok((block, seen)) = chain.number_in_contracts().await else { return Ok(()) };
-    // While anvil mines a block, a call at its head can see the next number. Another chain's numbers are far off.
-    if seen.wrapping_sub(U256::from(block)) <= U256::from(1) {
+    if avs.registry_kind.has_tables() || !chain.has_foreign_block_numbers().await {
         return Ok(());
     }
     Err(NodeError::Chain(format!(
-        "{}: contracts on chain {} see block number {seen} at block {block}, as on Arbitrum, so no registry there can check certificates: use \
+        "{}: contracts on chain {} see another chain's block numbers, as on Arbitrum, so no registry there can check certificates: use \
          another chain for the AVS, and read this one as a source chain; an operator set works here only with your own \
          certificate verifier and table transport",
         avs.id,
