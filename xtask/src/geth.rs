@@ -17,8 +17,12 @@ use crate::suite::{Group, Options, Suite};
 /// Needs Go 1.25. Go's checksum database verifies the download.
 const VERSION: &str = "v1.17.10";
 
-/// The test that CI runs. The stage `geth` has the others.
-const IN_CI: &str = "geth::questions_outlive_an_outage_beyond_the_state_of_a_full_node::batched";
+/// The tests that CI runs. The stage `geth` has the others.
+fn is_in_ci(test: &str) -> bool {
+    test == "geth::questions_outlive_an_outage_beyond_the_state_of_a_full_node::batched"
+        || test.starts_with("geth::refunds::")
+        || test.starts_with("geth::launch::a_launch_beyond")
+}
 
 pub fn prepare(workspace: &Workspace) -> Result<()> {
     program(workspace).map(drop)
@@ -26,12 +30,12 @@ pub fn prepare(workspace: &Workspace) -> Result<()> {
 
 pub fn in_ci(workspace: &Workspace) -> Result<()> {
     let options = options(workspace)?;
-    Suite::build(workspace)?.run_group(Group::Geth, |test| test == IN_CI, &options)
+    Suite::build(workspace)?.run_group(Group::Geth, is_in_ci, &options)
 }
 
 pub fn stage(workspace: &Workspace) -> Result<()> {
     let options = options(workspace)?;
-    Suite::build(workspace)?.run_group(Group::Geth, |test| test != IN_CI, &options)
+    Suite::build(workspace)?.run_group(Group::Geth, |test| !is_in_ci(test), &options)
 }
 
 /// Runs the benchmark whose function has this name.

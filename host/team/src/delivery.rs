@@ -109,13 +109,21 @@ pub(crate) fn list(steps: &[Step]) -> String {
     steps.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns a `cast send` command for each step. Omits the endpoints' URLs, which may hold access keys.
-pub(crate) fn cast_commands(steps: &[Step], owner: Address, avs_chain_id: u64) -> String {
+/// Returns a `cast send` command for each step. Omits the endpoints' URLs, which may hold access keys. Each command names its nonce,
+/// so it works only once. `nonces` has the owner's next one on each chain.
+pub(crate) fn cast_commands(
+    steps: &[Step],
+    owner: Address,
+    avs_chain_id: u64,
+    mut nonces: BTreeMap<u64, u64>,
+) -> String {
     let command = |Step { what, chain_id, request }: &Step| {
         let to = request.to.unwrap_or_default();
+        let next = nonces.entry(*chain_id).or_default();
+        let nonce = std::mem::replace(next, next.saturating_add(1));
         let variable = if *chain_id == avs_chain_id { "EIGENSHIFT_RPC" } else { "EIGENSHIFT_SOURCE_RPC" };
         format!(
-            "# {what}\ncast send {to} {} --from {owner} --chain {chain_id} --rpc-url \"${variable}\" --ledger",
+            "# {what}\ncast send {to} {} --from {owner} --nonce {nonce} --chain {chain_id} --rpc-url \"${variable}\" --ledger",
             request.data
         )
     };

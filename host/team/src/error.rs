@@ -120,6 +120,26 @@ pub enum TeamError {
         "whoever deploys the contract at {0} would be its owner: let its constructor take the owner as an argument, not from `tx.origin`"
     )]
     OriginOwns(Address),
+    /// The contract's `owner()` would return zero. The launch deploys no proxy, and calls no initializer.
+    #[error(
+        "the contract at {0} would have no owner: let its constructor take one, or deploy and initialize its proxy yourself, and set \
+         `address` under [contract]"
+    )]
+    NoOwner(Address),
+    /// `[fees]` has a key that the contract cannot take. The `Fees` of release 0.4 has only the five terms of `setTerms`.
+    #[error("the contract has no `{0}`: let it inherit this release's `Fees`, or delete those keys under [fees]")]
+    NoFees(&'static str),
+    /// Nodes would refuse to run the AVS on this chain.
+    #[error(
+        "nodes refuse chain {chain_id}, because {why}: launch on another chain, and read this one as a source chain"
+    )]
+    UnsupportedChain { chain_id: u64, why: &'static str },
+    /// A single transaction uses up the gas of the endpoint's `eth_call`. So does code beyond the chain's size limit.
+    #[error(
+        "the transaction to {0} runs out of gas in the simulation: compile a large contract with the optimizer, or use an endpoint \
+         with a higher gas cap"
+    )]
+    GasCap(String),
     /// The contract would verify answers with another checker than this launch's.
     #[error(
         "the contract's `registry()` is {found}, but this launch's checker is {checker}: deploy the contract with that checker"
@@ -133,9 +153,9 @@ pub enum TeamError {
         "the checker is ready: deploy your contract with the checker {0}, set `address` under [contract], and run this command again"
     )]
     NoContract(Address),
-    /// A transaction reverts in the simulation that precedes the first one. A constructor's reason is not visible.
+    /// A transaction reverts in the simulation that precedes the first one, or the first of its part.
     #[error(
-        "the transaction to {what} would revert ({reason}); nothing was sent: correct the cause, and run the command again"
+        "the transaction to {what} would revert ({reason}), so it was not sent: correct the cause, and run the command again"
     )]
     WouldRevert { what: String, reason: String },
     /// The owner had pending transactions, so the state that the command has read is outdated.
@@ -201,6 +221,10 @@ impl TeamError {
             Self::StaleArtifact(error) => error.code(),
             Self::FactoryOwns(_) => "launch-factory-owns",
             Self::OriginOwns(_) => "launch-origin-owns",
+            Self::NoOwner(_) => "launch-no-owner",
+            Self::NoFees(_) => "launch-no-fees",
+            Self::UnsupportedChain { .. } => "launch-unsupported-chain",
+            Self::GasCap(_) => "team-gas-cap",
             Self::OtherChecker { .. } => "launch-other-checker",
             Self::ClusterDiffers { .. } => "launch-cluster-differs",
             Self::NoContract(_) => "launch-no-contract",

@@ -1,7 +1,7 @@
 //! The launch file: everything that a team decides before its AVS exists.
 
 mod check;
-mod presets;
+pub(crate) mod presets;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use eigenshift_config::toml::{TomlError, from_str};
 use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_env::files::{is_utf16, not_utf8, read_text};
 use eigenshift_release::Source;
-use eigenshift_types::{Address, AvsId, RegistryKind};
+use eigenshift_types::{Address, Amount, AvsId, RegistryKind};
 use serde::{Deserialize, Deserializer};
 
 use crate::TeamError;
@@ -39,6 +39,8 @@ pub struct LaunchFile {
     #[serde(default = "yes")]
     pub events_only: bool,
     pub contract: Contract,
+    #[serde(default)]
+    pub fees: FeeTerms,
     /// Present exactly for operator sets.
     pub eigenlayer: Option<EigenLayer>,
     /// The operators that the launch admits.
@@ -46,6 +48,27 @@ pub struct LaunchFile {
     pub operators: Vec<Operator>,
     /// The descriptor's `[cluster]`.
     pub cluster: Option<toml::Table>,
+}
+
+/// The fields of `Terms` and `FeePrices` in `contracts/avs/Fees.sol`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct FeeTerms {
+    pub answer_gas: Option<u32>,
+    #[serde(with = "text")]
+    pub min_gas_price: Option<Amount>,
+    #[serde(with = "text")]
+    pub max_tip: Option<Amount>,
+    #[serde(with = "text")]
+    pub data_fee: Option<Amount>,
+    #[serde(with = "text")]
+    pub premium: Option<Amount>,
+    pub gas_per_byte: Option<u32>,
+    pub extra_gas: Option<u32>,
+    #[serde(with = "text")]
+    pub data_fee_per_byte: Option<Amount>,
+    #[serde(with = "text")]
+    pub nonrefundable: Option<Amount>,
 }
 
 /// The team's contract: either `address`, or `artifact` with `arguments`. With neither, the launch stops after the checker.
@@ -273,6 +296,9 @@ sender = "0x5555555555555555555555555555555555555555"
             ("[contract]", "channel = \"release.wasm\"\n[contract]", "(channel)"),
             ("[contract]", "[cluster]\nthresholds = [40]\n[contract]", "(cluster)"),
             ("[contract]", "[cluster]\nwindw = \"1s\"\n[contract]", "did you mean `window`"),
+            ("[contract]", "[fees]\nmax-tip = \"1 ether\"\n[contract]", "(fees.max-tip): write at most"),
+            ("[contract]", "[fees]\nmax-tip = 30\n[contract]", "its unit"),
+            ("[contract]", "[fees]\nanswer-gas = 1\n[contract]", "at least 21000"),
             ("chain-id = 1\n", "chain-id = 11155111\n", "add `calculator`"),
             ("[[operators]]", repeated, "listed twice"),
             ("sender", "stake = 1\nsender", "only operator-registry"),

@@ -10,6 +10,7 @@
 //! - `team`: [`Team`], a launch file with connections to its chains.
 //! - `simulation`: runs transactions as the owner, without sending them.
 //! - [`delivery`]: sends transactions, or hands them to a Safe or an external wallet.
+//! - `create2`: deployments that nobody can make fail.
 //! - [`lock`]: the addresses of the contracts that a launch has deployed.
 //! - [`mod@file`]: the launch file.
 //! - [`abi`]: the contracts' functions.
@@ -23,6 +24,7 @@
 //! Arguments, prompts and keys (`host/cli`); signing releases (`host/release`); a local chain for rehearsals (`host/devkit`).
 
 pub mod abi;
+mod create2;
 pub mod delivery;
 mod error;
 pub mod file;

@@ -1,21 +1,28 @@
 //! Runs transactions as the owner without sending them, by replacing the owner's code with `contracts/readers/Simulator.sol`.
+//!
+//! An endpoint caps the gas of a call, and keeps no state between calls. So a simulation covers as many steps as fit, and the others are
+//! simulated when those are mined.
 
 use alloy_sol_types::{SolCall, sol};
 use eigenshift_chain::revert::explain;
-use eigenshift_chain::{Chain, Error, EthereumChain, TransactionRequest};
+use eigenshift_chain::{Chain, Error, EthereumChain};
 use eigenshift_types::{Address, B256, Bytes};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::{Step, TeamError};
+use crate::{Step, TeamError, create2};
 
 const SIMULATOR: &str = include_str!("../../../contracts/readers/out/Simulator.json");
 
 /// The `tx.origin` of simulated steps. Not zero, which is the owner of a contract that has none.
 pub(crate) const ORIGIN: Address = Address::repeat_byte(0xe5);
 
+/// Steps with less gas form no part of their own: they may only guard or prepare the next one.
+const MIN_PART_GAS: u64 = 1_000_000;
+
 sol! {
     struct Call { address to; bytes data; }
-    function simulate(Call[] transactions, Call[] reads) returns (uint256 executed, bytes reason, bytes[] replies);
+    function simulate(Call[] transactions, Call[] reads) returns (uint64[] used, bytes reason, bool isExhausted, bytes[] replies);
 }
 
 impl Call {
@@ -37,30 +44,114 @@ fn outcome(reply: &[u8]) -> Result<simulateReturn, Error> {
     simulateCall::abi_decode_returns(reply).map_err(|_| Error::Malformed("it ignores state overrides".to_owned()))
 }
 
-/// Decodes one of the replies of [`read_after`]. `None` if the contract lacks the function.
+/// Decodes one of the replies of a simulation. `None` if the contract lacks the function.
 pub(crate) fn decode<C: SolCall>(reply: Option<Bytes>) -> Option<C::Return> {
     C::abi_decode_returns_validate(&reply?).ok()
 }
 
-/// Runs the steps that belong to this chain, and returns the replies to `reads` in the resulting state. Fails if a step reverts.
-pub(crate) async fn read_after(
+pub(crate) struct Simulated {
+    /// The gas of each step that has fitted.
+    pub gas: Vec<u64>,
+    pub replies: Vec<Bytes>,
+}
+
+impl Simulated {
+    /// Returns how many steps fit into a transaction with `max_gas`.
+    pub(crate) fn steps_within(&self, max_gas: u64) -> usize {
+        let mut total = 0_u64;
+        let fits = |gas: &&u64| {
+            let before = total;
+            total = total.saturating_add(**gas);
+            before < MIN_PART_GAS || total <= max_gas
+        };
+        self.gas.iter().take_while(fits).count()
+    }
+
+    pub(crate) fn total_gas(&self) -> u64 {
+        self.gas.iter().copied().fold(0, u64::saturating_add)
+    }
+}
+
+/// `stubs` gives further accounts code.
+async fn call(chain: &EthereumChain, request: Value, stubs: &[(Address, Bytes)]) -> Result<Bytes, Error> {
+    let overrides: Value = stubs.iter().map(|(address, code)| (address.to_string(), json!({ "code": code }))).collect();
+    let at = json!({ "blockHash": chain.head().await?.block.hash });
+    let reply = chain.raw_request("eth_call", json!([request, at, overrides])).await?;
+    serde_json::from_value(reply).map_err(|_| Error::Malformed("the result of a call is not hexadecimal".to_owned()))
+}
+
+async fn run_with(
+    chain: &EthereumChain,
+    owner: Address,
+    steps: &[&Step],
+    reads: Vec<Call>,
+    mut stubs: Vec<(Address, Bytes)>,
+) -> Result<Simulated, TeamError> {
+    stubs.push((owner, code()?));
+    let request = |transactions: Vec<Call>, reads: Vec<Call>| json!({ "from": ORIGIN, "to": owner, "data": Bytes::from(simulateCall { transactions, reads }.abi_encode()) });
+    let mut calls: Vec<Call> = steps
+        .iter()
+        .map(|step| Call { to: step.request.to.unwrap_or_default(), data: step.request.data.clone() })
+        .collect();
+    let simulateReturn { used, mut reason, isExhausted: is_exhausted, replies } =
+        outcome(&call(chain, request(calls.clone(), reads), &stubs).await?)?;
+    let simulated = Simulated { gas: used, replies };
+    let Some(failed) = steps.get(simulated.gas.len()) else { return Ok(simulated) };
+    let what = failed.what.clone();
+    if is_exhausted {
+        return if simulated.total_gas() < MIN_PART_GAS { Err(TeamError::GasCap(what)) } else { Ok(simulated) };
+    }
+    // The factory drops a constructor's reason.
+    if let Some((_, creation)) = create2::deployed_by(&failed.request) {
+        calls.truncate(simulated.gas.len());
+        calls.push(Call { to: Address::ZERO, data: creation.to_vec().into() });
+        reason = outcome(&call(chain, request(calls, Vec::new()), &stubs).await?)?.reason;
+    }
+    Err(TeamError::WouldRevert { what, reason: explain(&reason) })
+}
+
+fn on_chain<'a>(chain: &EthereumChain, steps: &'a [Step]) -> Vec<&'a Step> {
+    steps.iter().filter(|step| step.chain_id == chain.chain_id()).collect()
+}
+
+/// Runs this chain's steps as far as the gas lasts, and then `reads`. Fails if a step reverts.
+pub(crate) async fn run(
     chain: &EthereumChain,
     owner: Address,
     steps: &[Step],
     reads: Vec<Call>,
+) -> Result<Simulated, TeamError> {
+    run_with(chain, owner, &on_chain(chain, steps), reads, Vec::new()).await
+}
+
+/// Like [`run`], but always reaches the deployment of `contract`. If the earlier steps leave too little gas, it skips them, and their
+/// contracts get only their code.
+pub(crate) async fn read_contract(
+    chain: &EthereumChain,
+    owner: Address,
+    steps: &[Step],
+    contract: Address,
+    reads: Vec<Call>,
 ) -> Result<Vec<Bytes>, TeamError> {
-    let steps: Vec<&Step> = steps.iter().filter(|step| step.chain_id == chain.chain_id()).collect();
-    let transactions: Vec<Call> = steps
-        .iter()
-        .map(|step| Call { to: step.request.to.unwrap_or_default(), data: step.request.data.clone() })
-        .collect();
-    let request = TransactionRequest::call(owner, simulateCall { transactions, reads }.abi_encode());
-    let at = chain.head().await?.block.hash;
-    let outcome = outcome(&chain.call_with_code(ORIGIN, request, at, owner, code()?).await?)?;
-    match usize::try_from(outcome.executed).ok().and_then(|index| steps.get(index)) {
-        Some(step) => Err(TeamError::WouldRevert { what: step.what.clone(), reason: explain(&outcome.reason) }),
-        None => Ok(outcome.replies),
+    let whole = run(chain, owner, steps, reads.clone()).await?;
+    let mut steps = on_chain(chain, steps);
+    let deploys_it = |step: &&Step| create2::deployed_by(&step.request).is_some_and(|(address, _)| address == contract);
+    if steps.iter().position(deploys_it).is_none_or(|position| position < whole.gas.len()) {
+        return Ok(whole.replies);
     }
+    let mut stubs = Vec::new();
+    for step in &steps {
+        if let Some((address, creation)) =
+            create2::deployed_by(&step.request).filter(|(address, _)| *address != contract)
+        {
+            stubs.push((
+                address,
+                call(chain, json!({ "from": ORIGIN, "data": Bytes::from(creation.to_vec()) }), &[]).await?,
+            ));
+        }
+    }
+    steps.retain(|step| deploys_it(step) || step.request.to == Some(contract));
+    Ok(run_with(chain, owner, &steps, reads, stubs).await?.replies)
 }
 
 /// Calls a function that a contract may lack. Some endpoints report a revert without data like any other failure, which a direct call
@@ -74,4 +165,16 @@ pub(crate) async fn try_read<C: SolCall>(
     let data = simulateCall { transactions: Vec::new(), reads: vec![Call::of(to, call)] }.abi_encode();
     let reply = chain.run_code(code()?, data.into(), at).await?;
     Ok(decode::<C>(outcome(&reply)?.replies.pop()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_stays_within_its_gas_but_never_ends_after_a_mere_guard() {
+        let fitting = |gas: &[u64]| Simulated { gas: gas.to_vec(), replies: Vec::new() }.steps_within(10_000_000);
+        assert_eq!(fitting(&[4_000_000, 6_000_000, 1]), 2);
+        assert_eq!(fitting(&[50_000, 50_000, 20_000_000, 1]), 3);
+    }
 }

@@ -1,5 +1,6 @@
 //! A launch file with connections to its chains.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,13 +10,18 @@ use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_service::Progress;
-use eigenshift_types::{Address, B256, TableRegistry};
+use eigenshift_types::{Address, B256, TableRegistry, U256};
 use tokio::task::block_in_place;
 
 use crate::{Delivered, Delivery, LaunchFile, Lock, Step, TeamError, delivery, simulation};
 
 /// A command waits for each of its transactions, and runs only briefly.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The most gas in a Safe's batch. It leaves a sixth of the cap of EIP-7825 for calldata and nested calls. From Amsterdam on, the bound
+/// is geth's default cap of 50 million for the estimate.
+const MAX_BATCH_GAS: u64 = 14_000_000;
+const MAX_AMSTERDAM_BATCH_GAS: u64 = 40_000_000;
 
 pub struct Team {
     pub env: Env,
@@ -96,19 +102,41 @@ impl Team {
         Ok(had_pending)
     }
 
-    /// Fails if one of the steps would revert.
-    async fn simulate(&self, steps: &[Step]) -> Result<(), TeamError> {
-        for chain in self.chains() {
-            match simulation::read_after(chain, self.file.owner, steps, Vec::new()).await {
-                Ok(_) => {}
-                // An endpoint without state overrides must not keep a team from ejecting an operator.
-                Err(TeamError::Chain(error @ (Error::Refused { .. } | Error::Malformed(_)))) => {
-                    (self.progress)(&format!("warning: the transactions are not simulated, because {error}"));
-                }
-                Err(error) => return Err(error),
+    /// Returns how many of a chain's steps can be delivered now. Fails if one of them would.
+    async fn simulate(&self, chain: &EthereumChain, steps: &[Step], delivery: &Delivery) -> Result<usize, TeamError> {
+        let account = self.file.owner;
+        let simulated = match simulation::run(chain, account, steps, Vec::new()).await {
+            // An endpoint without state overrides must not keep a team from ejecting an operator.
+            Err(TeamError::Chain(error @ (Error::Refused { .. } | Error::Malformed(_)))) => {
+                (self.progress)(&format!("# warning: the transactions are not simulated, because {error}"));
+                return Ok(steps.len());
+            }
+            simulated => simulated?,
+        };
+        if matches!(delivery, Delivery::Safe(_)) {
+            let rules = chain.block_rules().await?;
+            let max_gas = if rules.is_amsterdam { MAX_AMSTERDAM_BATCH_GAS } else { MAX_BATCH_GAS };
+            return Ok(simulated.steps_within(max_gas.min(rules.gas_limit / 3 * 2)));
+        }
+        if let (Delivery::Key(_), Some(price)) = (delivery, chain.gas_price().await?) {
+            let have = chain.balance(account).await?;
+            let need = U256::from(simulated.total_gas()) * U256::from(price.total());
+            if have < need {
+                return Err(Error::NoFunds { account, have, need }.into());
             }
         }
-        Ok(())
+        Ok(simulated.gas.len())
+    }
+
+    /// Removes and returns the steps that can be delivered now.
+    async fn next_part(&self, steps: &mut Vec<Step>, delivery: &Delivery) -> Result<Vec<Step>, TeamError> {
+        let mut turns = BTreeMap::new();
+        for chain in self.chains() {
+            turns.insert(chain.chain_id(), 0..self.simulate(chain, steps, delivery).await?);
+        }
+        Ok(steps
+            .extract_if(.., |step| turns.get_mut(&step.chain_id).is_none_or(|left| left.next().is_some()))
+            .collect())
     }
 
     /// Delivers steps in their order. With a key, it first waits for the account's pending transactions, and fails with a coded error if
@@ -120,30 +148,48 @@ impl Team {
         if steps.is_empty() {
             return Ok(Delivered::Mined);
         }
-        self.simulate(steps).await?;
+        let mut later = steps.to_vec();
+        let mut part = self.next_part(&mut later, delivery).await?;
         let say = self.progress;
         let owner = self.file.owner;
         match delivery {
-            Delivery::Key(signer) => {
-                for step in steps {
+            Delivery::Key(signer) => loop {
+                for step in &part {
                     let chain = if step.chain_id == self.file.chain_id { &self.chain } else { &self.source };
                     delivery::send(&self.env, chain, signer.as_ref(), step, say).await?;
                 }
-                return Ok(Delivered::Mined);
-            }
+                if later.is_empty() {
+                    return Ok(Delivered::Mined);
+                }
+                part = self.next_part(&mut later, delivery).await?;
+            },
             Delivery::DryRun => say(&format!("{}\nThis was a dry run: nothing was sent.", delivery::list(steps))),
             Delivery::Wallet => {
-                say(&delivery::cast_commands(steps, owner, self.file.chain_id));
+                let mut nonces = BTreeMap::new();
+                for chain in self.chains() {
+                    nonces.insert(chain.chain_id(), chain.pending_count(owner).await?);
+                }
+                say(&delivery::cast_commands(&part, owner, self.file.chain_id, nonces));
                 say("# Nothing is sent yet. Set the URLs, and send these in order. With a Trezor, use --trezor.");
             }
             Delivery::Safe(path) => {
                 let unix_ms = self.env.clock.unix_ms();
-                let written = block_in_place(|| delivery::write_batches(name, steps, owner, path, unix_ms))?;
-                say(&format!("{}\nNothing is sent yet.", delivery::list(steps)));
+                let written = block_in_place(|| delivery::write_batches(name, &part, owner, path, unix_ms))?;
+                say(&format!("{}\nNothing is sent yet.", delivery::list(&part)));
                 for (chain_id, file) in written {
-                    say(&format!("Load {} into Safe's Transaction Builder on chain {chain_id}.", file.display()));
+                    say(&format!(
+                        "Load {} into the Transaction Builder of the Safe {owner} on chain {chain_id}.",
+                        file.display()
+                    ));
                 }
             }
+        }
+        if !later.is_empty() {
+            say(&format!(
+                "# The gas suffices for {} of {} transactions. When those are mined, this command simulates and delivers the others.",
+                part.len(),
+                steps.len()
+            ));
         }
         Ok(Delivered::HandedOver)
     }

@@ -59,6 +59,7 @@ fn contracts(facts: &Facts) -> Vec<String> {
     ];
     rows.extend(facts.registrar.map(|registrar| ("registrar", registrar.to_string())));
     rows.extend(facts.slashing.iter().map(|line| ("slashing", line.clone())));
+    rows.extend(facts.authority.lines().into_iter().map(|line| ("admins", line)));
     if has_tables {
         rows.push(("table", facts.table.map_or_else(|| "none".to_owned(), table)));
     }

@@ -12,6 +12,7 @@ use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::chain::safe::read;
+use eigenshift_testing::nodes::{Anvil, Client};
 use eigenshift_testing::process::{Finished, alone};
 use eigenshift_types::RegistryKind;
 use serde_json::json;
@@ -123,7 +124,10 @@ async fn check_refund(rehearsal: &Rehearsal, operators: &[Operator], index: u32)
     let refund = U256::abi_decode(&log.data).unwrap();
     let cost = before + refund - after;
     println!("the answer cost {cost} wei, and its refund is {refund} wei");
-    assert!(refund >= cost && refund < cost * U256::from(2), "a refund of {refund} wei for a cost of {cost} wei");
+    assert!(
+        refund >= cost && refund <= cost * U256::from(103) / U256::from(100),
+        "a refund of {refund} wei for a cost of {cost} wei"
+    );
     operator.until_table_shows(rehearsal, "/gas_refunded_wei", refund).await;
 }
 
@@ -142,7 +146,7 @@ async fn release_next_version(rehearsal: &mut Rehearsal, operators: &[Operator])
 }
 
 /// Pays for two days, once they are over, and has each operator claim its share.
-async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_day: u64) {
+async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_day: u64, claims: bool) {
     rehearsal.advance_clock(Duration::from_secs(2 * DAY_SECONDS)).await;
     let token = rehearsal.token;
     let amount = U256::from(REWARD);
@@ -170,7 +174,7 @@ async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_da
     // Nodes look for rewards every 50 blocks.
     rehearsal.chain.raw_request("anvil_mine", json!([60, 0])).await.unwrap();
     operators[1].until_table_shows(rehearsal, "/rewards_submitted/tokens/0/amount", share).await;
-    for operator in operators {
+    for operator in operators.iter().filter(|_| claims) {
         rehearsal.claim(operator, share).await;
         assert_eq!(read(&rehearsal.payer(), token, &balanceOfCall { account: operator.account }).await, share);
     }
@@ -186,15 +190,20 @@ fn the_page_lists_the_items_that_team_status_checks() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "runs in the stage `shipping`"]
 async fn a_safe_launches_an_avs_whose_operators_are_paid_and_one_is_ejected() {
+    follow_page(Anvil::FAST_FINALITY, true).await;
+}
+
+/// Only anvil lets the test impersonate EigenLayer's updater, which `claims` need.
+pub async fn follow_page(client: &'static dyn Client, claims: bool) {
     let _alone = alone();
-    let (mut rehearsal, operators) = launch_and_join(Rehearsal::start(RegistryKind::OperatorSet).await).await;
+    let (mut rehearsal, operators) = launch_and_join(Rehearsal::on(client, RegistryKind::OperatorSet).await).await;
     let first_day = rehearsal.chain.head().await.unwrap().timestamp / DAY_SECONDS;
     let first = ask_and_wait(&rehearsal, 12).await;
     check_refund(&rehearsal, &operators, first.index).await;
     release_next_version(&mut rehearsal, &operators).await;
     ask_and_wait(&rehearsal, 13).await;
     println!("{}", rehearsal.follow(STATUS).success());
-    pay_rewards(&mut rehearsal, &operators, first_day).await;
+    pay_rewards(&mut rehearsal, &operators, first_day, claims).await;
 
     let earlier_block = rehearsal.chain.head().await.unwrap().block.number;
     let old_table = rehearsal.newest_table().await.unwrap();

@@ -9,7 +9,7 @@ use alloy_primitives::keccak256;
 use eigenshift_chain::Wallet;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::status::AvsStatus;
-use eigenshift_testing::nodes::{Anvil, Miner, Node, Testbed};
+use eigenshift_testing::nodes::{Anvil, Client, Miner, Node, Testbed};
 use eigenshift_testing::process::share_compiled;
 use eigenshift_types::NodeId;
 use serde::de::DeserializeOwned;
@@ -72,7 +72,11 @@ impl Deref for AvsTestbed {
 
 impl AvsTestbed {
     pub async fn new(id: &'static str) -> Self {
-        let testbed = Testbed::start(Anvil::FAST_FINALITY).await;
+        Self::on(Anvil::FAST_FINALITY, id).await
+    }
+
+    pub async fn on(client: &'static dyn Client, id: &'static str) -> Self {
+        let testbed = Testbed::start(client).await;
         let owner = Wallet::from_bytes(&[1; 32]).unwrap();
         testbed.chain_node.fund(&owner.address().to_string(), 1000);
         Self { id, owner, http: HttpClient::new(&testbed.env), testbed }

@@ -8,17 +8,17 @@ use eigenshift_config::mistyped_addresses;
 use eigenshift_config::toml::{TomlErrorKind, from_str, line_of};
 use eigenshift_config::url::Target;
 use eigenshift_service::config::{ClusterConfig, contradiction};
-use eigenshift_types::{Address, Registry, RegistryKind, TableRegistry};
+use eigenshift_types::{Address, Amount, Registry, RegistryKind, TableRegistry, U256};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::{EigenLayer, LaunchFile};
+use super::{EigenLayer, FeeTerms, LaunchFile};
 
 /// The ledger's limit.
 const MAX_PUBLISHERS: usize = 64;
 /// The limit of EigenLayer's middleware. Each strategy adds to the gas of every table.
 const MAX_STRATEGIES: usize = 32;
-/// Keeps a whole launch within the gas of one transaction of a Safe.
+/// Each operator takes several requests in every run.
 const MAX_OPERATORS: usize = 64;
 
 const CHAIN_ID: &str = "give the chain's number";
@@ -64,6 +64,7 @@ pub(super) fn problems(path: &Path, text: &str, file: &LaunchFile) -> Vec<String
     problems.addresses("owner", [file.owner]);
     check_publishing(&mut problems, file);
     check_contract(&mut problems, file);
+    check_fees(&mut problems, &file.fees);
     check_operators(&mut problems, file);
     check_cluster(&mut problems, file);
     match (file.registry_kind, &file.eigenlayer) {
@@ -106,6 +107,23 @@ fn check_contract(problems: &mut Problems<'_>, file: &LaunchFile) {
     problems.addresses("contract.address", contract.address);
     problems.add_if(has_artifact && contract.address.is_some(), "contract", "give address or artifact, not both");
     problems.add_if(!has_artifact && !contract.arguments.is_empty(), "contract.arguments", "it needs artifact");
+}
+
+fn check_fees(problems: &mut Problems<'_>, fees: &FeeTerms) {
+    problems.add_if(fees.answer_gas.is_some_and(|gas| gas < 21_000), "fees.answer-gas", "write at least 21000");
+    problems.add_if(fees.min_gas_price == Some(Amount::default()), "fees.min-gas-price", "write at least 1 wei");
+    for (key, amount, bits) in [
+        ("fees.min-gas-price", fees.min_gas_price, 48_usize),
+        ("fees.max-tip", fees.max_tip, 48),
+        ("fees.data-fee", fees.data_fee, 56),
+        ("fees.data-fee-per-byte", fees.data_fee_per_byte, 56),
+        // An escrow has 72 bits, and also holds the gas.
+        ("fees.premium", fees.premium, 71),
+        ("fees.nonrefundable", fees.nonrefundable, 72),
+    ] {
+        let max = Amount((U256::ONE << bits) - U256::ONE);
+        problems.add_if(amount > Some(max), key, &format!("write at most {max}"));
+    }
 }
 
 fn check_operators(problems: &mut Problems<'_>, file: &LaunchFile) {

@@ -81,7 +81,7 @@ pub(super) fn fill(eigenlayer: &mut EigenLayer, avs_chain_id: u64, kind: Registr
 }
 
 /// Whether a calculator is one of Eigen Labs', which add up the shares of all strategies.
-pub(super) fn is_standard_calculator(calculator: Address) -> bool {
+pub(crate) fn is_standard_calculator(calculator: Address) -> bool {
     let mut all = SEPOLIA_CALCULATORS.into_iter().chain([ETHEREUM_CALCULATORS]);
     all.any(|schemes| schemes.bn254 == calculator || schemes.ecdsa == calculator)
 }

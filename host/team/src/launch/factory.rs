@@ -1,16 +1,11 @@
-//! Deploys through the standard CREATE2 factory. A deployment is then a plain call, which fits into a Safe's batch, and its address is
-//! known beforehand.
+//! The contracts that a launch deploys, and their addresses.
 
-use alloy_primitives::address;
 use alloy_sol_types::SolValue;
 use eigenshift_chain::deploy::init_code;
 use eigenshift_chain::{Error, TransactionRequest};
-use eigenshift_types::{Address, Bytes, keccak256};
+use eigenshift_types::{Address, keccak256};
 
-use crate::{LaunchFile, Step};
-
-/// The deterministic deployment proxy. Its calldata is the salt, followed by the creation code.
-pub const FACTORY: Address = address!("0x4e59b44847b379578588920cA78FbF26c0B4956C");
+use crate::{LaunchFile, Step, create2};
 
 const REGISTRAR: &str = include_str!("../../../../contracts/out/Registrar.json");
 const TEAM_REGISTRY: &str = include_str!("../../../../contracts/out/TeamRegistry.json");
@@ -20,8 +15,8 @@ const ECDSA_TABLE_CHECKER: &str = include_str!("../../../../contracts/out/EcdsaT
 #[derive(Clone, Debug)]
 pub(super) struct Deployment {
     pub(super) address: Address,
-    /// The factory's calldata. `None` once the contract exists.
-    missing: Option<Bytes>,
+    /// `None` once the contract exists.
+    missing: Option<TransactionRequest>,
 }
 
 impl Deployment {
@@ -31,9 +26,8 @@ impl Deployment {
 
     pub(super) fn new(file: &LaunchFile, code: &[u8], arguments: &[u8]) -> Self {
         let salt = keccak256([file.owner.as_slice(), file.id.as_str().as_bytes()].concat());
-        let creation = [code, arguments].concat();
-        let calldata = [salt.as_slice(), creation.as_slice()].concat();
-        Self { address: FACTORY.create2_from_code(salt.0, creation), missing: Some(calldata.into()) }
+        let (address, request) = create2::deploy(salt, &[code, arguments].concat());
+        Self { address, missing: Some(request) }
     }
 
     pub(super) fn registrar(file: &LaunchFile, allocations: Address, keys: Address, set: u32) -> Result<Self, Error> {
@@ -55,7 +49,7 @@ impl Deployment {
     }
 
     pub(super) fn step(&self, name: &str, chain_id: u64) -> Option<Step> {
-        let request = TransactionRequest::call(FACTORY, self.missing.clone()?);
+        let request = self.missing.clone()?;
         Some(Step { what: format!("deploy {name} at {}", self.address), chain_id, request })
     }
 }

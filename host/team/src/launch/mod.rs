@@ -1,6 +1,6 @@
 //! Checks a launch file against the chains, and derives the missing transactions.
 //!
-//! `state` reads a snapshot, from which `plan` and `admission` derive the steps. `outcome` simulates them, and checks the result.
+//! `state` reads a snapshot, from which `plan`, `admission` and `terms` derive the steps. `outcome` simulates them, and checks the result.
 //! `factory` and `constructor` prepare deployments, `eigenlayer` has the core contracts' functions, and `descriptor` writes the descriptor.
 
 mod admission;
@@ -11,18 +11,21 @@ mod factory;
 mod outcome;
 mod plan;
 mod state;
+mod terms;
 
 use eigenshift_artifact::Artifact;
+use eigenshift_chain::networks::{Network, Registries};
 use eigenshift_chain::{Chain, Error, EthereumChain};
+use eigenshift_service::margin::{Forecast, Gap};
 use eigenshift_types::{Address, Service};
 use serde_json::json;
 use tokio::task::block_in_place;
 
 pub use self::admission::admission_steps;
 pub use self::descriptor::{Launched, descriptor_path, replaceable_descriptor};
-pub use self::factory::FACTORY;
 pub(crate) use self::outcome::check_contract;
 use self::state::{Slashing, State};
+pub use crate::create2::FACTORY;
 use crate::lock::Contract;
 use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 
@@ -32,7 +35,13 @@ const DELEGATION_PREFIX: &str = "0xef0100";
 async fn survey(team: &Team) -> Result<(Lock, State, Vec<Step>), TeamError> {
     let lock = team.lock()?;
     let state = State::read(team, &lock).await?;
-    let steps = plan::steps(&team.file, &state, &lock.ejected)?;
+    let mut steps = plan::steps(&team.file, &state, &lock.ejected)?;
+    if let Some(contract) = &state.contract {
+        let terms = terms::steps(team, &steps, contract.address).await?;
+        // Right after the deployments, so that few questions get other terms.
+        let position = steps.iter().rposition(|step| step.request.to == Some(FACTORY)).map_or(0, |last| last + 1);
+        steps.splice(position..position, terms);
+    }
     Ok((lock, state, steps))
 }
 
@@ -51,6 +60,7 @@ pub(crate) async fn matches_artifact(team: &Team, lock: &Lock, checker: Address)
 /// Checks and simulates the whole launch, records its addresses in the lock, and delivers the missing transactions.
 #[eigenshift_env::boxed]
 pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamError> {
+    check_chain(team).await?;
     // An interrupted run may have left a transaction behind.
     team.wait_for_pending(delivery).await?;
     let (lock, state, steps) = survey(team).await?;
@@ -62,14 +72,38 @@ pub async fn run(team: &Team, delivery: &Delivery) -> Result<Delivered, TeamErro
         outcome::check_calculator(team, &steps).await?;
     }
     if let Some(contract) = &state.contract {
-        check_contract(team, &steps, contract.address, state.checker.address).await?;
+        // A team may renounce its ownership later.
+        let is_new = !contract.exists() || lock.service_manager != Some(contract.address);
+        check_contract(team, &steps, contract.address, state.checker.address, is_new).await?;
     }
     report(team, &state);
     let updated = updated_lock(team, &lock, &state).await?;
     if updated != lock && !matches!(delivery, Delivery::DryRun) {
         block_in_place(|| updated.write(&team.path))?;
     }
-    team.deliver(&format!("launch {}", team.file.id), &steps, delivery).await
+    let delivered = team.deliver(&format!("launch {}", team.file.id), &steps, delivery).await?;
+    if let (Delivered::Mined, Some(contract)) = (delivered, &state.contract) {
+        let forecast =
+            Forecast::read(&team.chain, contract.address, team.file.registry_kind, team.file.operators.len()).await?;
+        for gap in forecast.gaps.iter().filter(|gap| **gap != Gap::NoFees) {
+            (team.progress)(&format!("# warning: {gap}"));
+        }
+    }
+    Ok(delivered)
+}
+
+/// Refuses a chain that nodes would refuse.
+async fn check_chain(team: &Team) -> Result<(), TeamError> {
+    let chain_id = team.file.chain_id;
+    let is_foreign =
+        Network::of(chain_id).registries == Registries::None || team.chain.has_foreign_block_numbers().await;
+    if is_foreign && !team.file.registry_kind.has_tables() {
+        return Err(TeamError::UnsupportedChain { chain_id, why: "its contracts see another chain's block numbers" });
+    }
+    if !team.chain.block_rules().await?.has_base_fee {
+        return Err(TeamError::UnsupportedChain { chain_id, why: "it lacks EIP-1559" });
+    }
+    Ok(())
 }
 
 /// Checks that the launch is finished, and that its deployed contract can serve a cluster. Writes nothing.
@@ -81,7 +115,7 @@ pub async fn launched(team: &Team) -> Result<Launched, TeamError> {
     }
     let checker = state.checker.address;
     let service_manager = state.contract.ok_or(TeamError::NoContract(checker))?.address;
-    let cluster = check_contract(team, &[], service_manager, checker).await?;
+    let cluster = check_contract(team, &[], service_manager, checker, false).await?;
     let service = Service { avs: team.file.id.clone(), chain_id: team.file.chain_id, service_manager };
     Ok(Launched { service, checker, cluster })
 }

@@ -5,8 +5,8 @@ use eigenshift_types::{Address, B256};
 use toml::{Table, Value};
 
 use super::eigenlayer as abi;
-use super::factory::FACTORY;
-use crate::simulation::{Call, ORIGIN, decode, read_after};
+use crate::create2::FACTORY;
+use crate::simulation::{Call, ORIGIN, decode, read_contract, run};
 use crate::{LaunchFile, Step, Team, TeamError};
 
 /// The cluster's default. It replaces a contract's threshold with which two conflicting results could both be certified.
@@ -39,7 +39,7 @@ pub(super) async fn check_calculator(team: &Team, steps: &[Step]) -> Result<(), 
     let calculator = eigenlayer.calculator.unwrap_or_default();
     let set = abi::OperatorSet { avs: file.owner, id: eigenlayer.operator_set };
     let reads = vec![Call::of(calculator, &abi::calculateOperatorTableBytesCall { set })];
-    let reply = read_after(&team.source, file.owner, steps, reads).await?.pop();
+    let reply = run(&team.source, file.owner, steps, reads).await?.replies.pop();
     let table = decode::<abi::calculateOperatorTableBytesCall>(reply).unwrap_or_default();
     // An empty BN254 table begins like an empty list, so decoding alone does not tell them apart.
     let encoded = if file.registry_kind.is_ecdsa() {
@@ -60,6 +60,7 @@ pub(crate) async fn check_contract(
     steps: &[Step],
     contract: Address,
     checker: Address,
+    needs_owner: bool,
 ) -> Result<Table, TeamError> {
     let reads = vec![
         Call::of(contract, &ownerCall {}),
@@ -70,10 +71,13 @@ pub(crate) async fn check_contract(
         Call::of(contract, &thresholdPercentageCall {}),
         Call::of(contract, &responseWindowCall {}),
     ];
-    let mut replies = read_after(&team.chain, team.file.owner, steps, reads).await?.into_iter();
+    let mut replies = read_contract(&team.chain, team.file.owner, steps, contract, reads).await?.into_iter();
     let owner = decode::<ownerCall>(replies.next());
     let factory_is_admin = decode::<hasRoleCall>(replies.next()) == Some(true);
     let origin_is_admin = decode::<hasRoleCall>(replies.next()) == Some(true);
+    if needs_owner && owner == Some(Address::ZERO) {
+        return Err(TeamError::NoOwner(contract));
+    }
     if owner == Some(FACTORY) || factory_is_admin {
         return Err(TeamError::FactoryOwns(contract));
     }

@@ -9,8 +9,8 @@ use eigenshift_types::Address;
 
 use super::admission;
 use super::eigenlayer::{self as abi, with_slasher};
-use super::factory::FACTORY;
 use super::state::{SetState, Slashing, State};
+use crate::create2::FACTORY;
 use crate::file::{EigenLayer, Operator};
 use crate::{LaunchFile, Step, TeamError};
 

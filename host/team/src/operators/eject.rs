@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eigenshift_chain::registry::members::OperatorSetContracts;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry};
 
-use super::RosterError;
 use super::snapshot::{Snapshot, abi, newest_time};
 use super::weights::{Margin, margin};
+use super::{RosterError, deregister};
 use crate::abi::{Fees, Registrar, TeamRegistry};
 use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 
@@ -190,6 +189,7 @@ async fn removal_steps(
 ) -> Result<Vec<Step>, Error> {
     let team = snapshot.team;
     let mut steps = Vec::new();
+    let mut members = Vec::new();
     for &operator in operators {
         let is_allowed = snapshot.is_allowed(operator).await?;
         let is_registered = snapshot.is_registered(operator).await?;
@@ -204,12 +204,13 @@ async fn removal_steps(
             let call = Registrar::setAllowedCall { operator, allowed: false };
             steps.push(Step::call(format!("take {operator} off the allowlist"), &team.source, set.registrar, &call));
         }
-        if is_registered {
-            let contracts =
-                OperatorSetContracts::find(&team.source, set.tables, snapshot.source_head.block.hash).await?;
-            let what = format!("deregister {operator} from the operator set");
-            steps.push(Step { what, chain_id: team.source.chain_id(), request: contracts.leave(operator) });
+        // An allowed operator can register before the steps are mined.
+        if is_allowed || is_registered {
+            members.push(operator);
         }
+    }
+    if let Some(set) = snapshot.set {
+        steps.extend(deregister::steps(snapshot, set, &members).await?);
     }
     for &sender in senders {
         if snapshot.is_refundable(sender).await? == Some(true) {

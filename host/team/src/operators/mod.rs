@@ -1,6 +1,7 @@
 //! Admits and ejects operators.
 
 mod allow;
+mod deregister;
 mod eject;
 mod error;
 pub(crate) mod snapshot;

@@ -61,7 +61,7 @@ pub(crate) struct Snapshot<'a> {
 pub(crate) struct SetContracts {
     pub tables: TableRegistry,
     pub registrar: Address,
-    allocation_manager: Address,
+    pub allocation_manager: Address,
     key_registrar: Address,
     calculator: Address,
 }
@@ -165,7 +165,7 @@ impl<'a> Snapshot<'a> {
     /// Like [`Self::planned`], for the launch file's `[cluster]` as the launch completes it from the contract.
     pub(crate) async fn planned_by_launch(&self) -> Result<(Settings, u64), TeamError> {
         // If the launch refuses the contract, the checklist says why, and an ejection must still work.
-        let completed = launch::check_contract(self.team, &[], self.service_manager, self.checker).await.ok();
+        let completed = launch::check_contract(self.team, &[], self.service_manager, self.checker, false).await.ok();
         self.planned(&self.team.path, completed.as_ref().or(self.team.file.cluster.as_ref()))
     }
 

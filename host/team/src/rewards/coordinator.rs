@@ -4,7 +4,7 @@ use alloy_primitives::aliases::U96;
 use eigenshift_chain::{Chain, Error, Header};
 use eigenshift_types::{B256, U256};
 
-use super::day::Day;
+use super::day::{DAY_SECONDS, Day};
 use super::error::RewardsError;
 use super::plan::{Plan, Terms};
 use super::shares::Segment;
@@ -68,6 +68,10 @@ struct Limits {
 }
 
 impl Limits {
+    fn earliest(&self, now: u64) -> u64 {
+        now.saturating_sub(self.max_age.into()).max(self.genesis.into())
+    }
+
     fn check(&self, segment: &Segment, chain_id: u64, now: u64) -> Result<(), RewardsError> {
         let from = segment.from;
         let to = segment.to;
@@ -75,7 +79,7 @@ impl Limits {
         if !is_aligned || to.end() - from.start() > self.max_duration {
             return Err(RewardsError::Duration { from, to, interval: self.interval, max: self.max_duration });
         }
-        let earliest = now.saturating_sub(self.max_age.into()).max(self.genesis.into());
+        let earliest = self.earliest(now);
         if u64::from(from.start()) < earliest {
             return Err(RewardsError::TooOld { from, earliest: Day::containing(earliest) });
         }
@@ -94,8 +98,9 @@ pub(super) async fn check_identity(source: &dyn Chain, terms: &Terms, at: B256) 
     }
 }
 
-/// Checks what would make the submission revert, which a simulation cannot do before the approval.
-pub(super) async fn check_accepts(source: &dyn Chain, plan: &Plan, head: Header) -> Result<(), RewardsError> {
+/// Checks what would make the submission revert, which a simulation cannot do before the approval. Returns the earliest time at
+/// which a submission may start.
+pub(super) async fn check_accepts(source: &dyn Chain, plan: &Plan, head: Header) -> Result<u64, RewardsError> {
     let coordinator = plan.terms.rewards_coordinator;
     let at = head.block.hash;
     if read(source, coordinator, &abi::pausedCall { index: PAUSE_INDEX }, at).await? {
@@ -118,29 +123,38 @@ pub(super) async fn check_accepts(source: &dyn Chain, plan: &Plan, head: Header)
             return Err(RewardsError::Strategy { strategy });
         }
     }
-    Ok(())
+    Ok(limits.earliest(head.timestamp))
 }
 
 pub(super) fn operator_set(terms: &Terms) -> abi::OperatorSet {
     abi::OperatorSet { avs: terms.operator_set.avs, id: terms.operator_set.id }
 }
 
+/// Ends the description of a submission that starts a day before the one that it pays for.
+pub(super) const EARLY_START: &str = ", for the second day";
+
 /// One call for all segments, so that a plan is paid entirely or not at all. The ordered maps give the order that the coordinator demands.
-pub(super) fn submission(plan: &Plan) -> abi::createOperatorDirectedOperatorSetRewardsSubmissionCall {
+///
+/// EigenLayer ignores the last full day before a deregistration, and returns an amount to the AVS if it counts none of the operator's
+/// days. An operator can leave after the payment. So a segment of one day starts a day earlier, unless that is before `earliest`.
+pub(super) fn submission(plan: &Plan, earliest: u64) -> abi::createOperatorDirectedOperatorSetRewardsSubmissionCall {
     let description = plan.description();
     let multiplier = U96::from(MULTIPLIER);
     let submissions = plan.segments.iter().map(|segment| {
         let strategies = plan.terms.strategies.iter();
         let rewards = segment.amounts.iter();
+        let day_before = segment.from.start().checked_sub(DAY_SECONDS);
+        let early_start = day_before.filter(|start| segment.from == segment.to && u64::from(*start) >= earliest);
+        let start = early_start.unwrap_or(segment.from.start());
         abi::Submission {
             strategies: strategies.map(|&strategy| abi::StrategyAndMultiplier { strategy, multiplier }).collect(),
             token: plan.terms.token,
             rewards: rewards
                 .map(|(&operator, amount)| abi::OperatorReward { operator, amount: U256::from(amount.0) })
                 .collect(),
-            start: segment.from.start(),
-            duration: segment.to.end() - segment.from.start(),
-            description: description.clone(),
+            start,
+            duration: segment.to.end() - start,
+            description: description.clone() + early_start.map_or("", |_| EARLY_START),
         }
     });
     abi::createOperatorDirectedOperatorSetRewardsSubmissionCall {
@@ -153,7 +167,6 @@ pub(super) fn submission(plan: &Plan) -> abi::createOperatorDirectedOperatorSetR
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::day::DAY_SECONDS;
     use super::*;
 
     const DAY: u64 = 86_400;

@@ -8,6 +8,7 @@ use eigenshift_chain::source::search;
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_types::{B256, BlockRef, EventLog, U256};
 
+use super::coordinator::EARLY_START;
 use super::coordinator::abi::{self, OperatorDirectedOperatorSetRewardsSubmissionCreated as Created};
 use super::day::Day;
 use super::error::RewardsError;
@@ -34,11 +35,12 @@ impl Earlier {
             return Ok(None);
         }
         let start = u64::from(submission.start);
+        let to = Day::containing(start + u64::from(submission.duration.saturating_sub(1)));
         Ok(Some(Self {
             tx: log.tx,
             block: log.block.number,
-            from: Day::containing(start),
-            to: Day::containing(start + u64::from(submission.duration.saturating_sub(1))),
+            from: if submission.description.ends_with(EARLY_START) { to } else { Day::containing(start) },
+            to,
             description: submission.description,
         }))
     }

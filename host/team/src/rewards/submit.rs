@@ -43,22 +43,22 @@ pub async fn submit(
     let nonce = earlier::nonce(source, terms, at).await?;
     let submissions = earlier::find(source, terms, head, nonce).await?;
     let description = plan.description();
-    if let Some(same) = submissions.iter().find(|submission| submission.description == description) {
+    if let Some(same) = submissions.iter().find(|submission| submission.description.starts_with(&description)) {
         let is_final = same.block <= source.finalized().await?.block.number;
         return Ok(Submitted::Earlier { tx: same.tx, is_final });
     }
     if let Some(other) = submissions.iter().find(|submission| !additional && submission.overlaps(&plan)) {
         return Err(RewardsError::Overlap { tx: other.tx, from: other.from, to: other.to });
     }
-    coordinator::check_accepts(source, &plan, head).await?;
-    let mut steps = payment(source, &plan, at).await?;
+    let earliest = coordinator::check_accepts(source, &plan, head).await?;
+    let mut steps = payment(source, &plan, at, earliest).await?;
     (team.progress)(&splits(source, &plan, at).await?);
 
     if matches!(delivery, Delivery::Safe(_)) && source.has_code(FACTORY).await? {
         let what = "revert if the AVS has submitted rewards since this batch was written".to_owned();
         let request = guard::request(terms.rewards_coordinator, owner, nonce);
         steps.insert(0, Step { what, chain_id: source.chain_id(), request });
-    } else if matches!(delivery, Delivery::Safe(_) | Delivery::Wallet) {
+    } else if matches!(delivery, Delivery::Safe(_)) {
         (team.progress)("warning: execute these transactions only once; the coordinator would charge for them again");
     }
     // In this order, a transaction that is mined between the two reads is seen by the second.
@@ -71,7 +71,7 @@ pub async fn submit(
 }
 
 /// Checks the owner's balance, and returns the approvals that are missing and the submission.
-async fn payment(source: &dyn Chain, plan: &Plan, at: B256) -> Result<Vec<Step>, RewardsError> {
+async fn payment(source: &dyn Chain, plan: &Plan, at: B256, earliest: u64) -> Result<Vec<Step>, RewardsError> {
     let token = plan.terms.token;
     let owner = plan.terms.operator_set.avs;
     let spender = plan.terms.rewards_coordinator;
@@ -95,7 +95,7 @@ async fn payment(source: &dyn Chain, plan: &Plan, at: B256) -> Result<Vec<Step>,
         steps.push(Step::call(what, source, token, &abi::approveCall { spender, amount }));
     }
     let what = format!("submit the rewards from {} to {}", plan.terms.from, plan.terms.to);
-    steps.push(Step::call(what, source, spender, &coordinator::submission(plan)));
+    steps.push(Step::call(what, source, spender, &coordinator::submission(plan, earliest)));
     Ok(steps)
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::facts::{Facts, OperatorFacts, OwnerKind, TableFacts};
 use super::schema::SchemaFacts;
+use crate::file::presets::is_standard_calculator;
 use crate::launch::FACTORY;
 use crate::operators::rough_duration;
 use crate::operators::weights::{Margin, Weights, margin, reach};
@@ -77,12 +78,14 @@ macro_rules! checklist {
 checklist! {
     "launch" => launch,
     "owner" => owner,
+    "admins" => admins,
     "checker" => checker,
     "contract-owner" => contract_owner,
     "answers" => answers,
     "schema" => schema,
     "fees" => fees,
     "refunds" => refunds,
+    "margin" => margin_of_senders,
     "operators" => operators,
     "table" => table,
     "ejected" => ejected,
@@ -135,6 +138,24 @@ fn owner(facts: &Facts) -> Outcome {
     ok("a Safe with a threshold above 1")
 }
 
+fn admins(facts: &Facts) -> Outcome {
+    let others = facts.authority.admins.iter().filter(|admin| **admin != facts.owner.address);
+    let names: Vec<String> = others.map(Address::to_string).collect();
+    if !names.is_empty() {
+        return warning(
+            format!("besides the owner, these can answer without stake: {}", enumerate(&names)),
+            "remove them, unless each is a timelock or as safe as the owner",
+        );
+    }
+    match facts.authority.calculator.filter(|calculator| !is_standard_calculator(*calculator)) {
+        Some(calculator) => unchecked(
+            format!("the table calculator {calculator} is not one of Eigen Labs'"),
+            "make sure that nobody can choose the weights that it returns",
+        ),
+        None => ok("within the AVS, only the owner can answer without stake"),
+    }
+}
+
 fn checker(facts: &Facts) -> Outcome {
     let ours = facts.checker;
     match facts.contract.checker {
@@ -156,6 +177,10 @@ fn contract_owner(facts: &Facts) -> Outcome {
         Some(found) if found == FACTORY => failure(
             "the CREATE2 factory owns the contract, so nobody can administrate it",
             "let the constructor take the owner, and deploy it with the argument \"owner\"",
+        ),
+        Some(Address::ZERO) => warning(
+            "the contract has no owner",
+            "unless you have renounced it, deploy and initialize a proxy, and set `address` under [contract]",
         ),
         Some(found) => warning(format!("{found} owns the contract"), "transfer it to the launch file's `owner`"),
         None => unchecked(
@@ -233,6 +258,15 @@ fn refunds(facts: &Facts) -> Outcome {
         ),
         None => ok("the contract refunds each operator's sender"),
     }
+}
+
+fn margin_of_senders(facts: &Facts) -> Outcome {
+    // The item `fees` warns of a contract without refunds.
+    if facts.margin_gaps.is_empty() || !facts.contract.has_fees {
+        return ok(&facts.margin);
+    }
+    let text = format!("{}; {}", facts.margin, facts.margin_gaps.join("; "));
+    warning(text, "set the keys under [fees], and run `eigenshift team launch`")
 }
 
 fn operators(facts: &Facts) -> Outcome {
@@ -400,6 +434,10 @@ fn thresholds(facts: &Facts) -> Outcome {
     let Some(settings) = &facts.settings else { return no_settings() };
     let lowest = settings.quorums.thresholds.iter().copied().min().unwrap_or_default();
     match facts.contract.threshold_percent {
+        Some(needed @ ..=66) if lowest >= needed => warning(
+            format!("the contract accepts {needed} %, which is less than two thirds"),
+            "let `thresholdPercentage()` return 67 in its next version",
+        ),
         Some(needed) if lowest >= needed => ok(format!("{lowest} %, and the contract requires {needed} %")),
         Some(needed) => failure(
             format!("the cluster certifies at {lowest} %, but the contract requires {needed} %"),

@@ -9,7 +9,9 @@ use eigenshift_env::files::{FileError, file_error, read_bounded};
 use eigenshift_ledger::Settings;
 use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::{MAX_DESCRIPTOR_BYTES, printable};
+use eigenshift_service::authority::Authority;
 use eigenshift_service::join::one_line;
+use eigenshift_service::margin::Forecast;
 use eigenshift_types::{Address, B256, Quorums, Service};
 
 use super::cluster::{self, Replies};
@@ -65,6 +67,9 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         slashing = text.lines().map(one_line).collect();
         newest = Some(snapshot.newest(&set.tables).await?);
     }
+    let operators = operators(&snapshot, &lock, &settings.quorums, newest.as_ref()).await?;
+    let expected = operators.iter().filter(|operator| operator.is_allowed || operator.is_registered).count();
+    let forecast = Forecast::read(&team.chain, snapshot.service_manager, file.registry_kind, expected).await?;
     Ok(Facts {
         registry_kind: file.registry_kind,
         unfinished: unfinished(team).await?,
@@ -74,8 +79,11 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         contract: contract(&snapshot).await?,
         schema: super::schema::collect(&snapshot, &lock, plugin).await?,
         slashing,
+        authority: Authority::read(&team.chain, &team.source, snapshot.registry()).await?,
+        margin: forecast.to_string(),
+        margin_gaps: forecast.gaps.iter().map(ToString::to_string).collect(),
         table: newest.as_ref().and_then(|newest| table(newest, snapshot.head.timestamp)),
-        operators: operators(&snapshot, &lock, &settings.quorums, newest.as_ref()).await?,
+        operators,
         events_only: file.events_only,
         publishers: Publishers { accounts: accounts(&file.publishers), threshold: file.publisher_threshold },
         descriptor: DescriptorFacts {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eigenshift_service::authority::Authority;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
 
@@ -20,6 +21,12 @@ pub struct Facts {
     pub schema: SchemaFacts,
     /// Who can slash, in words. Empty for `operator-registry`.
     pub slashing: Vec<String>,
+    /// Who can answer without stake.
+    pub authority: Authority,
+    /// What an answer costs a listed sender, and what comes back, in words.
+    pub margin: String,
+    /// Why a listed sender may not be made whole.
+    pub margin_gaps: Vec<String>,
     /// `None` if the verifier has no table with operators, and for `operator-registry`.
     pub table: Option<TableFacts>,
     /// Those in the launch file, the lock, the registry or the newest table.

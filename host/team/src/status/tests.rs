@@ -1,3 +1,4 @@
+use eigenshift_service::authority::Authority;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 
 use super::Verdict::{CheckYourself, Failure, Warning};
@@ -56,6 +57,9 @@ fn ready() -> Facts {
         unfinished: Vec::new(),
         owner: Owner { address: account(60), chains: vec![(8453, SAFE), (1, SAFE)] },
         registrar: Some(account(61)),
+        authority: Authority { admins: [account(60)].into(), ..Authority::default() },
+        margin: String::new(),
+        margin_gaps: Vec::new(),
         checker: account(62),
         contract: ContractFacts {
             address: account(63),
@@ -130,6 +134,10 @@ const CASES: &[Case] = &[
     (|f| without_hash(f, ["a", "a", ""]), &[("schema", Warning)]),
     (|f| without_hash(f, ["a", "b", "b"]), &[("schema", Failure)]),
     (|f| without_hash(f, ["", "b", "a"]), &[("schema", Failure)]),
+    (|f| f.authority.admins.extend([account(9)]), &[("admins", Warning)]),
+    (|f| f.authority.calculator = Some(account(9)), &[("admins", CheckYourself)]),
+    (|f| f.margin_gaps.push("a gap".to_owned()), &[("margin", Warning)]),
+    (|f| f.contract.threshold_percent = Some(66), &[("thresholds", Warning)]),
     (|f| f.contract.has_fees = false, &[("fees", Warning)]),
     (|f| f.operators[0].is_refunded = Some(false), &[("refunds", Failure)]),
     (|f| f.operators[0].sender = None, &[("refunds", Warning)]),

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Wallet};
 use eigenshift_release::{Descriptor, Source};
+use eigenshift_service::authority::Authority;
 use eigenshift_team::file::Operator;
 use eigenshift_team::{Delivered, Delivery, Lock, Step, TeamError, launch};
-use eigenshift_types::{Address, B256, RegistryKind};
+use eigenshift_types::{Address, B256, Registry, RegistryKind};
 use serde_json::json;
 
 use crate::world::World;
@@ -61,18 +62,18 @@ async fn a_launch_resumes_after_every_transaction(kind: RegistryKind, transactio
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deploys EigenLayer on a chain of its own"]
 async fn long_a_bn254_set_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::OperatorSet, 11).await;
+    a_launch_resumes_after_every_transaction(RegistryKind::OperatorSet, 13).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ecdsa_set_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::EcdsaOperatorSet, 11).await;
+    a_launch_resumes_after_every_transaction(RegistryKind::EcdsaOperatorSet, 12).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deploys EigenLayer on a chain of its own"]
 async fn long_an_own_registry_resumes_after_every_transaction() {
-    a_launch_resumes_after_every_transaction(RegistryKind::OperatorRegistry, 4).await;
+    a_launch_resumes_after_every_transaction(RegistryKind::OperatorRegistry, 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,6 +151,22 @@ async fn the_descriptor_follows_the_contract_and_never_replaces_a_running_cluste
     assert_eq!(launched.write_descriptor(&team, &plugin).unwrap_err().code(), "launch-cluster-runs");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_succeed_although_another_account_has_deployed_their_contracts() {
+    let world = World::start().await;
+    let team = world.team(&with_sender(&world, RegistryKind::OperatorSet)).await.unwrap();
+    let steps = launch::missing_steps(&team).await.unwrap();
+    let other = eigenshift_chain::ethereum::anvil::development_wallet().unwrap();
+    for step in steps.iter().filter(|step| step.request.to == Some(launch::FACTORY)) {
+        world.by(&other).run(&step.request).await.unwrap();
+    }
+    team.deliver("launch", &steps, &key(&world)).await.unwrap();
+    assert!(launch::missing_steps(&team).await.unwrap().is_empty());
+    let authority =
+        Authority::read(&team.chain, &team.source, Registry::OperatorSet(team.operator_set().unwrap())).await.unwrap();
+    assert!(authority.admins.iter().eq([&team.file.owner]) && authority.root_signers.is_some(), "{authority:?}");
+}
+
 async fn try_launch(world: &World, text: &str, delivery: &Delivery) -> Result<Delivered, TeamError> {
     launch::run(&world.team(text).await?, delivery).await
 }
@@ -170,7 +187,16 @@ async fn bad_input_is_refused_before_the_first_transaction() {
     let add = |section: &str, line: &str| good.replace(section, &format!("{section}\n{line}"));
     let owned = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../contracts/out/OperatorRegistry.json");
     let standard = replace(&good, "calculator", "calculator = \"0x55F4b21681977F412B318eCB204cB933bD1dF57c\"");
+    // Its code returns zero from every function.
+    std::fs::write(
+        world.folder.path().join("Ownerless.json"),
+        r#"{"abi": [], "bytecode": "0x6360205ff35f526004601cf3"}"#,
+    )
+    .unwrap();
+    let ownerless = replace(&good, "artifact", "artifact = 'Ownerless.json'");
     let cases = [
+        (format!("{ownerless}[fees]\nanswer-gas = 500000"), "launch-no-fees"),
+        (ownerless, "launch-no-owner"),
         (set("owner", Address::ZERO), "launch-file-invalid"),
         (set("owner", NOBODY), "not-owner"),
         (replace(&good, "chain-id", "chain-id = 1"), "launch-wrong-chain"),
@@ -193,12 +219,18 @@ async fn bad_input_is_refused_before_the_first_transaction() {
     for (text, code) in cases {
         assert_eq!(refusal(&world, &text, &key(&world)).await, code, "{text}");
     }
+    let reverting = add("[contract]", &format!("arguments = ['checker', '{}']", Address::ZERO));
+    let error = try_launch(&world, &reverting, &key(&world)).await.unwrap_err();
+    assert!(error.to_string().contains("ZeroOwner"), "{error}");
     let safe = Delivery::Safe(world.folder.path().join("batch.json"));
     assert_eq!(refusal(&world, &good, &safe).await, "launch-no-safe");
     let stranger = Delivery::Key(Arc::new(Wallet::from_bytes(&[7; 32]).unwrap()));
     assert_eq!(refusal(&world, &good, &stranger).await, "not-owner");
     world.chain.raw_request("anvil_setCode", json!([launch::FACTORY, "0x"])).await.unwrap();
     assert_eq!(refusal(&world, &good, &key(&world)).await, "launch-no-factory");
+    world.chain.raw_request("anvil_setChainId", json!([42_161])).await.unwrap();
+    let arbitrum = world.launch_file(RegistryKind::OperatorRegistry, &[]).replace("31337", "42161");
+    assert_eq!(refusal(&world, &arbitrum, &key(&world)).await, "launch-unsupported-chain");
     assert!(!world.folder.path().join("launch.lock").exists());
 }
 

@@ -7,6 +7,7 @@
     reason = "tests fail by panicking"
 )]
 
+mod fees;
 mod launch;
 mod operators;
 mod releases;

@@ -1,13 +1,15 @@
 //! `team allow` and `team eject`.
 
 use alloy_primitives::Address;
+use eigenshift_chain::registry::members::OperatorSetContracts;
+use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_team::operators::{Admission, Ejection, Phase, allow, eject};
 use eigenshift_team::status::{OperatorFacts, collect};
 use eigenshift_team::{Delivered, Delivery, Team, launch};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_types::{RegistryKind, Stake};
 
-use crate::world::World;
+use crate::world::{World, wallet};
 
 const TOKENS: u128 = 10_000;
 const SENDER: Address = Address::repeat_byte(0x51);
@@ -120,8 +122,8 @@ async fn an_ejection_is_finished_only_when_a_table_without_the_operator_is_noted
     let before = world.mined().await;
     for _ in 0..2 {
         assert_eq!(eject(&team, &ejection, &key(&world)).await.unwrap(), Phase::AwaitingTable);
-        // The allowlist, the operator set and the refunds.
-        assert_eq!(world.mined().await, before + 3);
+        // The allowlist, the refunds, and four steps for the operator set.
+        assert_eq!(world.mined().await, before + 6);
     }
     let found = state(&team, operator).await;
     assert!(!found.is_allowed && !found.is_registered, "{found:?}");
@@ -132,7 +134,7 @@ async fn an_ejection_is_finished_only_when_a_table_without_the_operator_is_noted
     assert!(!collect(&team, None).await.unwrap().table.unwrap().is_noted);
     for _ in 0..2 {
         assert_eq!(eject(&team, &ejection, &key(&world)).await.unwrap(), Phase::Finished);
-        assert_eq!(world.mined().await, before + 4);
+        assert_eq!(world.mined().await, before + 7);
     }
     assert!(collect(&team, None).await.unwrap().table.unwrap().is_noted);
     assert_eq!(state(&team, operator).await.is_in_table, Some(false));
@@ -152,4 +154,33 @@ async fn long_a_waiting_ejection_finishes_when_the_next_ecdsa_table_arrives() {
     let (phase, ()) = world.env.timeout(STEP_TIMEOUT, both).await.unwrap();
     assert_eq!(phase.unwrap(), Phase::Finished);
     assert!(collect(&team, None).await.unwrap().table.unwrap().is_noted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_ejects_operators_that_leave_or_register_before_it_is_executed() {
+    let world = World::start().await;
+    let team = world.launched(RegistryKind::EcdsaOperatorSet, 3).await;
+    world.enrol(&team, 0, TOKENS).await;
+    world.enrol(&team, 2, TOKENS).await;
+    let both = Ejection { operators: [world.operator(0), world.operator(1)].into(), ..Ejection::default() };
+    let path = world.folder.path().join("batch.json");
+    eject(&team, &both, &Delivery::Safe(path.clone())).await.unwrap();
+
+    let head = world.chain.head().await.unwrap().block.hash;
+    let contracts = OperatorSetContracts::find(&world.chain, team.operator_set().unwrap(), head).await.unwrap();
+    world.by(&wallet("operator 0")).run(&contracts.leave(world.operator(0))).await.unwrap();
+    world.enrol(&team, 1, TOKENS).await;
+    let batch: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    for call in batch["transactions"].as_array().unwrap() {
+        let data: alloy_primitives::Bytes = call["data"].as_str().unwrap().parse().unwrap();
+        world
+            .setup()
+            .run(&TransactionRequest::call(call["to"].as_str().unwrap().parse().unwrap(), data))
+            .await
+            .unwrap();
+    }
+    for operator in both.operators {
+        let found = state(&team, operator).await;
+        assert!(!found.is_allowed && !found.is_registered, "{found:?}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Plans and submits rewards on EigenLayer's own contracts.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, sol};
@@ -8,6 +9,8 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error, TransactionRequest, Wallet};
 use eigenshift_team::rewards::{self, Day, Plan, PlanFile, Request, RewardsError, Submitted, Weighting};
 use eigenshift_team::{Delivered, Delivery, Team};
+use eigenshift_testing::setup::chain_tools;
+use eigenshift_testing::setup::workspace::Workspace;
 use eigenshift_types::{Address, RegistryKind, U256, keccak256};
 use serde_json::json;
 
@@ -17,6 +20,11 @@ sol! {
     struct DeregisterParams { address operator; address avs; uint32[] sets; }
     function deregisterFromOperatorSets(DeregisterParams params);
     function removeStrategiesFromDepositWhitelist(address[] strategies);
+    struct OperatorSet { address avs; uint32 id; }
+    struct Multiplier { address strategy; uint96 multiplier; }
+    struct Reward { address operator; uint256 amount; }
+    struct Submission { Multiplier[] strategies; address token; Reward[] rewards; uint32 start; uint32 duration; string description; }
+    function createOperatorDirectedOperatorSetRewardsSubmission(OperatorSet set, Submission[] submissions);
     function pause(uint256 status);
     function unpause(uint256 status);
     function mint(address account, uint256 amount);
@@ -289,4 +297,33 @@ async fn an_avs_without_an_operator_set_has_no_rewards() {
     let first = Day::containing(world.now().await);
     let avs = Avs { world, team, first };
     assert_eq!(rewards::plan(&avs.team, &avs.request(0, 0, "1")).await.unwrap_err().code(), "rewards-no-operator-set");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn printed_commands_pay_once_and_reach_an_operator_that_leaves_the_next_day() {
+    static PRINTED: Mutex<String> = Mutex::new(String::new());
+    let mut avs = Avs::start(RegistryKind::EcdsaOperatorSet).await;
+    avs.fund().await;
+    avs.pass(2).await;
+    let plan = avs.plan(1, 1, "100").await;
+    avs.team.progress = |text| *PRINTED.lock().unwrap() += &format!("{text}\n");
+    rewards::submit(&avs.team, &avs.file(&plan.text()), &Delivery::Wallet, false).await.unwrap();
+    let printed = PRINTED.lock().unwrap().clone();
+    let lines: Vec<Vec<&str>> =
+        printed.lines().filter_map(|line| Some(line.strip_prefix("cast ")?.split(' ').collect())).collect();
+    let cast = chain_tools::install(&Workspace::find().unwrap()).unwrap().cast;
+    for words in lines.iter().chain(&lines) {
+        let mut command = std::process::Command::new(&cast);
+        command
+            .args(words.iter().take_while(|word| **word != "--rpc-url"))
+            .args(["--rpc-url", avs.world.chain_node.url()]);
+        command.args(["--private-key", &keccak256("owner").to_string()]).output().unwrap();
+    }
+    assert_eq!(avs.paid().await, plan.terms.base_units.0);
+
+    let data = alloy_primitives::hex::decode(lines.last().unwrap()[2]).unwrap();
+    let submission = &createOperatorDirectedOperatorSetRewardsSubmissionCall::abi_decode(&data).unwrap().submissions[0];
+    assert_eq!((submission.start, u64::from(submission.duration)), (avs.day(0).start(), 2 * DAY));
+    assert!(matches!(avs.submit(&plan, false).await.unwrap(), Submitted::Earlier { .. }));
+    assert_eq!(avs.submit(&avs.plan(0, 0, "100").await, false).await.unwrap(), MINED);
 }

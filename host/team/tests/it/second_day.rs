@@ -240,7 +240,7 @@ async fn long_a_launch_spans_two_chains() {
         let batch: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
         batch["transactions"].as_array().unwrap().len()
     });
-    assert_eq!(batched, [7, 3]);
+    assert_eq!(batched, [7, 5]);
 
     for testbed in [&source, &far] {
         testbed.chain.raw_request("anvil_setCode", json!([avs, "0x"])).await.unwrap();
@@ -249,7 +249,7 @@ async fn long_a_launch_spans_two_chains() {
     for _ in 0..2 {
         assert_eq!(launch::run(&team, &key).await.unwrap(), Delivered::Mined);
         assert_eq!(source.chain.transaction_count(avs).await.unwrap(), 7);
-        assert_eq!(far.chain.transaction_count(avs).await.unwrap(), 3);
+        assert_eq!(far.chain.transaction_count(avs).await.unwrap(), 5);
     }
 
     let set = team.operator_set().unwrap();

@@ -33,10 +33,10 @@ pub struct World {
     pub network: Network,
     pub folder: TempDir,
     eigenlayer: Wallet,
-    chain_node: ChainNode,
+    pub chain_node: ChainNode,
 }
 
-fn wallet(name: &str) -> Wallet {
+pub fn wallet(name: &str) -> Wallet {
     Wallet::from_bytes(&keccak256(name).0).unwrap()
 }
 
@@ -53,7 +53,7 @@ impl World {
         Self { env, chain, owner, network, folder, eigenlayer, chain_node }
     }
 
-    fn by<'a>(&'a self, wallet: &'a Wallet) -> Setup<'a> {
+    pub fn by<'a>(&'a self, wallet: &'a Wallet) -> Setup<'a> {
         Setup { chain: &self.chain, env: &self.env, wallet, timeout: STEP_TIMEOUT }
     }
 

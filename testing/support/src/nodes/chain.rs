@@ -30,6 +30,11 @@ pub trait Client: Sync {
     fn set_mining(&self, address: &str, mining: Mining) -> Result<()>;
     fn mine(&self, address: &str) -> Result<()>;
     fn fund(&self, address: &str, account: &str, ether: u32) -> Result<()>;
+
+    /// Returns the URL that programs get. It is called once.
+    fn serve(&self, address: &str) -> String {
+        format!("http://{address}")
+    }
 }
 
 pub struct ChainNode {
@@ -51,7 +56,7 @@ impl ChainNode {
         let log = folder.join("chain.log");
         let mut process = Running::start(client.command(port, folder).args(arguments), &log);
         process.until(&log, "the chain replies", |_| http::rpc(&address, "eth_chainId", json!([])).ok());
-        Self { client, url: format!("http://{address}"), address, _process: process }
+        Self { client, url: client.serve(&address), address, _process: process }
     }
 
     /// The client's `host:port`.

@@ -2,28 +2,33 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::http::{quantity, rpc};
-use super::{Client, Mining};
+use super::http::{self, quantity, rpc};
+use super::{Client, Mining, Proxy};
 use crate::process::finish;
 use crate::wait::{STEP_TIMEOUT, Wait};
 
 const GWEI: u128 = 1_000_000_000;
 
+/// Two threads must not build on the same block, or take the same nonce.
+static TURN: Mutex<()> = Mutex::new(());
+
 /// Mines only on request, and finalizes no block. Only [`Self::ACCOUNT`] starts with ether.
 pub struct Geth {
     /// The genesis keys of the active forks after Osaka.
     later_forks: &'static [&'static str],
+    is_like_anvil: bool,
 }
 
 impl Geth {
-    pub const OSAKA: &Self = &Self { later_forks: &[] };
+    pub const OSAKA: &Self = &Self { later_forks: &[], is_like_anvil: false };
     /// Geth's own development chain enables Bogota without Amsterdam, which has the new prices for state.
-    pub const NEWEST_FORK: &Self = &Self { later_forks: &["amsterdamTime", "bogotaTime"] };
+    pub const NEWEST_FORK: &Self = &Self { later_forks: &["amsterdamTime", "bogotaTime"], is_like_anvil: false };
 
     /// The environment variable with the path of the program.
     pub const VARIABLE: &str = "EIGENSHIFT_GETH";
@@ -31,9 +36,16 @@ impl Geth {
     pub const ACCOUNT: &str = "0x71562b71999873db5b286df957af199ec94617f7";
     pub const BLOCK_GAS_LIMIT: u64 = 60_000_000;
 
+    /// An archive node behind a proxy that mines each transaction, finalizes a block when two follow it, and has anvil's methods for
+    /// balances, blocks and time. Execution, gas caps and the pool remain geth's.
+    pub const fn like_anvil(&self) -> Self {
+        Self { later_forks: self.later_forks, is_like_anvil: true }
+    }
+
     /// Sends a transaction from [`Self::ACCOUNT`] that outbids those of the nodes. Returns its hash once the next block
     /// can include it.
     pub fn send(address: &str, mut transaction: Value) -> Result<Value> {
+        let _turn = TURN.lock();
         let next_nonce = || rpc(address, "eth_getTransactionCount", json!([Self::ACCOUNT, "pending"]));
         let nonce = next_nonce()?;
         transaction["from"] = Self::ACCOUNT.into();
@@ -48,7 +60,7 @@ impl Geth {
 
     /// Mines a block that leaves all transactions in the pool.
     pub fn mine_empty(address: &str) -> Result<()> {
-        commit_block(address, json!([]))
+        commit_block(address, json!([]), 1)
     }
 }
 
@@ -60,7 +72,8 @@ fn geth(folder: &Path) -> Command {
 }
 
 /// Mines a block with these raw transactions, or with those of the pool if `transactions` is null.
-fn commit_block(address: &str, transactions: Value) -> Result<()> {
+fn commit_block(address: &str, transactions: Value, min_seconds: u64) -> Result<()> {
+    let _turn = TURN.lock();
     // Geth mines block 1 when it starts, and would replace a competing one.
     let parent = Wait::STEP.until("geth has mined its first block", || {
         match rpc(address, "eth_getBlockByNumber", json!(["latest", false])) {
@@ -69,7 +82,7 @@ fn commit_block(address: &str, transactions: Value) -> Result<()> {
         }
     })??;
     let now = u128::from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs());
-    let timestamp = now.max(quantity(&parent["timestamp"]) + 1);
+    let timestamp = now.max(quantity(&parent["timestamp"]) + u128::from(min_seconds));
     let mut attributes = json!({
         "timestamp": format!("{timestamp:#x}"),
         "prevRandao": parent["hash"],
@@ -83,6 +96,35 @@ fn commit_block(address: &str, transactions: Value) -> Result<()> {
     rpc(address, "testing_commitBlockV1", json!([attributes, transactions, null])).map(drop)
 }
 
+fn imitate_anvil(address: &str, body: &str) -> Result<String> {
+    let request: Value = serde_json::from_str(body)?;
+    let parameters = &request["params"];
+    let forward = |body: &str| http::send(address, "POST /", None, body, STEP_TIMEOUT).map(|reply| reply.body);
+    let mine = |seconds| commit_block(address, Value::Null, seconds);
+    match request["method"].as_str().unwrap_or_default() {
+        "anvil_setBalance" => {
+            Geth::send(address, json!({ "to": parameters[0], "value": parameters[1] })).and_then(|_| mine(1))?
+        }
+        "anvil_mine" => (0..parameters[0].as_u64().unwrap_or(1)).try_for_each(|_| mine(1))?,
+        "evm_increaseTime" => mine(parameters[0].as_u64().unwrap_or(1))?,
+        "eth_sendRawTransaction" => {
+            let reply = forward(body)?;
+            // The pool promotes a transaction in the background.
+            let is_promoted =
+                || rpc(address, "txpool_status", json!([])).ok().filter(|status| status["queued"] == "0x0");
+            Wait { interval: Duration::from_millis(2), ..Wait::STEP }
+                .until("the transaction is pending", is_promoted)?;
+            return mine(1).map(|()| reply);
+        }
+        "eth_getBlockByNumber" if parameters[0] == "finalized" => {
+            let number = quantity(&rpc(address, "eth_blockNumber", json!([]))?).saturating_sub(2);
+            return forward(&body.replace("finalized", &format!("{number:#x}")));
+        }
+        _ => return forward(body),
+    }
+    Ok(json!({ "jsonrpc": "2.0", "id": request["id"], "result": null }).to_string())
+}
+
 impl Client for Geth {
     fn command(&self, port: u16, folder: &Path) -> Command {
         let run = |words: &[&str]| finish(geth(folder).args(words), STEP_TIMEOUT).success();
@@ -94,15 +136,20 @@ impl Client for Geth {
         genesis["gasLimit"] = format!("{:#x}", Self::BLOCK_GAS_LIMIT).into();
         genesis["alloc"][Self::ACCOUNT] = json!({ "balance": format!("{:#x}", 10_u128.pow(30)) });
         std::fs::write(folder.join("genesis.json"), genesis.to_string()).unwrap();
-        run(&["--datadir", "geth", "init", "genesis.json"]);
+        let (mode, scheme) = if self.is_like_anvil { ("archive", "hash") } else { ("full", "path") };
+        run(&["--datadir", "geth", "init", "--state.scheme", scheme, "genesis.json"]);
 
         let mut command = geth(folder);
-        command.args(["--datadir", "geth", "--gcmode", "full", "--cache", "256", "--rpc.txfeecap", "0"]);
+        command.args(["--datadir", "geth", "--gcmode", mode, "--cache", "256", "--rpc.txfeecap", "0"]);
         // With a period of 0, geth would mine in a busy loop while an underpriced transaction is pending.
         command.args(["--dev.period", "86400", "--miner.gaslimit", &Self::BLOCK_GAS_LIMIT.to_string()]);
         command.args(["--ipcdisable", "--http", "--http.addr", "127.0.0.1", "--http.port", &port.to_string()]);
         command.args(["--http.api", "eth,net,web3,txpool,testing"]);
         command
+    }
+
+    fn serve(&self, address: &str) -> String {
+        if self.is_like_anvil { Proxy::start(address).adapted(imitate_anvil).url } else { format!("http://{address}") }
     }
 
     fn set_mining(&self, _address: &str, mining: Mining) -> Result<()> {
@@ -111,7 +158,7 @@ impl Client for Geth {
     }
 
     fn mine(&self, address: &str) -> Result<()> {
-        commit_block(address, Value::Null)
+        commit_block(address, Value::Null, 1)
     }
 
     fn fund(&self, address: &str, account: &str, ether: u32) -> Result<()> {

@@ -13,8 +13,12 @@ use serde_json::Value;
 use super::http;
 use crate::wait::STEP_TIMEOUT;
 
+/// Gets the upstream's address and a request's body, and returns the reply's body.
+pub(super) type Adapter = fn(&str, &str) -> Result<String>;
+
 #[derive(Default)]
 struct State {
+    adapter: Option<Adapter>,
     counts: BTreeMap<String, u32>,
     delay: Duration,
 }
@@ -40,6 +44,11 @@ impl Proxy {
             }
         });
         proxy
+    }
+
+    pub(super) fn adapted(self, adapter: Adapter) -> Self {
+        self.state.lock().unwrap().adapter = Some(adapter);
+        self
     }
 
     /// Sets the time that is added to each round trip.
@@ -71,9 +80,15 @@ fn serve(mut client: &TcpStream, upstream: &str, state: &Mutex<State>) -> Result
             state.delay
         };
         thread::sleep(delay);
-        let reply = http::send(upstream, "POST /", None, &body, STEP_TIMEOUT)?;
-        let headers = format!("content-type: application/json\r\ncontent-length: {}", reply.body.len());
-        client.write_all(format!("HTTP/1.1 {} Status\r\n{headers}\r\n\r\n{}", reply.status, reply.body).as_bytes())?;
+        let adapter = state.lock().unwrap().adapter;
+        let (status, body) = match adapter {
+            Some(adapter) => (200, adapter(upstream, &body)?),
+            None => {
+                http::send(upstream, "POST /", None, &body, STEP_TIMEOUT).map(|reply| (reply.status, reply.body))?
+            }
+        };
+        let headers = format!("content-type: application/json\r\ncontent-length: {}", body.len());
+        client.write_all(format!("HTTP/1.1 {status} Status\r\n{headers}\r\n\r\n{body}").as_bytes())?;
     }
 }
 

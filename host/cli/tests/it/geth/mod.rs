@@ -4,6 +4,8 @@
 
 mod bench;
 mod chain;
+mod launch;
+mod refunds;
 mod rig;
 
 use std::process::Command;

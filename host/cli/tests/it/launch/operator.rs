@@ -107,6 +107,7 @@ impl Operator {
             terms.contains("slash") && terms.contains(&rehearsal.safe.address.to_string()),
             "who can slash? {terms}"
         );
+        assert!(terms.contains("global table root: operator set") && terms.contains("comes back"), "{terms}");
         join += &format!(" --accept {}", shown(&terms, "digest").unwrap());
         let log = self.folder.join("log");
         let mut process = Running::start(&mut eigenshift(&self.folder, join.split_whitespace()), &log);

@@ -14,7 +14,7 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::safe::Safe;
 use eigenshift_testing::docs::markdown;
-use eigenshift_testing::nodes::{Miner, files};
+use eigenshift_testing::nodes::{Anvil, Client, Miner, files};
 use eigenshift_testing::process::{Finished, Running, finish, of_release, private_folder};
 use eigenshift_testing::registry::Server;
 use eigenshift_testing::setup::chain_tools;
@@ -70,7 +70,11 @@ pub fn date(day: u64) -> String {
 
 impl Rehearsal {
     pub async fn start(kind: RegistryKind) -> Self {
-        let testbed = AvsTestbed::new("my-avs").await;
+        Self::on(Anvil::FAST_FINALITY, kind).await
+    }
+
+    pub async fn on(client: &'static dyn Client, kind: RegistryKind) -> Self {
+        let testbed = AvsTestbed::on(client, "my-avs").await;
         let team = testbed.folder.path().join("team");
         private_folder(&team.join("out/MyAvs.sol"));
         fs::copy(root().join("testing/support/contracts/out/PaidSquares.json"), team.join("out/MyAvs.sol/MyAvs.json"))
@@ -179,10 +183,16 @@ impl Rehearsal {
 
     /// Runs a command that writes a batch, and has two of the Safe's three owners execute it.
     pub async fn follow_with_safe(&self, line: &str) {
-        println!("{}", self.follow(line).success());
-        let batch = self.team.join("batch.json");
-        self.safe.execute_file(&self.payer(), &batch).await.unwrap();
-        fs::remove_file(batch).unwrap();
+        loop {
+            let said = self.follow(line).success();
+            println!("{said}");
+            let batch = self.team.join("batch.json");
+            self.safe.execute_file(&self.payer(), &batch).await.unwrap();
+            fs::remove_file(batch).unwrap();
+            if !said.contains("delivers the others") {
+                return;
+            }
+        }
     }
 
     /// Has a publisher sign the typed data with Foundry's `cast`, and adds the signature to the release.
