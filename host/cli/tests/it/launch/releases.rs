@@ -26,7 +26,7 @@ async fn leaves_the_files_of_a_team() {
     for number in [12, 13] {
         ask_and_wait(&rehearsal, number).await;
     }
-    pay_rewards(&mut rehearsal, &operators, first_day).await;
+    pay_rewards(&mut rehearsal, &operators, first_day, true).await;
     rehearsal.set("operator", operators[3].account);
     rehearsal.follow_with_safe(EJECT).await;
 
