@@ -23,8 +23,19 @@ pub enum AuthorError {
     #[error("{} exists and is not empty: choose another name, or another folder with --path", .0.display())]
     NotEmpty(PathBuf),
     /// `eigenshift plugin library` found files in the library's folder. It never overwrites files.
-    #[error("{} exists and is not empty: remove an older copy of the library, or name another folder", .0.display())]
+    #[error("{} exists and is not empty: run `eigenshift plugin update` for an older copy of the library, or name another folder", .0.display())]
     LibraryExists(PathBuf),
+    /// `eigenshift plugin update` would have to replace or remove files that the author has edited.
+    #[error(
+        "{0} files conflict with your edits, so nothing was written: move them away to get this release's, or add --keep-edits"
+    )]
+    UpdateConflicts(usize),
+    /// `eigenshift plugin update` found a symbolic link or a special file in the SDK or the library. Other projects may share its target.
+    #[error("{} is a link or a special file, so nothing was written: replace it with a copy, or update its target's project", .0.display())]
+    UpdateLink(PathBuf),
+    /// `eigenshift plugin update` found an SDK or a library of a later release.
+    #[error("{} is from a later release, so nothing was written: upgrade this program", .0.display())]
+    UpdateFromNewer(PathBuf),
     /// A file or folder is missing, cannot be read or written, or is too long.
     #[error(transparent)]
     File(#[from] FileError),
@@ -139,7 +150,7 @@ pub enum AuthorError {
         "the recording would have more than {max_bytes} bytes: request less data, or split the tasks with --tasks FILE"
     )]
     RecordingTooLarge { max_bytes: u64 },
-    /// In `eigenshift dev --tasks`, the operators rejected a contract's event, or failed several times to create its task.
+    /// In `eigenshift dev --tasks`, the operators rejected a contract's event, or created no task for it within `--timeout`.
     #[error("the event of transaction {tx} gets no task: {reason}")]
     EventWithoutTask { tx: B256, reason: String },
     /// In `eigenshift dev --tasks`, the operators failed several times in a row to observe for a timer's task.
@@ -188,6 +199,9 @@ impl AuthorError {
         match self {
             Self::Name { .. } => "name-invalid",
             Self::NotEmpty(_) | Self::LibraryExists(_) => "folder-not-empty",
+            Self::UpdateConflicts(_) => "update-conflict",
+            Self::UpdateLink(_) => "update-link",
+            Self::UpdateFromNewer(_) => "update-from-newer",
             Self::File(_) => "file",
             Self::NoProject(_) => "no-project",
             Self::Tool { .. } => "tool-missing",

@@ -1,7 +1,7 @@
 //! `eigenshift plugin new|build|test|inspect`: the commands for plugin authors.
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
-//!   `ruint` chooses the version of that crate for a project in Rust.
+//!   `ruint` chooses the version of that crate for a project in Rust. `update` renews its SDK and Solidity library.
 //! - `bindings` generates code from a compiled contract. `library` writes the Solidity library. `contract` deploys
 //!   the project's contract, and asks it the questions of `tasks.toml`.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks`, `anchor` and `exchange` read `tasks.toml`, and
@@ -43,6 +43,7 @@ pub mod tasks;
 mod template;
 mod test;
 mod transaction;
+mod update;
 mod verdict;
 
 use clap::Subcommand;
@@ -64,8 +65,10 @@ pub enum AuthorCommand {
     Build(build::BuildArgs),
     /// Run each recorded task twice, and compare the results with the recorded ones, or between several versions.
     Test(Box<test::TestArgs>),
-    /// Add the Solidity library to an existing Foundry project: the base contract AvsBase, and its test kit.
+    /// Add the Solidity library to an existing Foundry or Hardhat project: the base contract AvsBase, and its test kit.
     Library(library::LibraryArgs),
+    /// Bring a project's SDK and Solidity library to this program's release. Lists the changes, and never overwrites your edits.
+    Update(update::UpdateArgs),
 }
 
 #[eigenshift_env::boxed]
@@ -73,6 +76,7 @@ pub async fn run(command: AuthorCommand) -> Result<(), crate::Error> {
     match command {
         AuthorCommand::New(args) => tokio::task::block_in_place(|| new::new(&args))?,
         AuthorCommand::Library(args) => tokio::task::block_in_place(|| library::install(&args))?,
+        AuthorCommand::Update(args) => tokio::task::block_in_place(|| update::update(&args))?,
         AuthorCommand::Build(args) => tokio::task::block_in_place(|| build::build(&args))?,
         AuthorCommand::Test(args) => test::test(*args).await?,
     }

@@ -32,7 +32,7 @@ pub enum BindingsError {
     #[error("{} is not marked as generated: move it, because the bindings are written to this path", .0.display())]
     NotGenerated(PathBuf),
     /// The contract states an `avsSchemaHash`, which SDKs before release 0.5 do not put into their digests.
-    #[error("{} is too old for `avsSchemaHash`: replace this folder with that of a project from `eigenshift plugin new`", .0.display())]
+    #[error("{} is too old for `avsSchemaHash`: run `eigenshift plugin update`", .0.display())]
     OldSdk(PathBuf),
 }
 

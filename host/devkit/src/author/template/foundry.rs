@@ -1,5 +1,6 @@
 //! The Solidity library, and the layout of a project with a contract.
 
+use super::checksums::{self, CHECKSUMS_FILE};
 use super::{Files, add_licences};
 use crate::author::bindings::CONTRACT_FILE;
 
@@ -24,6 +25,10 @@ lint_on_build = false
 fn add_library(files: &mut Files) {
     files.vendor("contracts", LIBRARY_FOLDER);
     add_licences(files, LIBRARY_FOLDER);
+    let prefix = format!("{LIBRARY_FOLDER}/");
+    let vendored = files.0.iter().filter_map(|(path, text)| Some((path.strip_prefix(&prefix)?, text.as_str())));
+    let record = checksums::text(vendored);
+    files.add(&format!("{prefix}{CHECKSUMS_FILE}"), &record);
 }
 
 /// Returns the library's files: pairs of a path in its folder and text.

@@ -5,6 +5,7 @@
 //! `foundry` adds what the contract needs, and `starter` assembles a project for a team's own contract.
 
 mod cargo;
+pub mod checksums;
 mod embedded;
 pub mod foundry;
 mod question;
@@ -128,7 +129,7 @@ impl Language {
         }
     }
 
-    const fn folder(self) -> &'static str {
+    pub(super) const fn folder(self) -> &'static str {
         match self {
             Self::Rust => "rust",
             Self::Js => "typescript",
@@ -162,7 +163,7 @@ impl Language {
 pub(super) const SDK_FOLDER: &str = "eigenshift";
 
 /// Names the release that has written the SDK's folder.
-const SDK_RELEASE_FILE: &str = "RELEASE";
+pub(super) const SDK_RELEASE_FILE: &str = "RELEASE";
 
 /// Whether a project's copy of the SDK is older than release 0.5. Such a project keeps the behaviour of its release.
 pub(super) fn has_sdk_before_0_5(project: &Path) -> bool {
@@ -242,8 +243,22 @@ fn assemble(
     }
     add_licences(&mut files, SDK_FOLDER);
     files.add(&format!("{SDK_FOLDER}/{SDK_RELEASE_FILE}"), concat!(env!("CARGO_PKG_VERSION"), "\n"));
+    let vendored = files.0.iter().filter(|(path, _)| is_sdk(path));
+    let record = checksums::text(vendored.map(|(path, text)| (path.as_str(), text.as_str())));
+    files.add(&format!("{SDK_FOLDER}/{}", checksums::CHECKSUMS_FILE), &record);
     files.add(".gitignore", language.gitignore());
     files
+}
+
+fn is_sdk(path: &str) -> bool {
+    [SDK_FOLDER, "wit/deps"].iter().any(|folder| Path::new(path).starts_with(folder))
+}
+
+/// Returns the SDK's files, which all projects of a language share: pairs of a path in the project and text.
+pub fn sdk(language: Language) -> Vec<(String, String)> {
+    let [plain, ..] = &RECIPES;
+    let files = assemble(language, plain, Vec::new(), plain.plugin, Ruint::Compatible);
+    files.0.into_iter().filter(|(path, _)| is_sdk(path)).collect()
 }
 
 /// The SDK derives the project's world from its code. These packages are that world's dependencies.
