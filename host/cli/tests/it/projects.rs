@@ -88,6 +88,21 @@ fn the_library_is_added_to_a_repository_and_never_overwritten() {
         assert!(workspace.path().join("lib/eigenshift").join(file).is_file(), "{file}");
     }
     failed(&plugin(workspace.path(), &["library"]), "folder-not-empty");
+    assert!(plugin(workspace.path(), &["update"]).success().starts_with("up to date"));
+    std::fs::remove_file(workspace.path().join("lib/eigenshift/avs/Fees.sol")).unwrap();
+    let out = plugin(workspace.path(), &["update"]).success();
+    assert!(out.starts_with("  add      lib/eigenshift/avs/Fees.sol\nupdated to release "), "{out}");
+}
+
+#[test]
+fn the_library_needs_no_remapping_in_hardhat_2() {
+    let workspace = tempfile::tempdir().unwrap();
+    let out = plugin(workspace.path(), &["library"]).success();
+    assert!(out.contains("evmVersion: \"cancun\"") && out.contains("\"../lib/eigenshift/avs/AvsBase.sol\""), "{out}");
+    for file in std::fs::read_dir(workspace.path().join("lib/eigenshift/avs")).unwrap() {
+        let source = read(&file.unwrap().path());
+        assert_eq!(source.lines().find(|line| line.starts_with("import ") && !line.contains(" \".")), None);
+    }
 }
 
 type Runner = fn(&Path, &[&str]) -> Finished;
