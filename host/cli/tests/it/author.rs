@@ -304,7 +304,7 @@ fn http_requests_are_replayed_and_missing_entries_are_shown() {
 }
 
 #[test]
-fn responses_of_real_servers_are_recorded() {
+fn responses_of_real_servers_are_recorded_and_refreshed() {
     let workspace = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let host = listener.local_addr().unwrap();
@@ -324,6 +324,21 @@ fn responses_of_real_servers_are_recorded() {
     let text = std::fs::read_to_string(workspace.path().join("tasks.toml")).unwrap();
     assert!(text.contains("returns = \"rate 0\"") && text.contains("payload = \"rate 0\""), "{text}");
     plugin(workspace.path(), &["test"]).success();
+
+    // Another recording replaces the reply in place, unless the author keeps it.
+    let path = workspace.path().join("tasks.toml");
+    let text = text.replace("[[task.http]]\n", "# Mine.\n[[task.http]]\n");
+    let kept = text.replace("[[task.http]]\n", "[[task.http]]\nkeep = true\n");
+    for (before, flags, label, rate) in [
+        (&kept, &[][..], "as recorded", "rate 0"),
+        (&text, &["--no-refresh"][..], "as recorded", "rate 0"),
+        (&text, &[][..], "changed", "rate 1"),
+    ] {
+        std::fs::write(&path, before).unwrap();
+        let out = plugin(workspace.path(), &[&["test", "--record", "--online"][..], flags].concat()).success();
+        assert!(out.contains(label), "{out}");
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), before.replace("rate 0", rate));
+    }
 }
 
 /// Makes the project `my-avs` from the template that observes. Its plugin is built already.

@@ -9,7 +9,9 @@ use eigenshift_chain::EthereumOptions;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions};
 use eigenshift_env::Env;
-use eigenshift_testing::sandbox::guest::{ANSWER, Guest, IMPORT_LOG, KEY, SCRATCH, manifest, result};
+use eigenshift_testing::sandbox::guest::{
+    ANSWER, Guest, IMPORT_KEYVALUE, IMPORT_LOG, KEY, KEYVALUE, SCRATCH, manifest, result,
+};
 use eigenshift_testing::{anvil_program, components};
 use eigenshift_types::{B256, U256, keccak256};
 use flate2::Compression;
@@ -172,4 +174,57 @@ fn the_plugins_output_is_shown_or_its_absence_is_explained() {
     handmade(workspace.path(), &guest);
     let finished = plugin(workspace.path(), &["test", "--record"]);
     assert!(finished.err.contains("add \"log\" to `imports`"), "{finished:#?}");
+}
+
+/// Returns a plugin that asks for a delay in its first call, and responds in all later ones.
+pub fn delaying_once(delay_ms: u32) -> Guest {
+    let body = format!(
+        "(local $b i32)
+         (call $kv_open (i32.const 0) (i32.const 0) (i32.const 8192)) (local.set $b (i32.load (i32.const 8196)))
+         (call $kv_get (local.get $b) (i32.const {KEY}) (i32.const 1) (i32.const 8192))
+         (if (i32.load8_u (i32.const 8196)) (then {} return))
+         (call $kv_set (local.get $b) (i32.const {KEY}) (i32.const 1) (i32.const {KEY}) (i32.const 1) (i32.const 8192))
+         {}",
+        result(&[0, SCRATCH + 12, 1, ANSWER, 4]),
+        result(&[1, 0, delay_ms])
+    );
+    let mut guest = Guest::with("on-task-request", &body);
+    guest.imports = IMPORT_KEYVALUE.to_owned();
+    guest.world.push_str(&format!("import {KEYVALUE};"));
+    guest.manifest = manifest("imports = [\"keyvalue\"]", "");
+    guest
+}
+
+#[test]
+fn a_delay_is_retried_in_virtual_time_and_recorded_only_with_a_warning() {
+    let workspace = tempfile::tempdir().unwrap();
+    handmade(workspace.path(), &delaying_once(3_600_000));
+    let out = plugin(workspace.path(), &["test", "--record"]).success();
+    assert!(out.contains("retry       at 3600s") && !out.contains("NOT RECORDED"), "{out}");
+    assert!(read_tasks(workspace.path()).contains("[[task.response]]"));
+
+    handmade(workspace.path(), &Guest::with("on-task-request", &result(&[1, 0, 1000])));
+    for (words, warns) in [(&["test", "--record"][..], true), (&["test"][..], false)] {
+        let finished = plugin(workspace.path(), words);
+        assert_eq!(finished.err.contains("the transient error `plugin-retry-after`"), warns, "{finished:#?}");
+        finished.success();
+    }
+}
+
+/// Like [`weather`], but the recorded service fails until this time has passed.
+pub fn weather_after(folder: &Path, after: &str) -> PathBuf {
+    let project = weather(folder);
+    let url = format!("url = \"{SERVICE_URL}/stations/42\"\n");
+    let outage = format!("{url}returns = '{{}}'\n[[question.http]]\nafter = '{after}'\n{url}");
+    std::fs::write(project.join("tasks.toml"), read_tasks(&project).replacen(&url, &outage, 1)).unwrap();
+    project
+}
+
+#[test]
+fn a_later_reply_answers_a_question_only_before_the_deadline() {
+    for (after, code, text) in [("90m", 0, "retry       at 5400s"), ("25h", 1, "the service sent no temperature")] {
+        let workspace = tempfile::tempdir().unwrap();
+        let finished = plugin(&weather_after(workspace.path(), after), &["test"]);
+        assert!(finished.code == Some(code) && finished.out.contains(text), "{finished:#?}");
+    }
 }

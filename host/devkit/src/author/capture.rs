@@ -32,6 +32,8 @@ pub struct Live<'a> {
     /// Endpoints of source chains.
     pub chain_rpcs: &'a [RpcUrl],
     pub is_online: bool,
+    /// Whether recorded HTTP requests are sent again. Needs `is_online`.
+    pub refreshes: bool,
     /// Only the events of this transaction run. Needs `rpc`.
     pub tx: Option<B256>,
     pub service_manager: Option<Address>,
@@ -83,7 +85,7 @@ pub async fn capture(
     let chain = endpoint.clone().map(|chain| Arc::new(chain) as Arc<dyn Chain>);
     let mut tasks = tasks::parse_file(path, &text)?;
     tasks.secrets.merge(live.secrets);
-    let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online));
+    let hosts = Arc::new(RecordedHosts::new(&tasks.secrets, live.is_online).refreshing(live.refreshes));
     let source_chains = connect_sources(env, live.chain_rpcs, &bundle.manifest).await?;
     let sources = DataSources { chain: chain.clone(), source_chains, hosts, contract: live.contract.clone() };
     let version = LoadedVersion::load(env, host, project, bundle, &tasks, sources).await?;

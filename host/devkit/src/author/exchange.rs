@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
+use std::time::Duration;
 
 use eigenshift_config::url::UrlError;
 use eigenshift_plugin::egress::Target;
@@ -122,6 +123,10 @@ pub(super) struct ExchangeTable {
     /// Whether the server was unreachable.
     #[serde(default)]
     fails: bool,
+    #[serde(default, with = "eigenshift_config::text")]
+    after: Duration,
+    #[serde(default)]
+    keep: bool,
 }
 
 /// A checked [`ExchangeTable`].
@@ -134,6 +139,10 @@ pub(super) struct Exchange {
     body: Option<Bytes>,
     /// `None` if the server was unreachable.
     answer: Option<RecordedResponse>,
+    /// The entry applies once this time has passed.
+    pub after: Duration,
+    /// Whether the author has staged this reply, so that a real one must not replace it.
+    pub is_staged: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,13 +184,12 @@ impl TryFrom<ExchangeTable> for Exchange {
     type Error = ExchangeTableError;
 
     fn try_from(table: ExchangeTable) -> Result<Self, ExchangeTableError> {
-        let ExchangeTable { method, url, body, status, headers, returns, gzip, fails } = table;
+        let ExchangeTable { method, url, body, status, headers, returns, gzip, fails, after, keep } = table;
         let method = match method {
             Some(name) => name.to_uppercase().parse::<Method>().map_err(|_| ExchangeTableError::Method(name))?,
             None => Method::GET,
         };
-        let (target, after) =
-            Target::of(&url).map_err(|source| ExchangeTableError::Url { url: url.clone(), source })?;
+        let (target, rest) = Target::of(&url).map_err(|source| ExchangeTableError::Url { url: url.clone(), source })?;
         let answer = match (returns, fails) {
             (Some(TextOrHex(body)), false) => {
                 let status = status.map_or(Ok(StatusCode::OK), StatusCode::from_u16);
@@ -193,7 +201,8 @@ impl TryFrom<ExchangeTable> for Exchange {
             (None, true) => return Err(ExchangeTableError::FailureWithResponse),
             _ => return Err(ExchangeTableError::ReturnsOrFails),
         };
-        Ok(Self { method, url: target.url(after), body: body.map(|TextOrHex(body)| body), answer })
+        let is_staged = keep || fails || !after.is_zero();
+        Ok(Self { method, url: target.url(rest), body: body.map(|TextOrHex(body)| body), answer, after, is_staged })
     }
 }
 
@@ -210,7 +219,14 @@ impl Exchange {
             is_gzip,
         };
         let RequestKey { method, url, body } = RequestKey::of(request, redactor);
-        Self { method, url, body: (!body.is_empty()).then_some(body), answer: Some(answer) }
+        Self {
+            method,
+            url,
+            body: (!body.is_empty()).then_some(body),
+            answer: Some(answer),
+            after: Duration::ZERO,
+            is_staged: false,
+        }
     }
 
     /// Converts the exchange to its entry in `tasks.toml`.
@@ -248,6 +264,15 @@ impl Exchange {
         self.method == request.method
             && self.url == request.url
             && self.body.as_ref().is_none_or(|body| *body == request.body)
+    }
+
+    /// Whether `new`, a result of [`Self::table`], records the request that this exchange is for.
+    pub fn is_renewed_by(&self, new: &Table) -> bool {
+        let text = |key: &str| new.get(key).and_then(|item| item.as_str());
+        let body = text("body").and_then(|text| text.parse::<TextOrHex>().ok()).unwrap_or_default();
+        text("method").unwrap_or("GET") == self.method.as_str()
+            && text("url") == Some(self.url.as_str())
+            && self.body.as_ref().is_none_or(|own| *own == body.0)
     }
 
     /// Returns the recorded response, or `None` if the server was unreachable.

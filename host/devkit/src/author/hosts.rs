@@ -1,8 +1,12 @@
 //! Serves a plugin's HTTP requests from a task's recorded exchanges.
 
+use std::cmp::Reverse;
+use std::fmt;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use eigenshift_env::Clock;
 use eigenshift_plugin::Answers;
 use eigenshift_types::Bytes;
 use http::{Request, Response};
@@ -14,19 +18,31 @@ use super::secrets::{Redactor, SecretValues};
 use super::tasks::{RecordedReads, Tasks};
 
 /// Replays the HTTP responses that were recorded with the tasks.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct RecordedHosts {
     /// The recordings currently in use.
     reads: Mutex<Vec<Arc<RecordedReads>>>,
     redactor: Redactor,
     /// Whether unrecorded requests go to the network.
     pub is_online: bool,
+    /// Whether recorded requests go there too, unless their task has a staged reply.
+    refreshes: bool,
+    /// The time that the current task has waited, for the entries with `after`.
+    waited: Mutex<Duration>,
+    /// Replaces `waited` in `eigenshift dev`: a clock, and its monotonic time at the start.
+    clock: Option<(Arc<dyn Clock>, Duration)>,
     /// Number of requests that went to the network, minus their replies.
     in_flight: AtomicIsize,
     /// Requests that were not recorded. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Notes,
     /// Why requests were refused, for example because `avs.toml` does not list the host.
     pub(super) denied: Notes,
+}
+
+impl fmt::Debug for RecordedHosts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RecordedHosts").field("is_online", &self.is_online).finish_non_exhaustive()
+    }
 }
 
 impl RecordedHosts {
@@ -42,9 +58,30 @@ impl RecordedHosts {
         hosts
     }
 
+    pub(super) fn refreshing(self, refreshes: bool) -> Self {
+        Self { refreshes, ..self }
+    }
+
+    /// Counts the `after` of entries on this clock, from now on.
+    pub(crate) fn following(self, clock: &Arc<dyn Clock>) -> Self {
+        Self { clock: Some((Arc::clone(clock), clock.monotonic())), ..self }
+    }
+
+    pub(super) fn set_waited(&self, waited: Duration) {
+        *self.waited.lock().unwrap_or_else(PoisonError::into_inner) = waited;
+    }
+
+    fn waited(&self) -> Duration {
+        match &self.clock {
+            Some((clock, start)) => clock.monotonic().saturating_sub(*start),
+            None => *self.waited.lock().unwrap_or_else(PoisonError::into_inner),
+        }
+    }
+
     /// Serves subsequent requests from the recordings in `reads`.
     pub(super) fn begin(&self, reads: Vec<Arc<RecordedReads>>) {
         *self.reads() = reads;
+        self.set_waited(Duration::ZERO);
         self.in_flight.store(0, Ordering::Relaxed);
     }
 
@@ -64,9 +101,11 @@ impl Answers for RecordedHosts {
         let redacted = RequestKey::of(request, &self.redactor);
         // A hand-written entry may have a secret's test value instead of its placeholder.
         let literal = RequestKey::of(request, &Redactor::default());
-        let mut recorded = reads.iter().flat_map(|reads| &reads.exchanges);
-        let recorded = recorded.find(|exchange| exchange.is_for(&redacted) || exchange.is_for(&literal));
-        if let Some(exchange) = recorded {
+        let waited = self.waited();
+        let kept = reads.iter().filter(|reads| !self.refreshes || reads.has_staged_reply());
+        let current = kept.flat_map(|reads| &reads.exchanges).filter(|exchange| exchange.after <= waited);
+        let recorded = current.filter(|exchange| exchange.is_for(&redacted) || exchange.is_for(&literal));
+        if let Some(exchange) = recorded.min_by_key(|exchange| Reverse(exchange.after)) {
             return exchange.response();
         }
         let search = |read: &CapturedRead| match read {

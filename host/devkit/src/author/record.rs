@@ -83,7 +83,7 @@ pub(super) fn record_test_secrets<'a>(
     Ok(file.to_string())
 }
 
-/// Adds what the tasks have read from a real chain and from real HTTP servers.
+/// Adds what the tasks have read from a real chain and from real HTTP servers. A new HTTP reply replaces the former one.
 pub(super) fn record_reads(text: &str, tasks: &[RecordedTask]) -> Result<String, RecordingError> {
     let mut file: DocumentMut = text.parse()?;
     for recorded in tasks {
@@ -93,13 +93,31 @@ pub(super) fn record_reads(text: &str, tasks: &[RecordedTask]) -> Result<String,
             set(task, "block-hash", value(block.hash.to_string()));
             set(task, "time", number(timestamp));
         }
+        let mut renewable: Vec<_> =
+            recorded.reads.exchanges.iter().enumerate().filter(|(_, old)| !old.is_staged).collect();
         for (name, entry) in recorded.reads.captured.entries() {
             let name = if name == "call" && recorded.question.is_some() { "read" } else { name };
             let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
-            entries.as_array_of_tables_mut().ok_or(RecordingError::InlineEntries { name })?.push(entry);
+            let entries = entries.as_array_of_tables_mut().ok_or(RecordingError::InlineEntries { name })?;
+            let stale = renewable.iter().position(|(_, old)| name == "http" && old.is_renewed_by(&entry));
+            let position = stale.map_or(entries.len(), |at| renewable.remove(at).0);
+            match entries.get_mut(position) {
+                Some(old) => renew(old, &entry),
+                None => entries.push(entry),
+            }
         }
     }
     Ok(file.to_string())
+}
+
+/// Updates an HTTP entry in place, so that its comments stay.
+fn renew(old: &mut Table, new: &Table) {
+    for key in ["body", "status", "headers", "gzip", "returns"] {
+        match new.get(key) {
+            Some(item) => set(old, key, item.clone()),
+            None => drop(old.remove(key)),
+        }
+    }
 }
 
 /// Writes the tasks' results.

@@ -6,6 +6,7 @@
 mod event;
 mod question;
 mod results;
+mod retries;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -86,6 +87,7 @@ struct Runner<'a> {
     plugin: &'a Plugin,
     schema: &'a Schema,
     recorded: &'a RecordedTask,
+    hosts: &'a RecordedHosts,
     fuel: u64,
     wall: Duration,
     steps: Vec<Step>,
@@ -110,7 +112,7 @@ impl Runner<'_> {
         }
     }
 
-    async fn responses(&mut self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Signable>, ProcessError> {
+    async fn respond_once(&mut self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Signable>, ProcessError> {
         let plugin = self.plugin;
         let Some(settings) = plugin.observe_settings() else {
             let answers = self.call(plugin.on_task_request(task, chain)).await?;
@@ -194,6 +196,11 @@ impl Runner<'_> {
             ),
         })
     }
+}
+
+/// Whether a call can find data that an earlier one has left.
+fn has_state(manifest: &Manifest) -> bool {
+    manifest.imports.contains(&Import::Keyvalue) || manifest.reuse_calls > 0
 }
 
 /// Whether the plugin itself returned this error. Otherwise it crashed, or the host did not finish the call.
@@ -350,6 +357,7 @@ impl LoadedVersion {
             plugin,
             schema,
             recorded,
+            hosts: &sources.hosts,
             fuel: 0,
             wall: Duration::ZERO,
             steps: Vec::new(),
@@ -419,7 +427,7 @@ pub async fn test_version(
     }
     second.reverse();
     version.warn_of_dropped_output(version.plugin.totals().log_lines_dropped.saturating_sub(dropped_at_load));
-    let same_fuel = !manifest.imports.contains(&Import::Keyvalue) && manifest.reuse_calls == 0;
+    let same_fuel = !has_state(&manifest);
     let runs = recorded.iter().zip(first.into_iter().zip(second));
     let runs = runs.map(|(task, (first, second))| RunPair { name: task.name.clone(), first, second, same_fuel });
     let label = format!("{} {}", manifest.name, manifest.version);

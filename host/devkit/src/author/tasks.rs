@@ -385,6 +385,12 @@ pub(super) struct RecordedReads {
     pub captured: CapturedReads,
 }
 
+impl RecordedReads {
+    pub fn has_staged_reply(&self) -> bool {
+        self.exchanges.iter().any(|exchange| exchange.is_staged)
+    }
+}
+
 impl TaskTable {
     fn check(&self) -> Result<(), TaskTableError> {
         let name = &self.name;

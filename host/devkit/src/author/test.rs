@@ -43,9 +43,13 @@ pub struct TestArgs {
     /// needs a `time`, which determines its anchor.
     #[arg(long, value_name = "URL", requires = "live")]
     chain_rpc: Vec<RpcUrl>,
-    /// Send unrecorded HTTP requests. --record writes the responses to the file, without secrets.
+    /// Send real HTTP requests. --record writes the replies to the file, without secrets, in place of the former ones. A task keeps its
+    /// replies if one of them has `keep`, `after` or `fails`.
     #[arg(long, requires = "live")]
     online: bool,
+    /// With --record, send only the HTTP requests that are not recorded yet.
+    #[arg(long, requires = "record")]
+    no_refresh: bool,
     /// Run only the events of this transaction, at its block: trigger, observation, response and submission. Implies --online. With
     /// --record, append them to the file as tasks.
     #[arg(long, value_name = "HASH", requires = "rpc", value_parser = B256::from_text)]
@@ -98,6 +102,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
                 rpc: args.rpc.as_ref(),
                 chain_rpcs: &args.chain_rpc,
                 is_online,
+                refreshes: is_online && args.record && !args.no_refresh,
                 tx: args.tx,
                 service_manager: args.service_manager,
                 contract: contract.clone(),
@@ -137,7 +142,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
                 replay::simulate(endpoint, contract.as_deref(), &recorded.task, &mut runs.first).await;
             }
         }
-        print_version(&version, &tasks, live_runs, &mut failures);
+        print_version(&version, &tasks, live_runs, args.record, &mut failures);
         versions.push(version);
     }
     let differing = compare(&versions);

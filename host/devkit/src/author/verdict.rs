@@ -1,8 +1,12 @@
 //! Judges and prints the runs of `eigenshift plugin test`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use eigenshift_ledger::Settings;
 use eigenshift_plugin::Limits;
+use eigenshift_types::Address;
+use eigenshift_types::logic::CallError;
 
 use super::event::Submission;
 use super::runner::{Run, RunPair, Step, TestedVersion};
@@ -62,8 +66,10 @@ impl Verdict {
         }
     }
 
-    const fn label(self) -> &'static str {
+    const fn label(self, is_recording: bool) -> &'static str {
         match self {
+            Self::NotRecorded if is_recording => "new",
+            Self::Unexpected if is_recording => "changed",
             Self::AsRecorded => "as recorded",
             Self::Golden => "golden",
             Self::NotRecorded => "NOT RECORDED",
@@ -78,11 +84,10 @@ fn percent(part: u64, whole: u64) -> u64 {
     u64::try_from(u128::from(part) * 100 / u128::from(whole.max(1))).unwrap_or(u64::MAX)
 }
 
-fn print_task(runs: &RunPair, verdict: Verdict, limits: &Limits) {
+fn print_task(runs: &RunPair, label: &str, limits: &Limits) {
     let Run { fuel, memory, wall, .. } = &runs.first;
     println!(
-        "  {:<13} {:<24} fuel {fuel:>12} ({:>2} %)  memory {:>6} KiB ({:>2} %)  {:>9.3} ms",
-        verdict.label(),
+        "  {label:<13} {:<24} fuel {fuel:>12} ({:>2} %)  memory {:>6} KiB ({:>2} %)  {:>9.3} ms",
         runs.name,
         percent(*fuel, limits.fuel),
         memory.div_ceil(1024),
@@ -105,7 +110,7 @@ fn print_details(schema: &Schema, runs: &RunPair, verdict: Verdict, task: Option
             println!("      submitted   {}", format_submission(first.submission.as_ref()));
         }
         // The steps have shown the responses.
-        Verdict::NotRecorded if !first.steps.is_empty() && first.why.is_empty() => {}
+        Verdict::NotRecorded if task.is_some_and(RecordedTask::has_event) && first.why.is_empty() => {}
         Verdict::Nondeterministic if first.result == second.result => {
             println!("      fuel {} in the first run, {} in the second", first.fuel, second.fuel);
         }
@@ -158,7 +163,7 @@ pub fn print_live_failures(runs: &BTreeMap<String, Run>) -> usize {
             continue;
         }
         count += 1;
-        println!("  {:<13} {name}", Verdict::Failed.label());
+        println!("  {:<13} {name}", Verdict::Failed.label(false));
         println!("      live run    {}", format_run(&Schema::default(), run));
         for why in &run.denied {
             println!("      a live request was refused: {why}");
@@ -166,6 +171,31 @@ pub fn print_live_failures(runs: &BTreeMap<String, Run>) -> usize {
         println!("      an HTTP request got no complete reply: check the service, and [http] in avs.toml");
     }
     count
+}
+
+fn has_real_replies(task: &RecordedTask) -> bool {
+    !task.reads.exchanges.is_empty() && !task.reads.has_staged_reply()
+}
+
+/// Says why a cluster would not end a task with this result.
+fn warning(result: &TaskResult, is_being_recorded: bool) -> Option<String> {
+    let transient =
+        [CallError::RetryAfter(Duration::ZERO), CallError::Unavailable(String::new()), CallError::Guest(String::new())];
+    let max = Settings::new(Address::ZERO).keys_per_task as usize;
+    match result {
+        TaskResult::Refused(code)
+            if is_being_recorded && transient.iter().any(|error| error.code() == code.as_str()) =>
+        {
+            Some(format!(
+                "recording the transient error `{code}`, which a cluster would retry: unless you mean to test it, record again later"
+            ))
+        }
+        TaskResult::Responses(responses) if !(1..=max).contains(&responses.len()) => Some(format!(
+            "there are {} responses, but with a cluster's default `keys-per-task`, operators sign only 1 to {max}",
+            responses.len()
+        )),
+        _ => None,
+    }
 }
 
 /// Number of tasks with each failing verdict.
@@ -182,6 +212,7 @@ pub fn print_version(
     version: &TestedVersion,
     tasks: &Tasks,
     live_runs: &BTreeMap<String, Run>,
+    is_recording: bool,
     failures: &mut Failures,
 ) {
     let limits = &version.manifest.limits;
@@ -197,12 +228,17 @@ pub fn print_version(
         failures.not_recorded += usize::from(verdict == Verdict::NotRecorded);
         failures.nondeterministic += usize::from(verdict == Verdict::Nondeterministic);
         failures.unexpected += usize::from(verdict == Verdict::Unexpected);
-        print_task(runs, verdict, limits);
+        print_task(runs, verdict.label(is_recording), limits);
         let live = live_runs.get(&runs.name);
         if verdict != Verdict::AsRecorded || live.is_some() || task.is_some_and(|task| task.question.is_some()) {
             runs.first.steps.iter().for_each(|Step { name, outcome }| println!("      {name:<11} {outcome}"));
         }
         print_details(&version.schema, runs, verdict, task);
+        let is_new = matches!(verdict, Verdict::NotRecorded | Verdict::Unexpected);
+        let is_fetched = verdict == Verdict::AsRecorded && live.is_some() && task.is_some_and(has_real_replies);
+        if let Some(warning) = warning(&runs.first.result, is_recording && (is_new || is_fetched)) {
+            eprintln!("warning: task {:?}: {warning}", runs.name);
+        }
         if let Some(live) = live {
             print_live_run(&version.schema, live, &runs.first);
         }
