@@ -11,7 +11,9 @@ use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
 use eigenshift_ledger::{Settings, State, Task};
 use eigenshift_node::local::loopback;
-use eigenshift_node::{AvsOptions, AvsSetup, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
+use eigenshift_node::{
+    AvsOptions, AvsSetup, Curve, Deadline, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost,
+};
 use eigenshift_plugin::Host;
 use eigenshift_types::{Address, Certificate, NodeId, Registry, Service, Stake};
 use tempfile::TempDir;
@@ -84,8 +86,9 @@ pub struct LocalCluster {
     pub(crate) chain: Arc<dyn Chain>,
     source_chains: Vec<Arc<dyn Chain>>,
     operators: Vec<Operator>,
-    /// Added to [`STEP_TIMEOUT`].
-    extra_seconds: AtomicU64,
+    /// Takes effect when the first operator starts.
+    pub(crate) deadline: Deadline,
+    long_call_seconds: AtomicU64,
     directory: TempDir,
 }
 
@@ -106,7 +109,8 @@ impl LocalCluster {
             chain,
             source_chains: Vec::new(),
             operators: Vec::new(),
-            extra_seconds: AtomicU64::new(0),
+            deadline: Deadline::Default,
+            long_call_seconds: AtomicU64::new(0),
             directory,
         })
     }
@@ -149,7 +153,8 @@ impl LocalCluster {
         let service = Service { avs, chain_id: self.chain.chain_id(), service_manager: spec.service_manager };
         let options = AvsOptions::new(service, join_mode, keys, Arc::clone(&self.chain), (spec.logic)());
         let options = AvsOptions { publishers: spec.settings.publishers.clone(), ..options };
-        let setup = self.source_chains.iter().cloned().fold(AvsSetup::from(options), AvsSetup::with_source_chain);
+        let mut setup = self.source_chains.iter().cloned().fold(AvsSetup::from(options), AvsSetup::with_source_chain);
+        setup.deadline = self.deadline;
         let handle = node.add(setup).await?;
         let url = node.http_url().to_owned();
         self.operators.push(Operator { id: handle.identity().node, account, running: Some((node, handle)) });
@@ -183,7 +188,12 @@ impl LocalCluster {
     /// Extends all later waits for a slow plugin. Observing, waiting for late observations and the attempt may each
     /// take `call_time`.
     pub(crate) fn allow_long_calls(&self, call_time: Duration) {
-        self.extra_seconds.fetch_max(3 * call_time.as_secs(), Ordering::Relaxed);
+        self.long_call_seconds.fetch_max(call_time.as_secs(), Ordering::Relaxed);
+    }
+
+    /// Zero unless a plugin is slow.
+    pub(crate) fn long_call_time(&self) -> Duration {
+        Duration::from_secs(self.long_call_seconds.load(Ordering::Relaxed))
     }
 
     /// Waits until `check` returns a value for the state of the ledger (the Raft state machine).
@@ -199,8 +209,9 @@ impl LocalCluster {
         check: impl Fn(&State) -> Option<T>,
     ) -> Result<T, Error> {
         let mut changes = handle.changes();
-        let timeout = STEP_TIMEOUT + Duration::from_secs(self.extra_seconds.load(Ordering::Relaxed));
-        let deadline = self.env.clock.sleep(timeout);
+        let timeout = STEP_TIMEOUT + 3 * self.long_call_time();
+        // In real time, because an author may advance the clock of `env`.
+        let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         loop {
             changes.borrow_and_update();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,9 +15,9 @@ use eigenshift_testing::process::{Finished, Running, alone, finish};
 use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, Bytes, U256, keccak256};
 
-use crate::author::{built, observing};
+use crate::author::{built, handmade, observing};
 use crate::program::eigenshift;
-use crate::recording::weather;
+use crate::recording::{delaying_once, weather, weather_after};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -129,7 +129,7 @@ fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
     assert!(out.contains("my-avs 0.1.0") && !out.contains("asked"), "{out}");
 }
 
-/// The command ends when the task expires, after 15 seconds.
+/// The command stops waiting after 15 seconds.
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_task_that_every_operator_refuses_fails_the_run_with_their_reasons() {
@@ -356,6 +356,50 @@ fn long_an_event_that_cannot_be_observed_fails_the_run_once_with_the_operators_r
         let errors: Vec<&str> = finished.err.lines().filter(|line| line.contains("event-without-task: ")).collect();
         assert!(matches!(errors.as_slice(), [only] if only.contains(reason)), "{finished:#?}");
     }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_delay_is_waited_for_but_not_beyond_the_timeout() {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    for (delay_ms, words, code, text) in
+        [(25_000, &[][..], 0, " answered "), (3_600_000, &["--timeout", "5s"][..], 1, "NO RESULT YET")]
+    {
+        handmade(workspace.path(), &delaying_once(delay_ms));
+        let finished = finish(eigenshift(workspace.path(), ["dev", "--tasks", "1"]).args(words), TIMEOUT);
+        assert!(finished.code == Some(code) && finished.out.contains(text), "{finished:#?}");
+    }
+}
+
+/// Advances the clock by two hours while a question waits for a service that recovers after one.
+fn two_hours_later(words: &[&str], expected: &str) {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    let project = weather_after(workspace.path(), "1h");
+    let log = workspace.path().join("log");
+    // Only one question is asked.
+    let mut command = eigenshift(&project, ["dev", "--recorded", "--every", "9h", "--timeout", "1s"]);
+    let mut dev = Dev { process: Running::start(command.args(words), &log), log };
+    let failed = dev.wait(0, "gets no task");
+    let mut stream = TcpStream::connect(after(&dev.said(), "chain 31337 at http://")).unwrap();
+    let body = r#"{"jsonrpc":"2.0","id":1,"method":"evm_increaseTime","params":[7200]}"#;
+    write!(stream, "POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+    dev.wait(failed, expected);
+    dev.process.terminate();
+    assert_eq!(dev.process.wait(TIMEOUT).and_then(|status| status.code()), Some(0), "{}", dev.said());
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test features`"]
+fn feature_a_question_is_retried_and_answered_after_the_clock_advances() {
+    two_hours_later(&[], "on chain) in");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_question_is_given_up_after_the_clock_passes_its_deadline() {
+    two_hours_later(&["--deadline", "30m"], "its deadline has passed");
 }
 
 /// Returns the words of the first command in the manual's page on source chains that begins with this text.

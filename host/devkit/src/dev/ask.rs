@@ -9,9 +9,10 @@ use eigenshift_ledger::State;
 use eigenshift_node::local::setup;
 use eigenshift_types::TaskIndex;
 
+use super::overdue::{Overdue, Subject};
 use super::requests::Requests;
 use super::stage::Stage;
-use super::{DevArgs, awaits_batch, live_task};
+use super::{DevArgs, awaited_task, awaits_batch};
 use crate::author::AuthorError;
 use crate::author::contract::{Contract, sender};
 use crate::author::tasks::{TaskResult, Tasks, TasksFileError};
@@ -57,21 +58,30 @@ pub async fn ask_all(stage: &Stage, mut questions: Requests<TransactionRequest>,
             Err(why) => note(&format!("no task was created: {why}")),
         }
     }
-    let have_ended = |state: &State| state.tasks.values().all(|task| !task.is_live()).then_some(());
-    stage.cluster.wait_at(stage.node()?, "the last tasks end", have_ended).await
+    // A timer may keep opening further tasks.
+    let last: Vec<TaskIndex> = stage.node()?.read(|state| state.tasks.keys().copied().collect());
+    stage.until(|state, overdue| last.iter().all(|index| awaited_task(state, overdue, *index).is_none())).await
 }
 
-/// Sends a question, and waits until its task has ended or awaits a batch.
+/// Sends a question, and waits until its task has ended, is overdue or awaits a batch.
 async fn ask(stage: &Stage, question: &TransactionRequest) -> Result<(), Error> {
     let cluster = &stage.cluster;
     let node = stage.node()?;
     let known: Vec<TaskIndex> = node.read(|state| state.tasks.keys().copied().collect());
     let wallet = sender()?;
     let tx = setup(cluster.chain.as_ref(), &cluster.env, &wallet).run(question).await?.tx;
-    let may_continue = |state: &State| {
-        let mut new = state.tasks.keys().copied().filter(|index| !known.contains(index));
-        let has_ended = new.any(|index| live_task(state, index).is_none_or(awaits_batch));
-        (has_ended || state.queue.closed.iter().any(|closed| closed.id.tx == tx)).then_some(())
+    let is_closed = |state: &State| state.queue.closed.iter().any(|closed| closed.id.tx == tx);
+    let subject = |state: &State| {
+        let waiting = state.queue.waiting.iter().find(|(id, _)| id.tx == tx);
+        let new = || state.tasks.keys().copied().find(|index| !known.contains(index)).map(Subject::Task);
+        waiting.map(|(id, waiting)| Subject::of(*id, waiting)).or_else(new)
     };
-    cluster.wait_at(node, &format!("the event of transaction {tx} is answered"), may_continue).await
+    let is_taken = |state: &State| (is_closed(state) || subject(state).is_some()).then_some(());
+    cluster.wait_at(node, &format!("the event of transaction {tx} is answered"), is_taken).await?;
+    let may_continue = |state: &State, overdue: &Overdue| match subject(state).filter(|_| !is_closed(state)) {
+        Some(Subject::Task(index)) => awaited_task(state, overdue, index).is_none_or(awaits_batch),
+        Some(event @ Subject::Event(_)) => overdue.contains_key(&event),
+        None => true,
+    };
+    stage.until(may_continue).await
 }

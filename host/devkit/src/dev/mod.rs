@@ -3,11 +3,13 @@
 //! - `stage` has the chain, the operators and the plugin. `ask` calls the author's own contract. `endpoint` lets
 //!   wallets and other tools use the chain. `source_chains` runs the chains that `avs.toml` lists.
 //! - `requests` gives the requests for tasks. `report` prints what happens in the cluster.
-//! - `questions` reports events and timers that get no task.
-//! - `watch` notices new builds.
+//! - `questions` reports events and timers that get no task. `overdue` decides how long the command waits for a result.
+//! - `clock` lets the author advance time. `watch` notices new builds.
 
 mod ask;
+mod clock;
 mod endpoint;
+mod overdue;
 mod questions;
 mod report;
 mod requests;
@@ -33,6 +35,7 @@ use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
 use crate::author::{AuthorError, SecretArgs, SourceLocator, log_with};
 use crate::demo::{self, prices::Prices};
 use crate::{Error, note, say};
+use overdue::{Overdue, Subject, is_open};
 use questions::Reasons;
 use report::Report;
 use requests::Requests;
@@ -61,6 +64,17 @@ pub struct DevArgs {
     /// Stop after this number of tasks. The command fails if one of them has no result, or if an event or a timer gets no task.
     #[arg(long, value_parser = number_parser::<u64>(1, None))]
     tasks: Option<u64>,
+    /// How long to wait for a result, in real time. The task then counts as having none, and the next request is sent, while the
+    /// cluster keeps retrying. [default: 15s if the task fails, and 2m if the plugin asks for a delay; more for a slow plugin]
+    #[arg(long, value_name = "DURATION", value_parser = Duration::from_text)]
+    timeout: Option<Duration>,
+    /// How long the cluster retries a question, like `deadline` in a cluster's settings. [default: the contract's response window, or
+    /// else 1d; with --expiry, one attempt]
+    #[arg(long, value_name = "DURATION", value_parser = Duration::from_text)]
+    deadline: Option<Duration>,
+    /// Timeout for one attempt, like `expiry` in a cluster's settings. [default: 60s]
+    #[arg(long, value_name = "DURATION", value_parser = Duration::from_text)]
+    expiry: Option<Duration>,
     /// The compiler's JSON of your contract. A plugin that sends its answers to a contract needs it. [default:
     /// the artifact of contract.toml, or else contract.json, beside the plugin]
     #[arg(long, value_name = "FILE")]
@@ -207,11 +221,14 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     // If the observations fail, no task is created, so `--tasks` would wait forever.
     let must_create = args.tasks.is_some() && plugin.manifest.observe.is_some();
     let ended = tokio::select! {
+        // An event without a task also ends the wait for the last question, which must not hide the failure.
+        biased;
+        ended = questions::watch(&stage, &reasons, args.tasks.is_some()) => Some(ended),
         ended = report.run(&stage, args.tasks) => Some(ended),
         ended = create_tasks(&stage, requests, must_create) => Some(ended),
         ended = ask::ask_all(&stage, own_questions.unwrap_or(Requests::None), args.tasks.is_some()) => Some(ended),
-        ended = questions::watch(&stage, &reasons, args.tasks.is_some()) => Some(ended),
         ended = questions::watch_timers(&reasons), if args.tasks.is_some() => Some(ended),
+        ended = overdue::watch(&stage, args.timeout) => Some(ended),
         never = replace_builds(&stage, &report, &project, Watch::from(stamp), plugin) => match never {},
         () = &mut stop => None,
     };
@@ -227,11 +244,12 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
 
 /// Whether a task has all its certificates, and its answer may share a transaction with those of later tasks.
 fn awaits_batch(task: &Task) -> bool {
-    task.batch_size > 1 && task.certificates.len() >= task.spec.keys_expected as usize
+    task.is_live() && task.batch_size > 1 && task.certificates.len() >= task.spec.keys_expected as usize
 }
 
-fn live_task(state: &State, index: TaskIndex) -> Option<&Task> {
-    state.tasks.get(&index).filter(|task| task.is_live())
+/// Returns a task if this command still waits for its result.
+fn awaited_task<'a>(state: &'a State, overdue: &Overdue, index: TaskIndex) -> Option<&'a Task> {
+    state.tasks.get(&index).filter(|task| is_open(state, task) && !overdue.contains_key(&Subject::Task(index)))
 }
 
 /// Creates a task for each request, sequentially. If `must_create` is true, a failed request is a fatal error.
@@ -247,10 +265,9 @@ async fn create_tasks(stage: &Stage, mut requests: Requests<Bytes>, must_create:
         match created {
             Ok(Triggered::Task { index }) => {
                 // Waiting for the end of such a task would leave it alone in its batch.
-                let may_continue = |state: &State| live_task(state, index).is_none_or(awaits_batch).then_some(());
-                stage.cluster.wait_at(stage.node()?, &format!("task {index} ends"), may_continue).await?;
+                stage.until(|state, overdue| awaited_task(state, overdue, index).is_none_or(awaits_batch)).await?;
                 open.push(index);
-                stage.node()?.read(|state| open.retain(|index| live_task(state, *index).is_some()));
+                stage.node()?.read(|state| open.retain(|index| state.tasks.get(index).is_some_and(Task::is_live)));
             }
             Ok(Triggered::Planned { tx }) => note(&format!("transaction {tx} creates the task on chain")),
             Ok(Triggered::Ignored { reason }) => note(&format!("the plugin ignores the request: {reason}")),
@@ -259,11 +276,7 @@ async fn create_tasks(stage: &Stage, mut requests: Requests<Bytes>, must_create:
             Err(why) => note(&format!("no task was created: {why}")),
         }
     }
-    for index in open {
-        let has_ended = |state: &State| live_task(state, index).is_none().then_some(());
-        stage.cluster.wait_at(stage.node()?, &format!("task {index} ends"), has_ended).await?;
-    }
-    Ok(())
+    stage.until(|state, overdue| open.iter().all(|index| awaited_task(state, overdue, *index).is_none())).await
 }
 
 /// Deploys each new build to the operators. They keep the previous build if the new one is rejected.

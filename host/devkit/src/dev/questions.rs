@@ -13,11 +13,12 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::{Layer, Registry};
 
+use super::overdue::{Overdue, Subject};
 use super::stage::Stage;
 use crate::author::AuthorError;
 use crate::{Error, note};
 
-/// An event or a timer is reported after this many failed attempts, so that a brief failure of a service does not end a run.
+/// A timer is reported after this many failed attempts, so that a brief failure of a service does not end a run.
 const MAX_ATTEMPTS: u32 = 3;
 
 /// The module of the engine that traces why a question has no observations, with the fields `question` and `reason`. For a
@@ -92,11 +93,13 @@ impl Layer<Registry> for Reasons {
     }
 }
 
-/// Returns the events without a task that are closed unanswered or keep failing, each with the ledger's reason.
-fn failing(queue: &Queue) -> Vec<(QuestionId, String)> {
+/// Returns the events without a task that are closed unanswered or overdue, each with the ledger's reason.
+fn failing(queue: &Queue, overdue: &Overdue) -> Vec<(QuestionId, String)> {
     let closed = queue.closed.iter().filter(|closed| closed.task.is_none() && closed.why.leaves_unanswered());
-    let waiting =
-        queue.waiting.iter().filter(|(_, waiting)| waiting.task.is_none() && waiting.attempts >= MAX_ATTEMPTS);
+    let waiting = queue
+        .waiting
+        .iter()
+        .filter(|(id, waiting)| waiting.task.is_none() && overdue.contains_key(&Subject::Event(**id)));
     let closed = closed.map(|closed| (closed.id, closed.why.to_string()));
     closed.chain(waiting.map(|(id, waiting)| (*id, waiting.reason.clone()))).collect()
 }
@@ -104,11 +107,13 @@ fn failing(queue: &Queue) -> Vec<(QuestionId, String)> {
 /// Reports each such event once. If `is_fatal`, fails at the first one. Never returns `Ok`.
 pub async fn watch(stage: &Stage, reasons: &Reasons, is_fatal: bool) -> Result<(), Error> {
     let node = stage.node()?;
-    let mut changes = node.changes();
     let mut reported: BTreeSet<QuestionId> = BTreeSet::new();
     loop {
-        changes.borrow_and_update();
-        let events = node.read(|state| failing(&state.queue));
+        stage
+            .until(|state, overdue| failing(&state.queue, overdue).iter().any(|(id, _)| !reported.contains(id)))
+            .await?;
+        let overdue = stage.overdue.borrow().clone();
+        let events = node.read(|state| failing(&state.queue, &overdue));
         for (id, summary) in events.iter().filter(|(id, _)| !reported.contains(id)) {
             let reason = reasons.of(id).unwrap_or_else(|| summary.clone());
             let error = AuthorError::EventWithoutTask { tx: id.tx, reason };
@@ -118,7 +123,6 @@ pub async fn watch(stage: &Stage, reasons: &Reasons, is_fatal: bool) -> Result<(
             note(&error.to_string());
         }
         reported = events.into_iter().map(|(id, _)| id).collect();
-        changes.changed().await.map_err(|_| Error::NodeStopped)?;
     }
 }
 
@@ -143,6 +147,7 @@ fn failing_timer(timers: &BTreeMap<String, TimerFailures>) -> Option<AuthorError
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_engine::status::Cause;
     use eigenshift_ledger::queue::{Closed, Closing, Position, Waiting};
     use eigenshift_types::B256;
     use tracing_subscriber::layer::SubscriberExt;
@@ -168,17 +173,18 @@ mod tests {
     }
 
     #[test]
-    fn only_events_that_are_rejected_or_keep_failing_without_a_task_are_reported() {
+    fn only_events_that_are_rejected_or_overdue_without_a_task_are_reported() {
         let mut queue = Queue::default();
-        for (block, task, attempts) in [(1, None, MAX_ATTEMPTS - 1), (2, None, MAX_ATTEMPTS), (3, Some(0), 9)] {
-            queue.waiting.insert(id(block), Waiting { task, attempts, ..Waiting::default() });
+        for (block, task) in [(1, None), (2, None), (3, Some(0))] {
+            queue.waiting.insert(id(block), Waiting { task, attempts: 9, ..Waiting::default() });
         }
+        let overdue = Overdue::from([2, 3].map(|block| (Subject::Event(id(block)), Cause::PluginError)));
         for (block, task, why) in
             [(4, None, Closing::Rejected), (5, None, Closing::Answered), (6, Some(1), Closing::Rejected)]
         {
             queue.closed.push_back(Closed { id: id(block), task, why });
         }
-        let blocks: Vec<u64> = failing(&queue).iter().map(|(id, _)| id.position.block).collect();
+        let blocks: Vec<u64> = failing(&queue, &overdue).iter().map(|(id, _)| id.position.block).collect();
         assert_eq!(blocks, [4, 2]);
     }
 }

@@ -10,13 +10,17 @@ use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{B256, NodeId, Outcome, TaskIndex};
 
 use super::awaits_batch;
-use super::stage::{LoadedPlugin, MAX_BATCH_WAIT, Stage};
+use super::overdue::{Subject, is_open};
+use super::stage::{LoadedPlugin, Stage};
 use crate::author::Schema;
 use crate::cluster::Signers;
 use crate::{Error, note, say};
 
 /// If a task is open for longer than this, the report prints why, without waiting for it to end.
 const SLOW_TASK_THRESHOLD: Duration = Duration::from_secs(2);
+
+/// Added for a task that awaits its batch. Whatever `[batch]` says, it waits for at most half of an attempt.
+const MAX_BATCH_WAIT: Duration = Duration::from_secs(30);
 
 /// Maximum number of build names to remember. At the limit, all names are cleared, and old builds are shown as `a previous version`.
 const MAX_NAMES: usize = 64;
@@ -33,7 +37,7 @@ struct Line {
     text: String,
     /// The task that the line is about. Its observations are printed first.
     task: Option<TaskIndex>,
-    /// The task that the line is about, if it ended without a result.
+    /// The task that the line is about, if it has no result.
     unanswered: Option<TaskIndex>,
 }
 
@@ -53,8 +57,10 @@ struct Printed {
     /// When this command first saw each open task.
     open: BTreeMap<TaskIndex, Duration>,
     ended: BTreeSet<TaskIndex>,
+    /// The tasks that have ended or become overdue. Each counts once, even if a retry answers it later.
+    counted: BTreeSet<TaskIndex>,
     bundle: B256,
-    /// Number of ended tasks.
+    /// Number of counted tasks.
     tasks: u64,
     /// How many of them have no result.
     unanswered: u64,
@@ -67,7 +73,8 @@ impl Printed {
             let wait = if state.tasks.get(index).is_some_and(awaits_batch) { MAX_BATCH_WAIT } else { Duration::ZERO };
             now.saturating_sub(since) >= SLOW_TASK_THRESHOLD + wait
         };
-        self.open.iter().filter(|(index, since)| is_slow(index, **since)).map(|(index, _)| *index).collect()
+        let awaited = self.open.iter().filter(|(index, _)| !self.counted.contains(*index));
+        awaited.filter(|(index, since)| is_slow(index, **since)).map(|(index, _)| *index).collect()
     }
 
     /// Prints why a task has no result, unless the same was printed before.
@@ -163,7 +170,6 @@ impl Report {
             }
             say(&text);
             if let Some(task) = unanswered {
-                printed.unanswered += 1;
                 printed.explain(task, reasons);
             }
             printed.lines.pop_front();
@@ -191,7 +197,9 @@ impl Report {
             printed.bundle = state.bundle;
             printed.lines.push_back(format!("      -- {} answers from now on", self.name(state.bundle)).into());
         }
-        printed.ended.retain(|index| state.tasks.contains_key(index));
+        // A new build reopens the questions that the former one rejected.
+        printed.ended.retain(|index| state.tasks.get(index).is_some_and(|task| !task.is_live()));
+        printed.counted.retain(|index| state.tasks.contains_key(index));
         printed.open.retain(|index, _| state.tasks.contains_key(index));
         printed.reasons.retain(|index, _| state.tasks.contains_key(index));
         for (index, task) in &state.tasks {
@@ -199,29 +207,42 @@ impl Report {
                 continue;
             }
             let since = *printed.open.entry(*index).or_insert(now);
-            if let Phase::Closed(outcome) = &task.phase {
-                printed.ended.insert(*index);
-                printed.open.remove(index);
+            let (_, schema) = self.build(task.spec.bundle_digest);
+            let overdue = stage.overdue.borrow().get(&Subject::Task(*index)).copied();
+            let (result, is_answered) = match (&task.phase, overdue) {
+                (Phase::Closed(outcome), _) if !is_open(state, task) => {
+                    printed.ended.insert(*index);
+                    printed.open.remove(index);
+                    let is_answered =
+                        matches!(outcome, Outcome::Done | Outcome::Finalized { .. }) || outcome.is_answered_elsewhere();
+                    let signers = stage.cluster.signers(state, task);
+                    let took = now.saturating_sub(since);
+                    (outcome_text(state, &schema, task, outcome, &signers, stage.cluster.size(), took), is_answered)
+                }
+                (_, Some(cause)) if !printed.counted.contains(index) => {
+                    (format!("NO RESULT YET: {}", cause.title()), false)
+                }
+                _ => continue,
+            };
+            if printed.counted.insert(*index) {
                 printed.tasks += 1;
-                let is_answered =
-                    matches!(outcome, Outcome::Done | Outcome::Finalized { .. }) || outcome.is_answered_elsewhere();
-                let signers = stage.cluster.signers(state, task);
-                let operators = stage.cluster.size();
-                let (_, schema) = self.build(task.spec.bundle_digest);
-                let text = format!(
-                    "task {index:>4}  asked {}  {}, {}",
-                    schema.format_request(&observed::request(&task.spec)),
-                    outcome_text(state, &schema, task, outcome, &signers, operators, now.saturating_sub(since)),
-                    self.name(task.spec.bundle_digest)
-                );
-                printed.lines.push_back(Line {
-                    text,
-                    task: Some(*index),
-                    unanswered: (!is_answered).then_some(*index),
-                });
+                printed.unanswered += u64::from(!is_answered);
             }
+            let request = schema.format_request(&observed::request(&task.spec));
+            let text = format!("task {index:>4}  asked {request}  {result}, {}", self.name(task.spec.bundle_digest));
+            printed.lines.push_back(Line { text, task: Some(*index), unanswered: (!is_answered).then_some(*index) });
         }
     }
+}
+
+/// Says why an expired task gets no further attempt.
+fn closing(state: &State, index: TaskIndex) -> String {
+    let queue = &state.queue;
+    let event =
+        queue.closed.iter().rev().find(|closed| closed.task == Some(index)).map(|closed| closed.why.to_string());
+    let slot = queue.durable.closed_retries.iter().find(|(_, task, _)| *task == index);
+    let why = event.or_else(|| slot.map(|(.., why)| why.for_trigger()));
+    why.unwrap_or_else(|| "its attempt is over, and it gets no other".to_owned())
 }
 
 /// Counts the tasks whose answers this transaction carries.
@@ -248,7 +269,7 @@ fn outcome_text(
         Outcome::Expired if task.certificates.len() >= task.spec.keys_expected as usize => {
             return "EXPIRED: the result was not on chain in time".to_owned();
         }
-        Outcome::Expired => return "EXPIRED: not enough operators gave the same response in time".to_owned(),
+        Outcome::Expired => return format!("EXPIRED: {}", closing(state, task.spec.index)),
         Outcome::Failed { .. } if outcome.is_answered_elsewhere() => {
             return "answered on chain by somebody else".to_owned();
         }

@@ -121,7 +121,7 @@ impl ChainSpec {
         options.start_time = options.start_time.saturating_sub(behind);
         let chain = EmbeddedChain::start(options, env)?;
         chain.set_automine(true).await?;
-        let endpoint = endpoint::serve(env, chain.clone(), port).await?;
+        let endpoint = endpoint::serve(env, chain.clone(), port, None).await?;
         note(&format!("source chain {id} at http://{endpoint}"));
         if behind > 0 {
             let wait = REMAINING_LAG.as_secs();

@@ -1,33 +1,38 @@
 //! The chain and the operators of `eigenshift dev`, and the plugin that they run.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolCall;
 use eigenshift_chain::ethereum::anvil::{DEVELOPMENT_ACCOUNTS, DEVELOPMENT_KEY};
-use eigenshift_chain::{Chain, Wallet};
+use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_engine::{AvsHandle, Publication, Triggered};
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
-use eigenshift_ledger::State;
 use eigenshift_ledger::command::activation_hash;
-use eigenshift_ledger::settings::{Expiry, Mode};
+use eigenshift_ledger::queue::MAX_DEADLINE_MS;
+use eigenshift_ledger::settings::Expiry;
+use eigenshift_ledger::{Settings, State};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
-use eigenshift_node::{Approval, Curve, Logic, OperatorKeys, PluginOptions};
+use eigenshift_node::{Approval, Curve, Deadline, Logic, OperatorKeys, PluginOptions};
 use eigenshift_plugin::egress::Policy;
 use eigenshift_plugin::{
     Answers, Grants, Host, HttpPolicy, Import, LoadError, Manifest, Plugin, Roots, Sources, TenantOptions,
 };
 use eigenshift_types::{Address, B256, Bundle, Bytes};
+use tokio::sync::watch::Sender;
 
 use super::DevArgs;
+use super::clock::DevClock;
 use super::endpoint;
+use super::overdue::Overdue;
 use super::source_chains::SourceChains;
 use crate::author::contract::{Contract, sender};
 use crate::author::project::ProjectBundle;
 use crate::author::tasks::Tasks;
 use crate::author::{self, AuthorError, RecordedHosts, Schema};
-use crate::cluster::{ClusterSpec, LocalCluster, embedded_chain, local_settings, random_operators, shared_plugins};
+use crate::cluster::{ClusterSpec, LocalCluster, embedded_options, random_operators, shared_plugins};
 use crate::demo::contracts::{self, Deployment};
 use crate::demo::prices::Prices;
 use crate::{Error, note};
@@ -40,22 +45,31 @@ const THRESHOLD: u8 = 66;
 
 alloy_sol_types::sol! {
     function thresholdPercentage() returns (uint8);
+    function responseWindow() returns (uint64);
 }
 
-async fn threshold_of(chain: &dyn Chain, contract: Address) -> Option<u8> {
-    let call = thresholdPercentageCall {}.abi_encode().into();
-    let reply = chain.call(contract, call, chain.head().await.ok()?.block.hash).await.ok()?;
-    thresholdPercentageCall::abi_decode_returns_validate(&reply).ok()
+/// Returns `None` if the contract lacks the function.
+async fn read<C: SolCall>(chain: &dyn Chain, contract: Address, call: C) -> Option<C::Return> {
+    let data = call.abi_encode().into();
+    let reply = chain.call(contract, data, chain.head().await.ok()?.block.hash).await.ok()?;
+    C::abi_decode_returns_validate(&reply).ok()
+}
+
+/// Follows `[avs.cluster]`, and the production checklist's rule that the deadline equals the contract's response window.
+fn deadline(args: &DevArgs, window_seconds: Option<u64>) -> Deadline {
+    match (args.deadline, args.expiry, window_seconds) {
+        (Some(deadline), ..) => Deadline::After(deadline),
+        (None, Some(_), _) => Deadline::Expiry,
+        (None, None, Some(seconds @ 1..)) => Deadline::After(Duration::from_secs(seconds.min(MAX_DEADLINE_MS / 1000))),
+        (None, None, _) => Deadline::Default,
+    }
 }
 
 /// How long the aggregator waits for the last operator's signature after the threshold is met, in milliseconds.
 const WINDOW_MS: u64 = 500;
 
-/// How long a task without a result stays open, in milliseconds.
-const EXPIRY_MS: u64 = 15_000;
-
-/// Whatever `[batch]` says, an answer waits for at most half of its task's lifetime.
-pub const MAX_BATCH_WAIT: Duration = Duration::from_millis(EXPIRY_MS / 2);
+/// The blocks of about three hours. A retry needs its question's block, and all blocks are in memory.
+const HISTORY_BLOCKS: u64 = 108_000;
 
 /// A plugin that the operators can run.
 pub struct LoadedPlugin {
@@ -80,6 +94,11 @@ pub enum Target<'a> {
 
 pub struct Stage {
     pub cluster: LocalCluster,
+    /// Its clock ignores the author's advances, which would otherwise end running plugin calls and connections.
+    pub real: Env,
+    /// Where the AVS's chain is served.
+    pub endpoint: SocketAddr,
+    pub overdue: Sender<Overdue>,
     host: Host,
     /// Signs each new build.
     publisher: Wallet,
@@ -103,17 +122,20 @@ impl Stage {
         args: &DevArgs,
         sources: Option<Arc<dyn Sources>>,
     ) -> Result<(Self, LoadedPlugin), Error> {
-        let env = Env::real();
+        let real = Env::real();
+        let clock = Arc::new(DevClock::new(Arc::clone(&real.clock)));
+        let env = Env { clock: clock.clone(), ..real.clone() };
         // Always the same account, so that the contracts get the same addresses in each run.
         let owner = sender()?;
         let operators = random_operators(&env, args.operators.into())?;
         let mut accounts: Vec<Address> = operators.iter().map(|operator| operator.wallet.address()).collect();
         accounts.push(owner.address());
         accounts.extend(DEVELOPMENT_ACCOUNTS);
-        let chain = embedded_chain(&env, accounts)?;
+        let options = EmbeddedOptions { history: HISTORY_BLOCKS, ..embedded_options(&env, accounts) };
+        let chain = EmbeddedChain::start(options, &env)?;
         // Automine speeds up the deployment.
         chain.set_automine(true).await?;
-        let endpoint = endpoint::serve(&env, chain.clone(), endpoint::PORT).await?;
+        let endpoint = endpoint::serve(&real, chain.clone(), endpoint::PORT, Some(clock)).await?;
         note(&format!("chain {} at http://{endpoint}", chain.chain_id()));
         let mut cluster = LocalCluster::new(env.clone(), Arc::new(chain))?;
         for source_chain in source_chains.start(&env, &owner).await? {
@@ -123,10 +145,14 @@ impl Stage {
         let wants_http = plugin.manifest.imports.contains(&Import::Http);
         let roots = wants_http.then(|| Roots::for_plugin(AVS)).flatten();
         // The plugin may call a service that its author runs on localhost.
-        let answers = args.recorded.then(|| Arc::new(RecordedHosts::of(tasks)) as Arc<dyn Answers>);
+        let answers =
+            args.recorded.then(|| Arc::new(RecordedHosts::of(tasks).following(&env.clock)) as Arc<dyn Answers>);
         let http = HttpPolicy { roots, addresses: Policy::this_machine(), answers, ..HttpPolicy::default() };
         let mut stage = Self {
-            host: author::host(&env)?,
+            host: author::host(&real)?,
+            real,
+            endpoint,
+            overdue: Sender::new(Overdue::new()),
             publisher: Wallet::random(&env)?,
             grants: Grants { config: tasks.config.clone(), ..Grants::for_author(&plugin.manifest) },
             provided: TenantOptions { keyvalue: None, secrets: tasks.secrets.for_host(), http, sources },
@@ -139,7 +165,7 @@ impl Stage {
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         note("loading the plugin");
         let plugin = stage.load(plugin).await?;
-        stage.start_operators(&owner, operators, target, &plugin).await?;
+        stage.start_operators(&owner, operators, target, &plugin, args).await?;
         Ok((stage, plugin))
     }
 
@@ -149,6 +175,7 @@ impl Stage {
         operators: Vec<OperatorKeys>,
         target: Target<'_>,
         plugin: &LoadedPlugin,
+        args: &DevArgs,
     ) -> Result<(), Error> {
         let LocalCluster { chain, env, .. } = &self.cluster;
         let owner = setup(chain.as_ref(), env, owner);
@@ -172,14 +199,15 @@ impl Stage {
         };
         register_operators(&owner, registry, &operators).await?;
         note(&format!("registry {registry}, service manager {service_manager} ({what})"));
-        let mut settings = local_settings(registry);
-        settings.expiry = Expiry::Ms(EXPIRY_MS);
-        let threshold = threshold_of(chain.as_ref(), service_manager).await.unwrap_or_default();
+        let mut settings = Settings::recommended(registry);
+        if let Some(expiry) = args.expiry {
+            settings.expiry = Expiry::Ms(u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX));
+        }
+        let window_seconds = read(chain.as_ref(), service_manager, responseWindowCall {}).await;
+        let threshold = read(chain.as_ref(), service_manager, thresholdPercentageCall {}).await.unwrap_or_default();
         settings.quorums.thresholds = vec![threshold.clamp(THRESHOLD, 100)];
         settings.window_ms = WINDOW_MS;
         settings.publishers = vec![self.publisher.address()];
-        // The defaults of `[avs.cluster]`. They allow batches of any size.
-        (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 256);
         let plugin = PluginOptions {
             bundle: plugin.bundle.clone(),
             grants: self.grants.clone(),
@@ -193,6 +221,7 @@ impl Stage {
             logic: Box::new(move || Logic::Plugin(Box::new(plugin.clone()))),
             node: shared_plugins(&self.host),
         };
+        self.cluster.deadline = deadline(args, window_seconds);
         self.cluster.start(operators, &spec).await
     }
 
@@ -219,6 +248,25 @@ impl Stage {
     pub fn node(&self) -> Result<&AvsHandle, Error> {
         let first = self.cluster.running().next();
         first.map(|(_, handle)| handle).ok_or(Error::NoOperator)
+    }
+
+    /// Waits until `check` holds. It needs no timeout, because whatever stays open becomes overdue.
+    pub async fn until(&self, check: impl Fn(&State, &Overdue) -> bool) -> Result<(), Error> {
+        let node = self.node()?;
+        let mut changes = node.changes();
+        let mut updates = self.overdue.subscribe();
+        loop {
+            changes.borrow_and_update();
+            let overdue = updates.borrow_and_update().clone();
+            if node.read(|state| check(state, &overdue)) {
+                return Ok(());
+            }
+            let changed = tokio::select! {
+                changed = changes.changed() => changed,
+                changed = updates.changed() => changed,
+            };
+            changed.map_err(|_| Error::NodeStopped)?;
+        }
     }
 
     /// Whether new tasks run this bundle.
