@@ -1,9 +1,10 @@
 //! Starts a node from its configuration file.
 //!
-//! `files` reads what an AVS's section names, and `avs` turns the section into the AVS's options.
+//! `files` reads what an AVS's section names, and `avs` turns the section into the AVS's options. `secrets` rereads secrets.
 
 mod avs;
 mod files;
+mod secrets;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -192,9 +193,10 @@ impl Opened {
             data_dir: config.node.data_dir,
             bootstrap: Arc::new(Mutex::new(bootstrap.into_iter().collect())),
             registering: Arc::default(),
+            files: files.clone(),
             starts,
         };
-        let source = ConfigSource { path: path.clone(), files: files.clone(), shared: shared.clone() };
+        let source = ConfigSource { path: path.clone(), shared: shared.clone() };
         node.configured_by(Arc::new(source));
         let admin = node.admin_addr().map_or("none".to_owned(), |address| address.to_string());
         tracing::info!(raft = node.raft_url(), http = node.http_url(), admin, "listening");

@@ -52,10 +52,17 @@ pub(crate) fn address_policy(exceptions: &[AddressException]) -> Policy {
     Policy { allow, ..Policy::default() }
 }
 
-/// Reads a secret's file, without the line break that editors add at the end.
+/// Leaves space for a byte order mark and a line break.
+pub(crate) const MAX_SECRET_FILE_BYTES: u64 = MAX_SECRET_BYTES as u64 + 5;
+
 fn read_secret(name: &str, path: &Path) -> Result<SecretValue, FileError> {
-    let bytes = read_private(path, MAX_SECRET_BYTES as u64 + 5)?;
-    let value = without_bom(&bytes);
+    let bytes = read_private(path, MAX_SECRET_FILE_BYTES)?;
+    parse_secret(name, path, &bytes)
+}
+
+/// The content of a secret's file, without the line break that editors add at the end.
+pub(crate) fn parse_secret(name: &str, path: &Path, bytes: &[u8]) -> Result<SecretValue, FileError> {
+    let value = without_bom(bytes);
     let value = value.strip_suffix(b"\n").unwrap_or(value);
     let value = value.strip_suffix(b"\r").unwrap_or(value);
     SecretValue::new(value.to_vec()).map_err(|error| file_error(path, format!("the secret `{name}`: {error}")))

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::files::AvsFiles;
+use super::secrets;
 use crate::config::{self, AvsConfig, has_run, provided};
 use crate::operator::{Operator, log_progress, sorted};
 use crate::{ServiceError, source_chains};
@@ -30,6 +31,8 @@ use crate::{ServiceError, source_chains};
 pub(super) struct SharedContext {
     pub(super) endpoints: Endpoints,
     pub(super) env: Env,
+    /// Threads that may block on files.
+    pub(super) files: Pool,
     /// URL of the node's public HTTP API.
     pub(super) http_url: String,
     /// Hosts of the node's URLs. Plugins must not reach them.
@@ -143,6 +146,7 @@ async fn avs_options(
         JoinMode::Join { urls: avs.join.clone(), registry: avs.registry() }
     };
     let mut provided = files.provided;
+    secrets::follow(env, &shared.files, avs, &provided.secrets);
     provided.http.own_hosts.extend_from_slice(own_hosts);
     let timer = |timer: &config::TimerConfig| Timer { name: timer.name.clone(), every: timer.every.0 };
     Ok(AvsOptions {
@@ -235,7 +239,6 @@ const CLUSTER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// node runs.
 pub(super) struct ConfigSource {
     pub(super) path: PathBuf,
-    pub(super) files: Pool,
     pub(super) shared: SharedContext,
 }
 
@@ -253,7 +256,7 @@ impl ConfigSource {
     ) -> Result<(AvsConfig, T), NodeError> {
         let path = self.path.clone();
         let avs = avs.clone();
-        let read_future = self.files.run(move || {
+        let read_future = self.shared.files.run(move || {
             let config = config::read(&path).map_err(invalid)?;
             let section = config.avss.into_iter().find(|section| section.id == avs);
             let section = section.ok_or(NodeError::NotConfigured(avs))?;
@@ -290,6 +293,7 @@ impl Source for ConfigSource {
             Ok(provided::options(section, provided::secrets(&section.secrets)?)?)
         };
         let (section, mut options) = self.section(avs, read).await?;
+        secrets::follow(&self.shared.env, &self.shared.files, &section, &options.secrets);
         options.http.own_hosts.extend_from_slice(&self.shared.own_hosts);
         let source_chains = source_chains::connect(&section, &self.shared.endpoints, &self.shared.env).await?;
         // The follower must trust the same publishers as the AVS.

@@ -13,7 +13,7 @@ mod wit;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use zeroize::Zeroizing;
 
@@ -27,6 +27,8 @@ pub(super) use wit::VERSION;
 /// then garble.
 pub const MIN_SECRET_BYTES: usize = 8;
 pub const MAX_SECRET_BYTES: usize = 4096;
+/// How many values of one secret are redacted: the current one, and those before it. A plugin may have stored them.
+const MAX_REDACTED_VALUES: usize = 32;
 
 /// The value is too short or too long. The error does not contain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,16 +42,61 @@ pub struct SecretError(usize);
 /// printed::<eigenshift_plugin::SecretValue>();
 /// ```
 #[derive(Clone)]
-pub struct SecretValue(Arc<Zeroizing<Vec<u8>>>);
+pub struct SecretValue(Arc<RwLock<Arc<Values>>>);
+
+struct Values {
+    /// Newest first.
+    all: Vec<Zeroizing<Vec<u8>>>,
+    /// The byte patterns to redact.
+    needles: Vec<Zeroizing<Vec<u8>>>,
+}
+
+impl Values {
+    fn new(all: Vec<Zeroizing<Vec<u8>>>) -> Arc<Self> {
+        Arc::new(Self { needles: redact::needles(&all), all })
+    }
+}
 
 impl SecretValue {
     pub fn new(bytes: impl Into<Zeroizing<Vec<u8>>>) -> Result<Self, SecretError> {
         let bytes = bytes.into();
         if (MIN_SECRET_BYTES..=MAX_SECRET_BYTES).contains(&bytes.len()) {
-            Ok(Self(Arc::new(bytes)))
+            Ok(Self::of_any_length(bytes))
         } else {
             Err(SecretError(bytes.len()))
         }
+    }
+
+    fn of_any_length(bytes: Zeroizing<Vec<u8>>) -> Self {
+        Self(Arc::new(RwLock::new(Values::new(vec![bytes]))))
+    }
+
+    fn values(&self) -> Arc<Values> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn reveal(&self) -> Vec<u8> {
+        self.values().all.first().map(|bytes| bytes.to_vec()).unwrap_or_default()
+    }
+
+    /// Gives this secret and all its clones the value of `new`, also in loaded plugins. Former values stay redacted. Returns
+    /// whether the value has changed.
+    pub fn replace(&self, new: &Self) -> bool {
+        let new = Zeroizing::new(new.reveal());
+        let mut values = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if values.all.first() == Some(&new) {
+            return false;
+        }
+        let former = values.all.iter().filter(|old| **old != new);
+        let all = std::iter::once(&new).chain(former).take(MAX_REDACTED_VALUES).cloned().collect();
+        *values = Values::new(all);
+        true
+    }
+
+    /// Whether a clone exists, which [`Self::replace`] would reach.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 }
 
@@ -70,6 +117,11 @@ impl FromIterator<(String, SecretValue)> for Secrets {
 }
 
 impl Secrets {
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&SecretValue> {
+        self.0.get(name)
+    }
+
     /// Returns these secrets merged with `others`, which take precedence when names collide.
     #[must_use]
     pub fn with(&self, others: impl IntoIterator<Item = (String, SecretValue)>) -> Self {
@@ -86,6 +138,6 @@ impl Secrets {
     }
 
     pub(crate) fn redactor(&self) -> Redactor {
-        Redactor::new(self.0.values().map(|value| value.0.as_slice()))
+        Redactor(self.0.values().cloned().collect())
     }
 }

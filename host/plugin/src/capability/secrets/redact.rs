@@ -1,11 +1,13 @@
 //! Remove secrets from text.
 
 use std::fmt::{self, Write as _};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD};
 use zeroize::Zeroizing;
 
+use super::{SecretValue, Values};
 use crate::text::{MAX_TEXT_BYTES, clean, push};
 
 const REDACTED: &str = "[redacted]";
@@ -13,9 +15,9 @@ const REDACTED: &str = "[redacted]";
 /// may appear in unrelated text by chance.
 const MIN_LINE_BYTES: usize = 16;
 
-/// The byte patterns to redact, longest first. Empty for a plugin without secrets.
+/// The secrets to redact. Empty for a plugin without secrets.
 #[derive(Default)]
-pub(crate) struct Redactor(Vec<Zeroizing<Vec<u8>>>);
+pub(crate) struct Redactor(pub(super) Vec<SecretValue>);
 
 /// Encodes every byte with `write_byte`.
 fn encode(bytes: &[u8], write_byte: impl Fn(&mut String, u8) -> fmt::Result) -> Vec<u8> {
@@ -53,12 +55,28 @@ fn encodings(value: &[u8]) -> Vec<Vec<u8>> {
     forms
 }
 
+/// Returns the byte patterns that give these values away, longest first.
+pub(super) fn needles(values: &[Zeroizing<Vec<u8>>]) -> Vec<Zeroizing<Vec<u8>>> {
+    let mut needles: Vec<_> = values.iter().flat_map(|value| encodings(value)).map(Zeroizing::new).collect();
+    needles.sort_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
+    needles.dedup();
+    needles
+}
+
+/// The length of the longest pattern with which `bytes` begin.
+fn longest_match(secrets: &[Arc<Values>], bytes: &[u8]) -> Option<usize> {
+    let found = secrets.iter().filter_map(|secret| secret.needles.iter().find(|needle| bytes.starts_with(needle)));
+    found.map(|needle| needle.len()).max()
+}
+
 impl Redactor {
+    #[cfg(test)]
     pub(crate) fn new<'a>(values: impl Iterator<Item = &'a [u8]>) -> Self {
-        let mut needles: Vec<_> = values.flat_map(encodings).map(Zeroizing::new).collect();
-        needles.sort_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
-        needles.dedup();
-        Self(needles)
+        Self(values.map(|value| SecretValue::of_any_length(Zeroizing::new(value.to_vec()))).collect())
+    }
+
+    fn values(&self) -> Vec<Arc<Values>> {
+        self.0.iter().map(SecretValue::values).collect()
     }
 
     /// Redacts secrets in a guest's text, escapes control characters, and truncates the text to `max` bytes. Redaction
@@ -69,14 +87,14 @@ impl Redactor {
         }
         let mut cleaned = String::with_capacity(text.len().min(max));
         let mut redacted_until = 0;
+        let secrets = self.values();
         for (at, c) in text.char_indices() {
             if at < redacted_until {
                 continue;
             }
             let rest = text.as_bytes().get(at..).unwrap_or_default();
-            let found = self.0.iter().find(|needle| rest.starts_with(needle));
-            if let Some(needle) = found {
-                redacted_until = at + needle.len();
+            if let Some(length) = longest_match(&secrets, rest) {
+                redacted_until = at + length;
                 if cleaned.len() + REDACTED.len() > max {
                     break;
                 }
@@ -95,7 +113,8 @@ impl Redactor {
     /// Whether the bytes contain a secret in one of its usual encodings. The search is naive, so keep them short.
     pub(crate) fn finds_secret(&self, bytes: &[u8]) -> bool {
         let mut suffixes = (0..bytes.len()).filter_map(|at| bytes.get(at..));
-        suffixes.any(|rest| self.0.iter().any(|needle| rest.starts_with(needle)))
+        let secrets = self.values();
+        suffixes.any(|rest| longest_match(&secrets, rest).is_some())
     }
 
     /// Like [`Redactor::clean`], with the default length limit.
@@ -131,6 +150,20 @@ mod tests {
             assert_eq!(redactor.text(&form), left, "{form}");
         }
         assert_eq!(redactor.text("k3y+\"with\" /sign"), "k3y+\"with\" /sign", "all of it or none");
+    }
+
+    #[test]
+    fn a_replaced_secret_reaches_its_holders_and_both_values_are_redacted() {
+        let value = |text: &str| SecretValue::new(text.as_bytes().to_vec()).unwrap();
+        let secret = value("first-key");
+        let redactor = Redactor(vec![secret.clone()]);
+        assert!(secret.replace(&value("second-key")) && !secret.replace(&value("second-key")));
+        assert_eq!(redactor.0[0].reveal(), b"second-key");
+        assert_eq!(redactor.text("first-key second-key"), "[redacted] [redacted]");
+        assert!(redactor.finds_secret(b"?first-key") && redactor.finds_secret(b"?second-key"));
+        assert!(secret.is_shared());
+        drop(redactor);
+        assert!(!secret.is_shared());
     }
 
     #[test]

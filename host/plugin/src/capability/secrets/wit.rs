@@ -65,7 +65,7 @@ impl wit::HostSecret for CallState {
     fn reveal(&mut self, secret: Resource<SecretValue>) -> wasmtime::Result<Result<Vec<u8>, wit::SecretError>> {
         self.count_host_call()?;
         let secret = self.table.get(&secret)?.clone();
-        let bytes = secret.0.to_vec();
+        let bytes = secret.reveal();
         let secrets = match self.secrets.count_use() {
             Ok(secrets) => secrets,
             Err(denied) => return Ok(Err(denied)),
