@@ -37,6 +37,7 @@ export async function testDemo(context) {
       const [tx] = await tab.all(`${LAST_ROW} .hex`, "title");
       await tab.page.type("#questions input", tx.slice(0, 14));
       await tab.shows(".pager", "1–1 of 1");
+      await tab.shows(`${LAST_ROW} .values`, /source "\w+", price \d+/);
       await tab.click(`${LAST_ROW} a`);
       await tab.shows("h1", "is answered");
       await tab.shows("#outcomes", "3 of 4 signed");

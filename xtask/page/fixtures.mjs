@@ -73,7 +73,7 @@ function status(members = 4) {
       active_why: "its publisher released it",
       active_tasks: 37,
       names: { [FORMER]: "flights 1.1.0", [ACTIVE]: "flights 1.2.0", [PROPOSED]: "flights 1.2.1" },
-      schema: "(uint32 flight, uint32 day) -> (uint32 taskIndex, int64 minutesLate)",
+      allows_rollback: true,
       activations: 3,
       former: [FORMER],
       rolled_back: [],
@@ -149,6 +149,8 @@ export function row(index) {
     version: "flights 1.2.0",
     latency_ms: state === "answered" ? 1300 + ((index * 377) % 900) : null,
     answer_tx: state === "answered" ? hash(index + 500) : null,
+    request: "flight 2490, day 20817",
+    result: state === "answered" ? "taskIndex 7, minutesLate -5" : undefined,
     diagnosis,
   };
 }
@@ -166,6 +168,8 @@ export function story(question) {
     question,
     reference_block: { number: 69_999 },
     request: words(2490, 20_817),
+    decoded_request: question.request,
+    decoded_results: question.result ? [question.result] : [],
     is_running: false,
     attempts: (isAnswered ? [1] : [1, 8, 9]).map((number) => ({
       number,
@@ -175,6 +179,7 @@ export function story(question) {
       ended_at_ms: Date.now() - 60_000 * (10 - number),
       outcome: isAnswered ? "finalized" : "expired",
       is_certified: isAnswered,
+      is_delayed: false,
       detail: isAnswered ? null : PANIC,
     })),
     operators: states.map((state, index) => ({
@@ -317,6 +322,9 @@ export const HOSTILE = `<img src=x onerror=alert(1)><b id=injected>\u202eevil\u0
 const FREE_TEXT = new Set([
   "detail",
   "ending",
+  "request",
+  "result",
+  "decoded_request",
   "version",
   "why",
   "trouble",

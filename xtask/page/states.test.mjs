@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { DESKTOP, PHONE, until, withTab } from "./browser.mjs";
-import { AVS, PANIC, PATH, hash, hostile, incident, overview, row } from "./fixtures.mjs";
+import { AVS, PANIC, PATH, hash, hostile, incident, overview, row, story } from "./fixtures.mjs";
 import { startDemo } from "./processes.mjs";
 
 const DASHBOARD = `#/avs/${AVS}`;
@@ -82,7 +82,7 @@ export async function testViews(context, url) {
   );
 
   await check(
-    "a question's view decodes payloads, and shows failed work in red",
+    "a question's view shows payloads, and shows failed work in red",
     ANSWERED,
     { replies: incident() },
     async (tab) => {
@@ -113,6 +113,35 @@ export async function testViews(context, url) {
       await tab.picture("expired-dark", { scheme: "dark" });
       await tab.go(`${DASHBOARD}/questions/%E0`);
       await tab.shows("h1", "names no question");
+    },
+  );
+
+  const final = incident({ edit: (status) => (status.bundles.allows_rollback = false) });
+  await check("rows show their values, and a final version promises no rollback", "", { replies: final }, async (tab) => {
+    await tab.shows("#questions", "flight 2490, day 20817 -> taskIndex 7");
+    await tab.shows("#rollout", "stays active even if it fails");
+    assert.doesNotMatch(await tab.text("main"), /is rolled back|on trial/i);
+  });
+
+  const waiting = story({ ...row(1), request: undefined, diagnosis: { ...row(0).diagnosis, cause: "delayed" } });
+  for (const attempt of waiting.attempts) attempt.is_delayed = true;
+  for (const operator of waiting.operators) operator.cause = "delayed";
+  const times = { age_ms: 250_000, retried_ms: 240_000, certified_ms: null, sent_ms: null, ended_ms: 243_000 };
+  const postponed = {
+    ...incident(),
+    [`${PATH}/questions/explain`]: () => ({ story: waiting, others: [] }),
+    [`${PATH}/tasks/${row(1).task}`]: () => ({ times }),
+  };
+  await check(
+    "a postponed question shows no failure, and a phone keeps the link back",
+    `${DASHBOARD}/questions/${row(1).tx}`,
+    { replies: postponed, viewport: PHONE },
+    async (tab) => {
+      await tab.shows("main", "Attempt 9: postponed", "Latest attempt 3 s", "--secret NAME=FILE");
+      await tab.shows("#payloads", waiting.request, "no schema that matches");
+      assert.doesNotMatch(await tab.text("main"), /failed/i);
+      assert.deepEqual(await tab.all("main .bad"), []);
+      assert.deepEqual(await tab.all(".crumb:has(a)", "scrollWidth"), await tab.all(".crumb:has(a)", "clientWidth"));
     },
   );
 
@@ -165,6 +194,7 @@ export async function testViews(context, url) {
       await inspect("dashboard", "#questions");
       await tab.go(STUCK);
       await inspect("question", "#outcomes");
+      await tab.shows("#payloads", "<img src=x");
       assert.deepEqual(await tab.all("#replay"), [], "only a hash goes into a command");
       await signIn(tab);
       await inspect("admin", "#overview");

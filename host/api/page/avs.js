@@ -16,7 +16,7 @@ import { Banner, Frame, Freshness, Notice, PROGRESS_TONES, Stat } from "./widget
 /** @import { Status } from "./types.js" */
 
 const POLL_INTERVAL_MS = 2000;
-/** The view of a question needs the status only for the plugin's schema. */
+/** The view of a question needs the status only for the page's header. */
 const STORY_POLL_INTERVAL_MS = 10_000;
 
 /** @param {{ avs: string, route: Route, problem?: string }} props `problem` has the AVS's health issues on this node. */
@@ -32,7 +32,7 @@ export function AvsView({ avs, route: { question, filters }, problem }) {
   return html`<${Frame} crumbs=${crumbs} tools=${tools}>
     ${
       question
-        ? html`<${StoryView} key=${question} avs=${avs} name=${question} bundles=${status?.bundles} />`
+        ? html`<${StoryView} key=${question} avs=${avs} name=${question} />`
         : html`<${Dashboard} avs=${avs} poll=${poll} filters=${filters} problem=${problem} />`
     }
   <//>`;

@@ -25,6 +25,12 @@ export function stateOf({ state, diagnosis }) {
   return diagnosis && isIncident(diagnosis) ? { tone: "bad", label: "Stuck" } : { tone: "busy", label: "Open" };
 }
 
+/**
+ * The ledger also counts the attempts that the plugin has postponed, so only those of a stuck question are called failed.
+ * @param {QuestionRow} row
+ */
+export const attemptNoun = ({ diagnosis }) => (diagnosis && isIncident(diagnosis) ? "failed attempt" : "earlier attempt");
+
 /** @param {QuestionRow} row */
 export const nameOf = ({ kind, id }) => (kind === "slot" || kind === "request" ? `${kind} ${id}` : id);
 
@@ -73,7 +79,7 @@ function QuestionSearch({ avs, text, filter }) {
     if (/^\d+:\d+$/.test(typed) || isHash(typed)) location.hash = questionLink(avs, typed);
   };
   return html`<${Search}
-    label="Search by id, transaction, task, error or version"
+    label="Search by value, id, transaction, task, error or version"
     value=${draft ?? text}
     onInput=${setDraft}
     onEnter=${open}
@@ -118,12 +124,16 @@ export function QuestionTable({ avs, rows }) {
     const { tone, label } = stateOf(row);
     const remarks = [
       row.diagnosis?.title ?? row.ending,
-      row.failed_attempts > 0 && plural(row.failed_attempts, "failed attempt"),
+      row.failed_attempts > 0 && plural(row.failed_attempts, attemptNoun(row)),
     ];
     const remark = capitalized(remarks.filter(Boolean).join(" · "));
+    const values = [row.request, row.result && `-> ${row.result}`].filter(Boolean).join(" ");
     return html`<tr key="${row.kind} ${row.id}" data-id=${row.id} data-task=${row.task} data-state=${row.state}>
       <th scope="row"><a href=${questionLink(avs, row.id)}>${nameOf(row)}</a></th>
-      <td class="fill"><div class="state"><${Badge} tone=${tone}>${label}<//><bdi class="note" title=${remark}>${remark}</bdi></div></td>
+      <td class="fill">
+        <div class="state"><${Badge} tone=${tone}>${label}<//><bdi class="note" title=${remark}>${remark}</bdi></div>
+        ${values && html`<samp class="clipped values" title=${values}>${values}</samp>`}
+      </td>
       <td class="wide number">${row.task ?? NONE}</td>
       <td class="wide quiet">${row.tx === null ? NONE : html`<${ShortHex} value=${row.tx} />`}</td>
       <td class="wide"><bdi class="clipped">${row.bundle === null ? NONE : version(row.version, row.bundle)}</bdi></td>

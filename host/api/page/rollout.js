@@ -13,6 +13,7 @@ const READINESS = { waiting: "waiting", refused: "refused", down: "down", unrepo
  * @param {Status} status
  */
 export function trialTasks({ bundles, settings }) {
+  if (bundles.allows_rollback === false) return null;
   const tasks = settings?.trial.tasks ?? 0;
   return tasks > 0 && bundles.former.length > 0 && bundles.active_tasks <= tasks ? tasks : null;
 }
@@ -116,6 +117,10 @@ export function Rollout({ status }) {
           trial !== null &&
           html`<${Meter} label="Trial: ${active_tasks} of ${plural(trial, "task")}" value=${active_tasks} max=${trial} />
           <p class="note">It is rolled back if it does worse than the previous version.</p>`
+        }
+        ${
+          bundles.allows_rollback === false &&
+          html`<p class="note">It has <code>rollback = false</code>, so it stays active even if it fails.</p>`
         }
         <${Reasons} title="Left behind, and not signing" reasons=${notReady(bundles.left_behind)} />
         <${Reasons} title="Failures of this version" reasons=${failures} />

@@ -1,15 +1,15 @@
 // The view of one question: its diagnosis, its attempts, what each operator did, and how to replay it.
-import { decoded, observed, word } from "./abi.js";
+import { observed, word } from "./abi.js";
 import { avsPath, get, queryString, usePoll } from "./api.js";
 import { DiagnosisText, isIncident } from "./diagnosis.js";
 import { capitalized, clock, count, duration, isHash, plural, version } from "./format.js";
 import { html } from "./preact.js";
-import { QuestionTable, nameOf, stateOf } from "./questions.js";
+import { QuestionTable, attemptNoun, nameOf, stateOf } from "./questions.js";
 import { avsLink } from "./route.js";
 import { Badge, Banner, Card, Copyable, Icon, PollError, Quote, ShortHex, ShortList } from "./widgets.js";
 
 /** @import { View } from "./preact.js" */
-/** @import { Bundles, Explanation, Observation, OperatorOutcome, QuestionRow, SignedResponse, Story, Task, Tone } from "./types.js" */
+/** @import { Explanation, Observation, OperatorOutcome, QuestionRow, SignedResponse, Story, Task, Tone } from "./types.js" */
 
 /** The node asks all members for each explanation. */
 const POLL_INTERVAL_MS = 5000;
@@ -38,7 +38,7 @@ async function loadStory(avs, name) {
   return { ...explanation, task, observations };
 }
 
-/** @param {{ avs: string, name: string, bundles?: Bundles }} props */
+/** @param {{ avs: string, name: string }} props */
 export function StoryView(props) {
   const { avs, name } = props;
   if (/^\d+(:\d+)?$/.test(name) || isHash(name)) return html`<${LoadedStory} ...${props} />`;
@@ -50,8 +50,8 @@ export function StoryView(props) {
   <//>`;
 }
 
-/** @param {{ avs: string, name: string, bundles?: Bundles }} props */
-function LoadedStory({ avs, name, bundles }) {
+/** @param {{ avs: string, name: string }} props */
+function LoadedStory({ avs, name }) {
   const poll = usePoll(
     name,
     () => loadStory(avs, name),
@@ -71,8 +71,6 @@ function LoadedStory({ avs, name, bundles }) {
   }
   const { question } = story;
   const { tone, label } = stateOf(question);
-  // Another version may encode its payloads differently.
-  const schema = bundles?.active === question.bundle ? bundles.schema : null;
   const subject = question.tx === null ? capitalized(nameOf(question)) : `Question ${question.id}`;
   const predicate = question.state === "closed" ? "was closed without an answer" : `is ${label.toLowerCase()}`;
   return html`<${Banner} tone=${tone} title="${subject} ${predicate}" subject=${avs}>
@@ -85,8 +83,8 @@ function LoadedStory({ avs, name, bundles }) {
     }
     <div class="columns">
       <div class="stack">
-        <${Payloads} story=${story} schema=${schema} />
-        <${Outcomes} story=${story} schema=${schema} observations=${observations ?? []} />
+        <${Payloads} story=${story} />
+        <${Outcomes} story=${story} observations=${observations ?? []} />
         <${Attempts} story=${story} />
         ${
           others.length > 0 &&
@@ -96,7 +94,7 @@ function LoadedStory({ avs, name, bundles }) {
       <div class="stack">
         <${Facts} story=${story} loadedAtMs=${poll.updatedAtMs} />
         <${Replay} question=${question} />
-        <${Timing} question=${question} times=${task?.times} />
+        <${Timing} story=${story} times=${task?.times} />
       </div>
     </div>`;
 }
@@ -122,29 +120,32 @@ function Facts({ story: { question, reference_block }, loadedAtMs }) {
       ${fact("Task", task === null ? "none" : String(task))}
       ${fact("Reference block", reference_block && String(reference_block.number))}
       ${fact("Version", bundle && html`<bdi>${question.version}</bdi> <${ShortHex} value=${bundle} />`)}
-      ${fact("Failed attempts", count(question.failed_attempts))}
+      ${fact(`${capitalized(attemptNoun(question))}s`, count(question.failed_attempts))}
       ${transaction("Question's transaction", tx)}
       ${transaction(state === "answered" ? "Answer's transaction" : "Answer's transaction (not confirmed)", answer_tx)}
     </dl>
   <//>`;
 }
 
-/** @param {{ question: QuestionRow, times?: Task["times"] }} props */
-function Timing({ question, times }) {
+/** @param {{ story: Story, times?: Task["times"] }} props */
+function Timing({ story: { question, attempts }, times }) {
   if (!times) return null;
-  const totalMs = times.ended_ms ?? times.age_ms;
+  // The node counts from the first attempt, whose certificate a later one may keep.
+  /** @param {number | null} ms */
+  const sinceStart = (ms) => (ms === null ? null : Math.max(ms - (times.retried_ms ?? 0), 0));
+  const totalMs = sinceStart(times.ended_ms ?? times.age_ms) ?? 0;
   /** @type {[string, number | null][]} */
   const milestones = [
-    ["Collecting signatures", times.certified_ms],
-    ["Sending the transaction", times.sent_ms],
-    ["Confirmation", times.ended_ms],
+    ["Collecting signatures", sinceStart(times.certified_ms)],
+    ["Sending the transaction", sinceStart(times.sent_ms)],
+    ["Confirmation", sinceStart(times.ended_ms)],
   ];
   // The first step without an end is the one that is running, or in which the attempt ended.
   const unfinished = milestones.findIndex(([, endMs]) => endMs === null);
   const steps = unfinished < 0 ? milestones : milestones.slice(0, unfinished + 1);
   // A result that stays off chain has no transaction.
   if (question.state === "answered" && unfinished === 1) steps.pop();
-  const hasFailed = question.state !== "answered" && times.ended_ms !== null;
+  const hasFailed = question.state !== "answered" && times.ended_ms !== null && !attempts.at(-1)?.is_delayed;
   const bars = steps.map(([label, endMs], place) => {
     const startMs = steps[place - 1]?.[1] ?? 0;
     const lengthMs = Math.max((endMs ?? totalMs) - startMs, 0);
@@ -161,37 +162,36 @@ function Timing({ question, times }) {
 /** @param {string} key */
 const keyPrefix = (key) => (key === "0x" ? "" : `${word(key)} = `);
 
-/** @param {{ story: Story, schema: string | null }} props */
-function Payloads({ story: { request, certificates }, schema }) {
-  if (request === null && certificates.length === 0) return null;
+/** @param {{ story: Story }} props */
+function Payloads({ story: { request, certificates, decoded_request, decoded_results = [] } }) {
+  if (request === null && !decoded_request && certificates.length === 0) return null;
   return html`<${Card} id="payloads" title="Request">
-    ${request !== null && html`<${Quote} text=${decoded(schema, "request", request)} />`}
+    <${Quote} text=${decoded_request ?? request} />
+    ${request !== null && !decoded_request && html`<p class="note">This node knows no schema that matches these bytes.</p>`}
     ${certificates.length > 0 && html`<h3>Certified result</h3>`}
-    ${certificates.map(({ key, payload }) => html`<${Quote} text=${keyPrefix(key) + decoded(schema, "response", payload)} />`)}
+    ${certificates.map(({ key, payload }, place) => html`<${Quote} text=${keyPrefix(key) + (decoded_results[place] || payload)} />`)}
   <//>`;
 }
 
 /**
  * Nodes truncate long responses, and then only the digest tells two apart.
- * @type {(response: SignedResponse, schema: string | null) => string}
+ * @type {(response: SignedResponse & { decoded?: string }) => string}
  */
-function describeResponse({ key, digest, payload, size }, schema) {
+function describeResponse({ key, digest, payload, size, decoded }) {
   const isTruncated = payload.length < 2 + 2 * size;
-  return (
-    keyPrefix(key) +
-    (isTruncated ? `${payload}… (${size} bytes, digest ${digest})` : decoded(schema, "response", payload))
-  );
+  return keyPrefix(key) + (isTruncated ? `${decoded || `${payload}…`} (${size} bytes, digest ${digest})` : decoded || payload);
 }
 
 /** @param {SignedResponse[]} responses */
 const digests = (responses) => responses.map(({ digest }) => digest).join();
 
-/** @param {{ story: Story, schema: string | null, observations: Observation[] }} props */
-function Outcomes({ story: { question, operators, certificates, is_running }, schema, observations }) {
+/** @param {{ story: Story, observations: Observation[] }} props */
+function Outcomes({ story: { question, operators, certificates, is_running }, observations }) {
   if (operators.length === 0) return null;
   /** @param {OperatorOutcome} outcome */
   const describe = (outcome) => {
-    const { state, cause, responses } = outcome;
+    const { state, cause, decoded_responses = [] } = outcome;
+    const responses = outcome.responses.map((response, place) => ({ ...response, decoded: decoded_responses[place] }));
     const uncertified = responses.filter((response) => !certificates.some(({ digest }) => digest === response.digest));
     const differs = certificates.length > 0 && uncertified.length > 0;
     /** @type {Record<OperatorOutcome["state"], [Tone, string]>} */
@@ -199,7 +199,7 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
       certified: [question.state === "answered" ? "good" : "busy", "In the certificate"],
       signed: differs ? ["warn", "Signed another result"] : ["busy", "Signed"],
       missing:
-        is_running && (cause === null || cause === "in-progress")
+        cause === "delayed" || (is_running && (cause === null || cause === "in-progress"))
           ? ["quiet", "No response yet"]
           : ["bad", "No response"],
       unknown: [question.state === "answered" ? "quiet" : "warn", "No report"],
@@ -215,7 +215,7 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
     .map(({ node, operator, stake_percent, detail, uncertified, tone, label }, place, sorted) => {
       const previous = sorted[place - 1];
       const isRepeated = detail !== null && detail === previous?.detail;
-      const responses = uncertified.map((response) => describeResponse(response, schema));
+      const responses = uncertified.map(describeResponse);
       const isSameResponse = responses.length > 0 && digests(uncertified) === digests(previous?.uncertified ?? []);
       const observation = observations.find((candidate) => candidate.node === node);
       return html`<li key="${node} ${operator}" data-node=${node}>
@@ -242,12 +242,14 @@ function Outcomes({ story: { question, operators, certificates, is_running }, sc
 function Attempts({ story: { attempts, is_running, question } }) {
   if (attempts.length === 0 && !is_running) return null;
   const items = attempts.map((attempt, place) => {
-    const { number, outcome, detail } = attempt;
+    const { number, is_delayed } = attempt;
+    const outcome = is_delayed ? "postponed by the plugin" : attempt.outcome;
+    const detail = is_delayed ? null : attempt.detail;
     const omitted = number - 1 - (attempts[place - 1]?.number ?? 0);
     const isRepeated = detail !== null && detail === attempts[place - 1]?.detail;
     return html`${omitted > 0 && html`<li class="note">${plural(omitted, "attempt")} not recorded</li>`}
       <li data-outcome=${outcome}>
-        <${Icon} tone=${SUCCESSES.has(outcome) ? "good" : "bad"} />
+        <${Icon} tone=${SUCCESSES.has(outcome) ? "good" : is_delayed ? "quiet" : "bad"} />
         <div>
           <div class="line"><b>Attempt ${number}: ${outcome}</b><span class="note">${clock(attempt.ended_at_ms)}</span></div>
           <p class="note">
@@ -277,7 +279,10 @@ function Attempts({ story: { attempts, is_running, question } }) {
 function Replay({ question: { kind, tx } }) {
   if (kind !== "event" || !isHash(tx)) return null;
   return html`<${Card} id="replay" title="Replay it locally">
-    <p class="note">Run this in the plugin's project. Replace URL with a JSON-RPC endpoint of the chain.</p>
+    <p class="note">
+      Run this in the plugin's project. Replace URL with a JSON-RPC endpoint of the chain.${" "}
+      Add <code>--secret NAME=FILE</code> for each secret.
+    </p>
     <${Copyable} text="eigenshift plugin test --rpc URL --tx ${tx}" label="the command" />
   <//>`;
 }

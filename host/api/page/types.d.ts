@@ -72,7 +72,7 @@ export interface Bundles {
   active_why: string | null;
   active_tasks: number;
   names: Record<Hex, string>;
-  schema: string | null;
+  allows_rollback?: boolean;
   activations: number;
   former: Hex[];
   rolled_back: Hex[];
@@ -138,6 +138,8 @@ export interface QuestionRow {
   version: string | null;
   latency_ms: number | null;
   answer_tx: Hex | null;
+  request?: string;
+  result?: string;
   diagnosis: Diagnosis | null;
 }
 
@@ -154,6 +156,7 @@ export interface Attempt {
   ended_at_ms: number;
   outcome: string;
   is_certified: boolean;
+  is_delayed: boolean;
   detail: string | null;
 }
 
@@ -175,6 +178,7 @@ export interface OperatorOutcome {
   cause: string | null;
   detail: string | null;
   responses: SignedResponse[];
+  decoded_responses?: string[];
 }
 
 export interface Story {
@@ -185,6 +189,8 @@ export interface Story {
   attempts: Attempt[];
   operators: OperatorOutcome[];
   certificates: Certificate[];
+  decoded_request?: string;
+  decoded_results?: string[];
 }
 
 export interface Explanation {
@@ -193,7 +199,7 @@ export interface Explanation {
 }
 
 export interface Task {
-  times: { age_ms: number; certified_ms: number | null; sent_ms: number | null; ended_ms: number | null } | null;
+  times: { age_ms: number; retried_ms?: number; certified_ms: number | null; sent_ms: number | null; ended_ms: number | null } | null;
 }
 
 export interface Observation {

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use crate::diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
+use crate::diagnosis::findings::one_line;
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
@@ -315,6 +316,12 @@ pub struct BundlesStatus {
     /// For a plugin of `AvsBase`: the types and field names of the contract's structs, if its build has recorded them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_fields: Option<String>,
+    /// The permissions and limits that the active bundle requests, if it is loaded on this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub permissions: Vec<String>,
+    /// False if the active bundle has `rollback = false`. Absent if this node has not loaded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allows_rollback: Option<bool>,
     /// Whether the plugin turns user input into tasks. Otherwise users send the task's request directly.
     #[serde(default)]
     pub reads_input: bool,
@@ -374,7 +381,8 @@ impl BundlesStatus {
             former: state.former_bundles.iter().copied().collect(),
             proposed: state.proposals.iter().map(proposed).collect(),
             unapproved: self.asks.keys().copied().collect(),
-            no_answers: state.no_answers.clone(),
+            no_answers: state.no_answers.iter().map(|(node, why)| (*node, one_line(why))).collect(),
+            active_why: self.active_why.as_deref().map(one_line),
             disagreements: dissents(state, |_| U256::from(1))
                 .into_iter()
                 .map(|(node, tasks)| (node, tasks.len()))

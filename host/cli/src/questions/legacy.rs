@@ -59,6 +59,8 @@ pub(super) async fn explain(
         attempts: Vec::new(),
         operators: answers.into_iter().filter_map(|(node, answer)| outcome(view, node, answer)).collect(),
         certificates: task.as_ref().map(|task| task.certificates.clone()).unwrap_or_default(),
+        decoded_request: None,
+        decoded_results: Vec::new(),
     });
     Ok(Explanation { story, others: rows.collect() })
 }
@@ -78,6 +80,8 @@ fn open_row(id: String, tx: Option<B256>, task: Option<TaskIndex>) -> QuestionRo
         latency_ms: None,
         answer_tx: None,
         diagnosis: None,
+        request: None,
+        result: None,
     }
 }
 
@@ -119,5 +123,14 @@ fn outcome(view: &View, node: NodeId, answer: Answer) -> Option<OperatorOutcome>
         Answer::Missing { why } => (OperatorState::Missing, Some(why), Vec::new()),
         Answer::Unknown { why } => (OperatorState::Unknown, Some(why), Vec::new()),
     };
-    Some(OperatorOutcome { node: Some(node), operator, stake_percent: None, state, cause: None, detail, responses })
+    Some(OperatorOutcome {
+        node: Some(node),
+        operator,
+        stake_percent: None,
+        state,
+        cause: None,
+        detail,
+        responses,
+        decoded_responses: Vec::new(),
+    })
 }

@@ -1,5 +1,7 @@
 //! `eigenshift task questions`: list or search the questions.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use eigenshift_config::number_parser;
 use eigenshift_engine::status::{Cause, QuestionPage, Questions, WaitingTrigger};
@@ -21,7 +23,7 @@ pub struct QuestionsArgs {
     #[command(flatten)]
     source: QuestionSourceArgs,
     /// Search open and ended questions for the start of an id or a transaction's hash, a task's index, or a part of a
-    /// cause, error or version.
+    /// cause, error, version, request or result.
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     /// List only the open questions with this cause, such as panic.
@@ -113,16 +115,21 @@ fn print_overview(questions: &Questions) {
     if !declined.is_empty() {
         println!("\ndeclined: the plugin rejects them");
     }
-    let lines = declined
-        .iter()
-        .rev()
-        .map(|it| format!("question {:<14} transaction {}; {}", excerpt(&it.id), it.tx, excerpt(&it.reason)));
+    let lines = declined.iter().rev().map(|it| {
+        let request = summary::payload("request", it.request.as_deref());
+        format!("question {:<14} transaction {}; {}{request}", excerpt(&it.id), it.tx, excerpt(&it.reason))
+    });
     print_list(lines, declined.len());
+    // A declined question is closed too, and nodes of release 0.4 list each of its closings.
+    let mut listed: BTreeSet<_> = declined.iter().map(|it| (&it.id, it.tx)).collect();
+    let closed: Vec<_> = closed.iter().rev().filter(|&it| listed.insert((&it.id, it.tx))).collect();
     if !closed.is_empty() || !closed_triggers.is_empty() {
         println!("\nclosed without a result");
     }
-    let lines =
-        closed.iter().rev().map(|it| format!("question {:<14} {}; transaction {}", excerpt(&it.id), it.why, it.tx));
+    let lines = closed.iter().map(|it| {
+        let request = summary::payload("request", it.request.as_deref());
+        format!("question {:<14} {}; transaction {}{request}", excerpt(&it.id), it.why, it.tx)
+    });
     print_list(lines, closed.len());
     let lines = closed_triggers
         .iter()
@@ -143,5 +150,6 @@ fn print_list(lines: impl Iterator<Item = String>, total: usize) {
 
 fn trigger(WaitingTrigger { name, task, attempts, reason, diagnosis }: &WaitingTrigger) -> String {
     let why = diagnosis.as_ref().map_or_else(|| excerpt(reason), title);
-    format!("{}: task {}, failed attempts: {attempts}; {why}", excerpt(name), task.unwrap_or_default())
+    let attempts = summary::attempt_count(*attempts, diagnosis.as_ref());
+    format!("{}: task {}, {attempts}; {why}", excerpt(name), task.unwrap_or_default())
 }

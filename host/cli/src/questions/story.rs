@@ -7,7 +7,9 @@ use eigenshift_engine::status::{
     AttemptRecord, OperatorOutcome, OperatorState, QuestionKind, QuestionRow, QuestionState, Story,
 };
 use eigenshift_service::diagnosis::{describe, enumerate, excerpt, title};
-use eigenshift_types::B256;
+use eigenshift_types::{B256, Bytes};
+
+use super::summary::{attempt_count, payload};
 
 /// Maximum number of attempts, of distinct outcomes, and of other questions.
 const MAX_LISTED: usize = 12;
@@ -23,10 +25,11 @@ pub(crate) fn version(name: Option<&str>, bundle: B256) -> String {
     name.map_or_else(|| short(bundle), excerpt)
 }
 
-/// One line about a question.
+/// One line about a question, then its request and result.
 pub(super) fn row(row: &QuestionRow) -> String {
     let cause = row.diagnosis.as_ref().map_or(String::new(), |diagnosis| format!("; {}", title(diagnosis)));
-    format!("{}{cause}", summary(row))
+    let request = payload("request", row.request.as_deref());
+    format!("{}{cause}{request}{}", summary(row), payload("result", row.result.as_deref()))
 }
 
 fn summary(row: &QuestionRow) -> String {
@@ -45,17 +48,25 @@ fn summary(row: &QuestionRow) -> String {
         Some(row.task.map_or("no task".to_owned(), |index| format!("task {index}"))),
         row.age_seconds.map(|seconds| format!("{seconds} s old")),
         row.bundle.map(|bundle| format!("version {}", version(row.version.as_deref(), bundle))),
-        (row.failed_attempts > 0).then(|| format!("failed attempts: {}", row.failed_attempts)),
+        (row.failed_attempts > 0).then(|| attempt_count(row.failed_attempts, row.diagnosis.as_ref())),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     let ending = row.ending.as_deref().map_or(String::new(), |ending| format!("; {}", excerpt(ending)));
     format!("{kind} {}: {}{ending}", excerpt(&row.id), parts.join(", "))
 }
 
+fn decoded_or_hex(decoded: Option<&String>, bytes: Option<&Bytes>) -> Option<String> {
+    let text =
+        decoded.filter(|text| !text.is_empty()).cloned().or_else(|| Some(format!("(not decoded) {}", bytes?)))?;
+    Some(excerpt(&text))
+}
+
 /// `others` are the other questions of its transaction.
 pub(super) fn tell(story: &Story, others: &[QuestionRow]) -> Vec<String> {
     let question = &story.question;
     let mut lines = vec![summary(question)];
+    let request = decoded_or_hex(story.decoded_request.as_ref(), story.request.as_ref());
+    lines.extend(request.map(|text| format!("  request: {text}")));
     let chain = if question.kind == QuestionKind::SourceEvent { " of a source chain" } else { "" };
     lines.extend(question.tx.map(|tx| format!("  asked in transaction {tx}{chain}")));
     lines.extend(story.reference_block.map(|block| format!("  reference block {block}")));
@@ -65,6 +76,10 @@ pub(super) fn tell(story: &Story, others: &[QuestionRow]) -> Vec<String> {
     if let Some(diagnosis) = &question.diagnosis {
         lines.push(format!("\n{}", describe(diagnosis).join("\n  ")));
     }
+    let results = story.certificates.iter().enumerate();
+    let results =
+        results.filter_map(|(at, result)| decoded_or_hex(story.decoded_results.get(at), Some(&result.payload)));
+    lines.extend(section("certified results", results.collect()));
     let running = story.is_running.then(|| "one is running".to_owned());
     lines.extend(section("attempts", story.attempts.iter().map(attempt).chain(running).collect()));
     lines.extend(section("operators", operators(&story.operators)));
@@ -90,7 +105,7 @@ fn attempt(attempt: &AttemptRecord) -> String {
         version(attempt.version.as_deref(), attempt.bundle),
         attempt.aggregator,
         if attempt.is_certified { "certified, then " } else { "" },
-        excerpt(&attempt.outcome),
+        if attempt.is_delayed { "postponed".to_owned() } else { excerpt(&attempt.outcome) },
         attempt.detail.as_deref().map_or(String::new(), |detail| format!("; {}", excerpt(detail))),
     )
 }
@@ -119,8 +134,11 @@ fn outcome(operator: &OperatorOutcome) -> String {
     };
     let mut parts = vec![operator.cause.map_or(state.to_owned(), |cause| format!("{state} ({})", cause.name()))];
     // The digest comes first, so that responses which differ only in their omitted end stay apart.
-    let responses = operator.responses.iter().take(MAX_RESPONSES);
-    parts.extend(responses.map(|response| excerpt(&format!("digest {}, {response}", short(response.digest)))));
+    for (at, response) in operator.responses.iter().take(MAX_RESPONSES).enumerate() {
+        let decoded = operator.decoded_responses.get(at).filter(|text| !text.is_empty());
+        let text = decoded.cloned().unwrap_or_else(|| response.to_string());
+        parts.push(excerpt(&format!("digest {}, {text}", short(response.digest))));
+    }
     parts.extend(operator.detail.as_deref().map(excerpt));
     parts.join("; ")
 }
@@ -141,7 +159,25 @@ mod tests {
             cause: None,
             detail: Some(detail),
             responses: Vec::new(),
+            decoded_responses: Vec::new(),
         }
+    }
+
+    #[test]
+    fn a_request_is_shown_decoded_or_else_in_hexadecimal() {
+        let mut story = story("day 4");
+        assert_eq!(tell(&story, &[])[1], "  request: day 4");
+        assert!(row(&story.question).ends_with("\n    request: day 4\n    result: day 4"));
+        story.decoded_request = None;
+        assert_eq!(tell(&story, &[])[1], "  request: (not decoded) 0x2a");
+    }
+
+    #[test]
+    fn the_attempts_of_a_postponed_question_are_not_called_failed() {
+        let mut question = story("").question;
+        assert!(row(&question).contains("failed attempts: 1"));
+        question.diagnosis.as_mut().unwrap().cause = eigenshift_engine::status::Cause::Delayed;
+        assert!(row(&question).contains("earlier attempts: 1"));
     }
 
     #[test]
@@ -168,6 +204,7 @@ mod tests {
             ended_at_ms: u64::MAX,
             outcome: text.clone(),
             is_certified: false,
+            is_delayed: false,
             detail: Some(text),
         };
         story.attempts = vec![attempt; 200];

@@ -1,6 +1,6 @@
 //! Prints the summary of an AVS's questions, for `eigenshift status` and `eigenshift task questions`.
 
-use eigenshift_engine::status::{Cause, QuestionStatus, QuestionsStatus, SweepStatus, archive_advice};
+use eigenshift_engine::status::{Cause, Diagnosis, QuestionStatus, QuestionsStatus, SweepStatus, archive_advice};
 use eigenshift_service::diagnosis::{describe_group, excerpt, title};
 
 /// Bounds the output of a malicious member.
@@ -10,17 +10,33 @@ const MAX_GROUPS: usize = 64;
 pub(crate) fn print_diagnoses(status: &QuestionsStatus, is_shown: fn(Cause) -> bool) {
     let Some(headline) = &status.headline else { return };
     println!("{}", excerpt(&headline.text));
+    if let Some(why) = &status.rollback {
+        println!("ROLLED BACK: an earlier version is active, because {}", excerpt(why));
+    }
     for group in status.groups.iter().filter(|group| is_shown(group.diagnosis.cause)).take(MAX_GROUPS) {
         println!("  {}", describe_group(group).join("\n    "));
     }
     crate::say("");
 }
 
+/// The ledger also counts the attempts that the plugin has postponed, so only those of a stuck question are called failed.
+pub(super) fn attempt_count(count: u32, diagnosis: Option<&Diagnosis>) -> String {
+    let is_stuck = diagnosis.is_some_and(|diagnosis| diagnosis.cause.is_incident());
+    format!("{} attempts: {count}", if is_stuck { "failed" } else { "earlier" })
+}
+
+/// A further line of a list's item, if the node has decoded the payload.
+pub(super) fn payload(label: &str, decoded: Option<&str>) -> String {
+    decoded.map_or(String::new(), |text| format!("\n    {label}: {}", excerpt(text)))
+}
+
 pub(super) fn question(status: &QuestionStatus) -> String {
     let QuestionStatus { id, task, age_seconds, attempts, reason, diagnosis, .. } = status;
     let task = task.map_or("no task".to_owned(), |index| format!("task {index}"));
     let why = diagnosis.as_ref().map_or_else(|| excerpt(reason), title);
-    format!("question {:<14} {task}, {age_seconds} s old, failed attempts: {attempts}; {why}", excerpt(id))
+    let attempts = attempt_count(*attempts, diagnosis.as_ref());
+    let request = payload("request", status.request.as_deref());
+    format!("question {:<14} {task}, {age_seconds} s old, {attempts}; {why}{request}", excerpt(id))
 }
 
 /// Prints what concerns the queue as a whole.
@@ -43,7 +59,7 @@ pub(super) fn print_notes(status: &QuestionsStatus) {
         println!("events that the plugin has ignored on this node: {}", status.ignored_events);
     }
     if status.waiting_triggers > 0 {
-        println!("slots and requests that wait after a failed attempt: {}", status.waiting_triggers);
+        println!("slots and requests that wait for another attempt: {}", status.waiting_triggers);
     }
     if status.is_intake_paused {
         println!("INTAKE PAUSED: too many questions wait, so new ones stay on chain");
@@ -59,7 +75,7 @@ pub(crate) fn print(status: &QuestionsStatus) {
     let QuestionsStatus { open, waiting, backlog, .. } = status;
     if let Some((age, reason)) = status.oldest_age_seconds.zip(status.reason.as_ref()) {
         println!(
-            "\nquestions: {open} open, of which {waiting} wait after a failed attempt, and about {backlog} are on chain only"
+            "\nquestions: {open} open, of which {waiting} wait for another attempt, and about {backlog} are on chain only"
         );
         println!("  the oldest is {age} s old: {}", excerpt(reason));
     }

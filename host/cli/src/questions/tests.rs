@@ -28,6 +28,8 @@ pub(super) fn story(text: &str) -> Story {
         latency_ms: None,
         answer_tx: None,
         diagnosis: Some(diagnosis),
+        request: Some(text.to_owned()),
+        result: Some(text.to_owned()),
     };
     Story {
         question,
@@ -38,5 +40,7 @@ pub(super) fn story(text: &str) -> Story {
         attempts: Vec::new(),
         operators: Vec::new(),
         certificates: Vec::new(),
+        decoded_request: Some(text.to_owned()),
+        decoded_results: Vec::new(),
     }
 }

@@ -18,6 +18,7 @@ use crate::context::fees::nobody_can_pay;
 use crate::diagnosis::causes::{Cause, DiagnosisGroup, Party};
 use crate::diagnosis::findings::{Fault, NodeReport, Report};
 use crate::diagnosis::rules::{Case, Circumstances, Pace, Roster, Seat, Stage, Verdict, diagnose};
+use crate::logic::refusals::Refusal;
 use crate::peers::bodies::{MAX_REPORTS, Reports};
 use crate::peers::{self, messages};
 use crate::rpc::requests::RequestError;
@@ -317,6 +318,7 @@ impl<'a> Examiner<'a> {
             unlock: unlock.as_deref(),
             others: self.local.round.questions.get(&open.trigger).unwrap_or(&nobody),
             reason: open.waiting.map_or("", |waiting| &waiting.reason),
+            is_invalid: open.id.is_some() && self.avs.ctx.refusals.get(&open.trigger) == Some(Refusal::Invalid),
         };
         let verdict = diagnose(&self.circumstances, &case);
         let is_unexplained = verdict.fault.cause == Cause::Unknown && case.others.is_empty();

@@ -1,6 +1,7 @@
 //! The status of open questions, and the operator's commands to retry or abandon them. A question is a contract event that becomes a task.
 //! After a failed attempt it is *waiting*: the leader retries it after a backoff.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
 
@@ -12,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
 use super::examiner::{Examiner, Groups, Open};
+use crate::bundles::trial::is_rollback;
+use crate::diagnosis::findings::{one_line, printable};
 use crate::diagnosis::headline::{Situation, headline};
 use crate::diagnosis::rules::Verdict;
 use crate::peers::messages;
@@ -117,7 +120,7 @@ struct Survey {
 }
 
 impl Survey {
-    fn add(&mut self, open: &Open<'_>, verdict: &Verdict, age_seconds: u64, limit: usize) {
+    fn add(&mut self, avs: &AvsHandle, open: &Open<'_>, verdict: &Verdict, age_seconds: u64, limit: usize) {
         self.total += usize::from(open.id.is_some());
         match open.id {
             Some(id) if self.open.len() < limit => self.open.push(QuestionStatus {
@@ -129,6 +132,7 @@ impl Survey {
                 is_running: open.is_running(),
                 reason: reason_of(verdict),
                 abandoned_by: open.waiting.iter().flat_map(|waiting| &waiting.abandoned_by).copied().collect(),
+                request: avs.listed_request(&open.trigger, open.task),
                 diagnosis: Some(verdict.describe()),
             }),
             None if open.waiting.is_some() && self.triggers.len() < limit.min(MAX_OTHERS) => {
@@ -143,6 +147,14 @@ impl Survey {
             _ => {}
         }
     }
+}
+
+/// Each question's latest closing, oldest first. Every activation reopens a declined question, which is then closed again.
+fn latest_closings(closed: &VecDeque<Closed>) -> Vec<Closed> {
+    let mut seen = BTreeSet::new();
+    let mut latest: Vec<Closed> = closed.iter().rev().filter(|closed| seen.insert(closed.id)).copied().collect();
+    latest.reverse();
+    latest
 }
 
 fn sweep_status(state: &State) -> Option<SweepStatus> {
@@ -178,6 +190,7 @@ impl AvsHandle {
         let counts = self.ctx.counters.all().into_iter();
         let ignored = counts.filter(|((event, _), _)| *event == Counter::EventIgnored.name());
         let ignored_events: u64 = ignored.map(|(_, count)| count).sum();
+        let active_why = self.bundles.reason.lock().clone();
         self.read(|state| {
             let (backlog, asked_at) = self.backlog.size(state);
             let mut examiner = Examiner::new(self, state, &local);
@@ -187,7 +200,7 @@ impl AvsHandle {
                 let verdict = examiner.verdict(&open);
                 let age_seconds = now.saturating_sub(open.time);
                 groups.add(&verdict, 1, age_seconds, || Some(open.name()));
-                survey.add(&open, &verdict, age_seconds, limit);
+                survey.add(self, &open, &verdict, age_seconds, limit);
             }
             let outage = examiner.outage();
             let queued = asked_at.filter(|_| backlog > 0).map(|asked_at| {
@@ -229,6 +242,7 @@ impl AvsHandle {
                 groups,
                 needed_operators: needed_operators(state, backlog),
                 long_calls: (long_calls != LongCallsStatus::default()).then_some(long_calls),
+                rollback: active_why.as_deref().filter(|_| is_rollback(state)).map(|why| printable(&one_line(why))),
             };
             (status, survey)
         })
@@ -238,8 +252,20 @@ impl AvsHandle {
     #[must_use]
     pub fn questions(&self) -> Questions {
         let (summary, Survey { total, open, triggers }) = self.survey_questions(MAX_OPEN);
-        let closed = |&Closed { id, task, why }: &Closed| ClosedQuestion { id: id.to_string(), tx: id.tx, task, why };
         self.read(|state| {
+            let tasks: BTreeMap<_, _> =
+                state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
+            let request =
+                |id: &QuestionId| self.listed_request(&id.trigger(self.ctx.service.chain_id), tasks.get(id).copied());
+            let closed = latest_closings(&state.queue.closed).into_iter();
+            let closed = closed.filter(|closed| !state.queue.waiting.contains_key(&closed.id));
+            let closed = closed.map(|Closed { id, task, why }| ClosedQuestion {
+                id: id.to_string(),
+                tx: id.tx,
+                task,
+                why,
+                request: request(&id),
+            });
             let durable = &state.queue.durable;
             let rejected = durable.declined.iter().filter(|(_, declined)| declined.why == Closing::Rejected);
             let older = rejected.clone().count().saturating_sub(MAX_OTHERS);
@@ -247,6 +273,7 @@ impl AvsHandle {
                 id: id.to_string(),
                 tx: id.tx,
                 reason: declined.reason.clone(),
+                request: request(id),
             });
             let closed_triggers = durable.closed_retries.iter().map(|(trigger, task, why)| ClosedTrigger {
                 name: trigger_name(trigger),
@@ -256,7 +283,7 @@ impl AvsHandle {
             Questions {
                 unlisted: total - open.len(),
                 open,
-                closed: state.queue.closed.iter().map(closed).collect(),
+                closed: closed.collect(),
                 declined: declined.collect(),
                 triggers,
                 closed_triggers: closed_triggers.collect(),
@@ -316,5 +343,22 @@ impl AvsHandle {
             let needed = majority(state.voters.len());
             state.queue.waiting.get(&id).map_or(0, |waiting| needed.saturating_sub(waiting.abandoned_by.len()))
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_ledger::queue::Position;
+
+    use super::*;
+
+    #[test]
+    fn a_question_that_was_closed_repeatedly_is_listed_once() {
+        let closed = [(1, Closing::Rejected), (2, Closing::Gone), (1, Closing::Deadline)].map(|(block, why)| {
+            let id = QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO };
+            Closed { id, task: None, why }
+        });
+        let listed: Vec<Closing> = latest_closings(&VecDeque::from(closed)).iter().map(|closed| closed.why).collect();
+        assert_eq!(listed, [Closing::Gone, Closing::Deadline]);
     }
 }

@@ -12,7 +12,8 @@ use futures::future::{OptionFuture, join};
 use super::AvsHandle;
 use super::examiner::{Examiner, Open};
 use super::questions::{Lookup, QuestionName};
-use crate::diagnosis::findings::{EndedAttempt, Report, printable};
+use crate::diagnosis::causes::Cause;
+use crate::diagnosis::findings::{EndedAttempt, Report, one_line, printable};
 use crate::diagnosis::rules::{Seat, Verdict};
 use crate::status::{
     AttemptRecord, Explanation, History, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
@@ -20,11 +21,17 @@ use crate::status::{
 };
 use crate::telemetry::answers::Answer;
 use crate::telemetry::history::Sample;
+use crate::util::payloads::{SEARCHED_BYTES, mentions, shortened};
 
 const MAX_ROWS: usize = 100;
 const MAX_SEARCH_BYTES: usize = 128;
 /// The responses in one story, over all operators. With their payloads, they stay well below a client's reply limit.
 const MAX_RESPONSES: usize = 2048;
+/// The length of a decoded payload in a list, and in a story.
+const LISTED_BYTES: usize = 200;
+const STORY_BYTES: usize = 8192;
+/// Anybody may search, so one search decodes only this many payloads, the newest first.
+const MAX_SEARCHED_PAYLOADS: usize = 8192;
 
 /// A question in any state.
 struct Entry<'a> {
@@ -167,6 +174,17 @@ impl<'a> Rows<'a> {
         self.versions.get(&entry.question.task?.spec.bundle_digest).map(String::as_str)
     }
 
+    /// Whether the request or a result contains `text`. Each payload takes one from `budget`.
+    fn has_value(&self, entry: &Entry<'_>, text: &str, budget: &mut usize) -> bool {
+        let Open { trigger, task, .. } = &entry.question;
+        let request = std::iter::once_with(|| self.avs.decoded_request(trigger, *task, SEARCHED_BYTES));
+        let mut payloads = request.chain(self.avs.decoded_results(*task, SEARCHED_BYTES)).take(*budget);
+        payloads.any(|decoded| {
+            *budget -= 1;
+            decoded.is_some_and(|decoded| mentions(&decoded, text))
+        })
+    }
+
     fn row(&mut self, entry: &Entry<'a>) -> QuestionRow {
         let question = &entry.question;
         let past = self.avs.ctx.findings.past(&question.trigger);
@@ -191,6 +209,8 @@ impl<'a> Rows<'a> {
             latency_ms: past.latency_ms,
             answer_tx: entry.answer_tx(),
             diagnosis: self.verdict(entry).map(|verdict| verdict.describe()),
+            request: self.avs.listed_request(&question.trigger, question.task),
+            result: self.avs.decoded_results(question.task, LISTED_BYTES).next().flatten(),
         }
     }
 
@@ -205,6 +225,7 @@ impl<'a> Rows<'a> {
             ended_at_ms,
             outcome: outcome.to_owned(),
             is_certified,
+            is_delayed: outcome == "expired" && !is_certified && cause == Some(Cause::Delayed),
             detail: cause.filter(|_| has_failed).map(|cause| cause.title().to_owned()),
         }
     }
@@ -229,7 +250,7 @@ fn outcome(seat: &Seat<'_>, is_certified: bool, report: Option<&Report>, record:
         Some(_) if state == OperatorState::Unknown => OperatorState::Missing,
         _ => state,
     };
-    let text = text.filter(|_| !is_certified || !responses.is_empty()).map(|text| printable(&text));
+    let text = text.filter(|_| !is_certified || !responses.is_empty()).map(|text| printable(&one_line(&text)));
     OperatorOutcome {
         node: seat.node,
         operator: seat.record.address,
@@ -238,7 +259,13 @@ fn outcome(seat: &Seat<'_>, is_certified: bool, report: Option<&Report>, record:
         cause: fault.map(|fault| fault.cause),
         detail: fault.map(|fault| fault.detail.to_string()).filter(|detail| !detail.is_empty()).or(text),
         responses,
+        decoded_responses: Vec::new(),
     }
+}
+
+/// Events are on chain, but what an application or administrator asks is not public.
+const fn is_public(trigger: &TriggerId) -> bool {
+    !matches!(trigger, TriggerId::Request { .. })
 }
 
 /// The first open question with this name, or else the first one. The others follow.
@@ -251,6 +278,29 @@ fn find(state: &State, chain_id: u64, lookup: Lookup) -> Vec<Entry<'_>> {
 }
 
 impl AvsHandle {
+    /// A public request, in the types of the version that made it.
+    fn decoded_request(&self, trigger: &TriggerId, task: Option<&Task>, limit: usize) -> Option<String> {
+        match task {
+            _ if !is_public(trigger) => None,
+            Some(Task { spec, .. }) => {
+                self.ctx.versions.types(spec.bundle_digest).request(&self.ctx.task(spec).request, limit)
+            }
+            None => self.ctx.findings.requests.lock().peek(trigger).map(|text| shortened(text, limit)),
+        }
+    }
+
+    pub(super) fn listed_request(&self, trigger: &TriggerId, task: Option<&Task>) -> Option<String> {
+        self.decoded_request(trigger, task, LISTED_BYTES)
+    }
+
+    /// One item for each certificate.
+    fn decoded_results(&self, task: Option<&Task>, limit: usize) -> impl Iterator<Item = Option<String>> {
+        task.into_iter().flat_map(move |task| {
+            let types = self.ctx.versions.types(task.spec.bundle_digest);
+            task.certificates.values().map(move |result| types.response(&result.payload, result.payload.len(), limit))
+        })
+    }
+
     fn rows<'a>(&'a self, examiner: Examiner<'a>, now: u64) -> Rows<'a> {
         Rows { avs: self, examiner, versions: self.ctx.versions.names(), now }
     }
@@ -267,12 +317,15 @@ impl AvsHandle {
             let mut entries = Entry::all(state, self.ctx.service.chain_id);
             entries.retain(|entry| search.state.is_none_or(|wanted| wanted == entry.state));
             if search.cause.is_some() || !text.is_empty() {
+                let mut budget = MAX_SEARCHED_PAYLOADS;
                 entries.retain(|entry| {
                     let verdict = rows.verdict(entry);
                     search
                         .cause
                         .is_none_or(|cause| verdict.as_ref().is_some_and(|verdict| verdict.fault.cause == cause))
-                        && (text.is_empty() || entry.contains(&text, verdict.as_ref(), rows.version(entry)))
+                        && (text.is_empty()
+                            || entry.contains(&text, verdict.as_ref(), rows.version(entry))
+                            || rows.has_value(entry, &text, &mut budget))
                 });
             }
             let limit = search.limit.unwrap_or(MAX_ROWS).min(MAX_ROWS);
@@ -325,19 +378,22 @@ impl AvsHandle {
             task.and_then(|task| Signers::of(state, task)).iter().flat_map(Signers::accounts).collect();
         let has_operators = task.is_some() || entry.state == QuestionState::Open;
         let seats = rows.examiner.roster(*task).filter(|_| has_operators).map_or(&[][..], |roster| &roster.seats);
+        let types = self.ctx.versions.types(task.map_or(state.bundle, |task| task.spec.bundle_digest));
         let operators = seats.iter().map(|seat| {
             let report = seat.node.and_then(|node| reports.get(&node));
             let record = seat.node.and_then(|node| records.remove(&node));
             let mut outcome = outcome(seat, signers.contains(&seat.record.address), report, record);
             outcome.responses.truncate((MAX_RESPONSES / seats.len()).max(1));
+            let decoded =
+                outcome.responses.iter().map(|signed| types.response(&signed.payload, signed.size, 2 * LISTED_BYTES));
+            outcome.decoded_responses = decoded.map(Option::unwrap_or_default).collect();
             // Today's outage says nothing about a question that has ended.
             outcome.cause = outcome.cause.filter(|_| entry.state == QuestionState::Open);
             outcome
         });
         let operators = operators.collect();
-        // Events are on chain, but what an application or administrator asks is not public.
-        let public = task.filter(|_| !matches!(trigger, TriggerId::Request { .. }));
-        let request = public.map(|task| self.ctx.task(&task.spec).request);
+        let request = task.filter(|_| is_public(trigger)).map(|task| self.ctx.task(&task.spec).request);
+        let result_bytes = (STORY_BYTES / task.map_or(0, |task| task.certificates.len()).max(1)).max(LISTED_BYTES);
         Story {
             question: rows.row(entry),
             reference_block: id.map(|id| id.block()).or(task.map(|task| task.spec.reference_block)),
@@ -347,6 +403,8 @@ impl AvsHandle {
             attempts: self.ctx.findings.past(trigger).attempts.iter().map(|attempt| rows.attempt(attempt)).collect(),
             operators,
             certificates: task.iter().flat_map(|task| task.certificates.values().cloned()).collect(),
+            decoded_request: self.decoded_request(trigger, *task, STORY_BYTES),
+            decoded_results: self.decoded_results(*task, result_bytes).map(Option::unwrap_or_default).collect(),
         }
     }
 

@@ -135,6 +135,8 @@ impl AvsHandle {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
             schema_hash: logic.as_ref().and_then(|logic| logic.schema_hash()),
             schema_fields: logic.as_ref().and_then(|logic| logic.schema_fields()),
+            permissions: logic.as_ref().map(|logic| logic.requested_permissions()).unwrap_or_default(),
+            allows_rollback: logic.as_ref().map(|logic| logic.allows_rollback()),
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
             active_ms: self.times.since_swap(now),
             active_why: self.bundles.reason.lock().clone(),

@@ -114,6 +114,14 @@ pub(super) fn reason(state: &State, failure: Option<&str>) -> String {
     }
 }
 
+/// Whether the latest activation was an automatic rollback.
+pub(crate) fn is_rollback(state: &State) -> bool {
+    let publication = state.publications.get(&state.bundle);
+    !state.former_bundles.is_empty()
+        && Some(state.activations) != first_activation(state)
+        && publication.is_none_or(|publication| publication.sequence + 1 != state.activations)
+}
+
 fn first_activation(state: &State) -> Option<u64> {
     state.cluster.as_ref().map_or(Some(0), |cluster| first_index(cluster.epoch).map(u64::from))
 }

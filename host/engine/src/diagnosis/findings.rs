@@ -17,6 +17,7 @@ use crate::util::cache::Cache;
 const MAX_OPEN: usize = 70_000;
 /// The default `retention`.
 const MAX_ENDED: usize = 1024;
+const MAX_REQUESTS: usize = 4096;
 const MAX_ATTEMPTS: usize = 8;
 const MAX_DETAIL_BYTES: usize = 512;
 
@@ -36,6 +37,11 @@ pub(crate) fn printable(text: &str) -> String {
     letters.map(|letter| if letter.is_control() || is_bidi(letter) { ' ' } else { letter }).collect()
 }
 
+/// Replaces the line breaks of a backtrace, which the sandbox has escaped.
+pub(crate) fn one_line(text: &str) -> String {
+    text.replace("\\u{a}", " ")
+}
+
 /// One node's failure. Its text is [`printable`], also when it comes from another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(Cause, String)", into = "(Cause, String)")]
@@ -50,8 +56,7 @@ impl Fault {
     }
 
     pub fn of_call(error: &CallError) -> Self {
-        // The sandbox has escaped the line breaks of a backtrace.
-        Self::new(Cause::of_call(error), &error.to_string().replace("\\u{a}", " "))
+        Self::new(Cause::of_call(error), &one_line(&error.to_string()))
     }
 }
 
@@ -158,6 +163,8 @@ pub(crate) struct Past {
 pub(crate) struct Findings {
     open: Cache<TriggerId, Finding, MAX_OPEN>,
     ended: Cache<TriggerId, Past, MAX_ENDED>,
+    /// The decoded requests that this node has failed to observe. They have no task, so the ledger lacks them.
+    pub requests: Cache<TriggerId, String, MAX_REQUESTS>,
 }
 
 impl Findings {
@@ -314,6 +321,11 @@ mod tests {
         findings.question_ended(&trigger(), Some(5));
         let numbers: Vec<u32> = findings.past(&trigger()).attempts.iter().map(|attempt| attempt.number).collect();
         assert_eq!(numbers, [1, 14, 15, 16, 17, 18, 19, 20]);
+    }
+
+    #[test]
+    fn a_backtrace_shows_no_escaped_line_breaks() {
+        assert_eq!(one_line("boom\\u{a}at plugin.ts:22"), "boom at plugin.ts:22");
     }
 
     #[test]

@@ -109,6 +109,8 @@ pub(crate) struct Case<'a> {
     pub others: &'a BTreeMap<NodeId, Report>,
     /// Why the last attempt failed, according to the ledger.
     pub reason: &'a str,
+    /// Whether this node's plugin calls the question invalid. The cluster declines it if enough stake agrees.
+    pub is_invalid: bool,
 }
 
 impl Verdict {
@@ -283,6 +285,7 @@ pub(crate) fn can_certify<'a>(
 pub(crate) fn diagnose(circumstances: &Circumstances, case: &Case<'_>) -> Verdict {
     let inquiry = Inquiry { circumstances, case };
     let cause = if case.pace == Pace::Fresh { None } else { inquiry.first_cause() };
+    let cause = cause.map(|verdict| inquiry.declining(&verdict).unwrap_or(verdict));
     cause.unwrap_or_else(|| match (case.pace, case.stage) {
         (Pace::Superseded, _) => Verdict::plain(Cause::Queued, "the active version will try it next"),
         (_, Stage::Sent { .. }) | (Pace::Fresh | Pace::Running, Stage::Certified { .. }) => {
@@ -337,6 +340,17 @@ impl<'a> Inquiry<'a> {
     fn report_of(&self, seat: &Seat<'_>) -> Option<&'a Report> {
         let node = seat.node?;
         if node == self.circumstances.own { Some(self.case.own) } else { self.case.others.get(&node) }
+    }
+
+    /// Anybody can ask an invalid question. It is not stuck while it waits to be closed.
+    fn declining(&self, verdict: &Verdict) -> Option<Verdict> {
+        let roster = self.case.roster.filter(|_| self.case.is_invalid && verdict.fault.cause == Cause::Rejected)?;
+        let rejects = |seat: &Seat<'_>| {
+            let fault = self.report_of(seat).and_then(|report| report.response.as_ref());
+            fault.is_some_and(|fault| fault.cause == Cause::Rejected)
+        };
+        let detail = format!("the plugin declines it, so it will be closed: {}", verdict.fault.detail);
+        roster.can_certify(rejects).then(|| Verdict::plain(Cause::InProgress, &detail))
     }
 
     /// No retry changes this, whatever the others do.

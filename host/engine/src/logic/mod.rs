@@ -67,6 +67,11 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
+    /// The permissions and limits that a plugin's manifest requests, as operators review them.
+    fn requested_permissions(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Maximum number of response keys per task.
     fn max_keys(&self) -> usize;
 

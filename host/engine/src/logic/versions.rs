@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Callbacks, Observer};
 use crate::util::cache::Cache;
+use crate::util::payloads::PayloadTypes;
 
 /// When the entry expires (monotonic), and a version's filters unless its call failed.
 type ShownFilters = (Duration, Option<Vec<EventFilter>>);
@@ -32,6 +33,8 @@ pub(crate) struct LoadedVersions {
     pub lag_conflicts: Cache<(B256, B256), u64, 32>,
     /// [`Callbacks::allows_rollback`] of the bundles that this process has fetched or loaded.
     pub allows_rollback: Cache<B256, bool, 128>,
+    /// They outlast their versions, whose tasks the ledger retains.
+    types: Cache<B256, Arc<PayloadTypes>, 64>,
 }
 
 /// Minimum time between two comparisons.
@@ -60,7 +63,18 @@ impl LoadedVersions {
 
     pub fn insert(&self, logic: Arc<dyn Callbacks>) {
         self.allows_rollback.put(logic.bundle_digest(), logic.allows_rollback());
+        let schema = logic.schema().unwrap_or_default();
+        let types = match logic.schema_hash() {
+            Some(_) => PayloadTypes::of_base(&schema, logic.schema_fields().as_deref()),
+            None => PayloadTypes::of(&schema),
+        };
+        self.types.put(logic.bundle_digest(), Arc::new(types));
         self.loaded.write().insert(logic.bundle_digest(), logic);
+    }
+
+    /// The types of a version's payloads. They declare nothing unless this process has loaded the version.
+    pub fn types(&self, digest: B256) -> Arc<PayloadTypes> {
+        self.types.get(&digest).unwrap_or_default()
     }
 
     /// Whether a later version has `rollback = false`, and so bars operators from signing anything new under `bundle`.
@@ -229,6 +243,56 @@ mod tests {
     use eigenshift_testing::ledger::Sim;
 
     use super::*;
+    use crate::logic::{AggregateKey, PeerResponse, ProcessError, Signer};
+
+    /// A version that has only a schema.
+    struct Declares(&'static str);
+
+    #[async_trait]
+    impl Callbacks for Declares {
+        fn bundle_digest(&self) -> B256 {
+            eigenshift_types::keccak256(self.0)
+        }
+
+        fn schema(&self) -> Option<String> {
+            Some(self.0.to_owned())
+        }
+
+        fn max_keys(&self) -> usize {
+            1
+        }
+
+        async fn on_task_request(&self, _: &Task) -> Result<Vec<Bytes>, CallError> {
+            unreachable!()
+        }
+
+        async fn on_submit_task_to_leader(
+            &self,
+            _: &Task,
+            _: &[Bytes],
+            _: &dyn Signer,
+        ) -> Result<Vec<Signable>, CallError> {
+            unreachable!()
+        }
+
+        async fn on_leader_process_task_response(
+            &self,
+            _: &Task,
+            _: &PeerResponse,
+        ) -> Result<AggregateKey, ProcessError> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn the_payloads_of_an_unloaded_version_keep_its_types() {
+        let old = Declares("(uint8 goals) -> ()");
+        let digest = old.bundle_digest();
+        let versions = LoadedVersions::new(Arc::new(old));
+        versions.insert(Arc::new(Declares("(bool won) -> ()")));
+        versions.remove(digest);
+        assert_eq!(versions.types(digest).request(B256::with_last_byte(1).as_slice(), 64).unwrap(), "goals 1");
+    }
 
     #[test]
     fn a_version_is_barred_by_any_later_one_until_its_publisher_restores_it() {

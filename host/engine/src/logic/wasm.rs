@@ -112,6 +112,10 @@ impl Callbacks for WasmCallbacks {
         self.plugin.base()?.fields.clone()
     }
 
+    fn requested_permissions(&self) -> Vec<String> {
+        self.plugin.manifest().asks().iter().map(ToString::to_string).collect()
+    }
+
     fn max_keys(&self) -> usize {
         self.plugin.manifest().limits.keys_per_task as usize
     }

@@ -33,6 +33,9 @@ pub struct QuestionStatus {
     /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
     pub diagnosis: Option<Diagnosis>,
+    /// The start of its decoded request, if this node knows that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -44,6 +47,9 @@ pub struct ClosedQuestion {
     #[schema(value_type = Option<u32>)]
     pub task: Option<TaskIndex>,
     pub why: Closing,
+    /// The start of its decoded request, if this node knows that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 /// A question that the active bundle rejects. The next activation reopens it.
@@ -55,6 +61,9 @@ pub struct DeclinedQuestion {
     pub tx: B256,
     /// The plugin's text, as the leader reported it.
     pub reason: String,
+    /// The start of its decoded request, if this node knows that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 /// A schedule's slot or an application's request, after a failed attempt.
@@ -92,7 +101,7 @@ pub struct SweepStatus {
 pub struct Questions {
     /// The 1,024 oldest open questions. A search pages through all.
     pub open: Vec<QuestionStatus>,
-    /// The last 256 questions that were closed without a result from this cluster.
+    /// The last 256 questions that were closed without a result from this cluster, and are not open again.
     pub closed: Vec<ClosedQuestion>,
     /// Number of open questions in the ledger that `open` omits.
     #[serde(default)]
@@ -159,6 +168,9 @@ pub struct QuestionsStatus {
     /// Absent unless the active bundle is slow, or long calls of an earlier one remain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_calls: Option<LongCallsStatus>,
+    /// Why the active bundle is active, if the latest activation was an automatic rollback. The text may come from a plugin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<String>,
 }
 
 /// This node's calls of `on-task-request` and `observe` for bundles whose `limits.time` exceeds 10 seconds.

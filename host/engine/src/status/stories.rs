@@ -46,7 +46,7 @@ pub struct QuestionRow {
     pub ending: Option<String>,
     /// Time since its block. None if the ledger has forgotten that.
     pub age_seconds: Option<u64>,
-    /// Failed attempts. Once a question has ended, only those that this node remembers.
+    /// Attempts that failed, or that the plugin postponed. Once a question has ended, only those that this node remembers.
     pub failed_attempts: u32,
     /// The bundle of the latest attempt.
     #[schema(value_type = Option<schemas::Hex32>)]
@@ -60,6 +60,13 @@ pub struct QuestionRow {
     pub answer_tx: Option<B256>,
     /// Set while the question is open.
     pub diagnosis: Option<Diagnosis>,
+    /// The start of the request in the plugin's types, such as `matchId "away-4"`. Absent if the request is not public, this
+    /// node lacks it or its schema, or the two do not match.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// The same for the first certified result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<String>,
 }
 
 /// Selects questions.
@@ -67,8 +74,8 @@ pub struct QuestionRow {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct QuestionSearch {
-    /// The start of an id or a transaction's hash, a task's index, or a part of a cause, error or version. Case is
-    /// ignored, and so is anything after 128 bytes.
+    /// The start of an id or a transaction's hash, a task's index, or a part of a cause, error, version, or decoded
+    /// request or result. Case is ignored, and so is anything after 128 bytes.
     pub text: Option<String>,
     #[param(inline)]
     pub state: Option<QuestionState>,
@@ -105,6 +112,9 @@ pub struct AttemptRecord {
     /// `finalized`, `done`, `answered`, `expired` or `failed`.
     pub outcome: String,
     pub is_certified: bool,
+    /// Whether it ended only because the plugin asked for a later attempt.
+    #[serde(default)]
+    pub is_delayed: bool,
     /// What went wrong on this node, or the aggregator's reason for a failure.
     pub detail: Option<String>,
 }
@@ -139,6 +149,9 @@ pub struct OperatorOutcome {
     pub detail: Option<String>,
     /// Withheld while an attempt runs.
     pub responses: Vec<SignedAnswer>,
+    /// Each of `responses` in the plugin's types. Empty text for one that cannot be decoded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub decoded_responses: Vec<String>,
 }
 
 /// Everything that a node knows about one question.
@@ -157,6 +170,12 @@ pub struct Story {
     pub attempts: Vec<AttemptRecord>,
     pub operators: Vec<OperatorOutcome>,
     pub certificates: Vec<Certificate>,
+    /// Like the question's `request`, in up to 8 KiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decoded_request: Option<String>,
+    /// The payload of each of `certificates` in the plugin's types. Empty text for one that cannot be decoded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub decoded_results: Vec<String>,
 }
 
 /// The questions that have one name. A transaction may ask several.

@@ -24,6 +24,9 @@ pub const BOUNDS: [f64; 16] =
 pub struct TaskTimes {
     /// How long this node has known the task.
     pub age_ms: u64,
+    /// When the latest attempt began. Absent during the first one that this node has seen.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retried_ms: Option<u64>,
     /// When the last certificate was committed.
     pub certified_ms: Option<u64>,
     /// When the transaction that submits the result was recorded in the ledger.
@@ -80,6 +83,9 @@ impl Histogram {
 /// Times are monotonic.
 struct Timestamps {
     created: Duration,
+    /// The log index that began the latest attempt.
+    attempt: u64,
+    retried: Option<Duration>,
     certified: Option<Duration>,
     sent: Option<Duration>,
     ended: Option<Duration>,
@@ -101,10 +107,17 @@ impl Inner {
     fn update(&mut self, task: &Task, now: Duration) {
         let timestamps = self.tasks.entry(task.spec.index).or_insert(Timestamps {
             created: now,
+            attempt: task.created_at,
+            retried: None,
             certified: None,
             sent: None,
             ended: None,
         });
+        if timestamps.attempt != task.created_at {
+            timestamps.attempt = task.created_at;
+            timestamps.retried = Some(now);
+            timestamps.ended = None;
+        }
         let [answer, send, confirm] = &mut self.steps;
         if timestamps.certified.is_none() && task.certificates.len() >= task.spec.keys_expected as usize {
             timestamps.certified = Some(now);
@@ -144,10 +157,11 @@ impl Times {
 
     pub fn of(&self, task: TaskIndex, now: Duration) -> Option<TaskTimes> {
         let inner = self.0.lock();
-        let Timestamps { created, certified, sent, ended } = inner.tasks.get(&task)?;
+        let Timestamps { created, retried, certified, sent, ended, .. } = inner.tasks.get(&task)?;
         let since = |at: Duration| millis(at.saturating_sub(*created));
         Some(TaskTimes {
             age_ms: since(now),
+            retried_ms: retried.map(since),
             certified_ms: certified.map(since),
             sent_ms: sent.map(since),
             ended_ms: ended.map(since),
@@ -185,6 +199,21 @@ mod tests {
         }
         assert_eq!(times.steps()[0].buckets.iter().sum::<u64>(), 1);
         assert_eq!([0, 44, 45].map(|index| times.of(index, Duration::ZERO).is_some()), [true, false, true]);
+    }
+
+    #[test]
+    fn a_later_attempt_has_its_own_start() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        let times = Times::default();
+        let retried = [(0, 0), (240, 1), (243, 0)].map(|(seconds, later)| {
+            let now = Duration::from_secs(seconds);
+            state.tasks.get_mut(&0).unwrap().created_at += later;
+            times.update(&state, std::iter::empty(), now);
+            times.of(0, now).unwrap().retried_ms
+        });
+        assert_eq!(retried, [None, Some(240_000), Some(240_000)]);
     }
 
     #[test]

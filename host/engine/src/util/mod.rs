@@ -4,4 +4,5 @@ pub(crate) mod cache;
 pub(crate) mod coalescer;
 pub(crate) mod flights;
 pub(crate) mod json_file;
+pub(crate) mod payloads;
 pub(crate) mod since;

@@ -364,6 +364,8 @@ async fn a_questions_story_runs_from_its_failure_to_the_answers_transaction() {
     let found = |page: &QuestionPage| page.total == 1;
     let page = get_when(cluster, "the error is found", "questions/search?text=broken&cause=plugin-error", found).await;
     assert_eq!(page.rows[0].diagnosis.as_ref().unwrap().detail, "the plugin failed: <script> [2J Broken");
+    let page = get::<QuestionPage>(cluster, "questions/search?text=STORY").await;
+    assert_eq!(page.rows[0].request.as_deref(), Some("story"));
     let headline = get::<Questions>(cluster, "questions").await.summary.headline.unwrap();
     assert_eq!((headline.progress, headline.stuck), (Progress::Stalled, 1));
 

@@ -61,6 +61,7 @@ pub async fn find_and_replay_the_panic(team: &Team) -> B256 {
     let tx = page["rows"][0]["tx"].as_str().unwrap();
     let said = task(team, &["explain", tx]).success();
     assert!(said.contains("no response (panic)") && said.contains(tx), "{said}");
+    assert!(said.contains("  request: ") && !said.contains("(not decoded)"), "{said}");
 
     // The workspace's folder has the plugin, and the manifest of the version that was shipped last.
     let mut shell = of_release(Path::new("sh"), workspace.folder.path(), ["-c", said.lines().next_back().unwrap()]);

@@ -15,12 +15,13 @@ enum Says {
     /// Signed this response in an attempt that has ended.
     Revealed(u8),
     Fails(Cause),
+    Declines,
     CannotSubmit(Cause),
     CannotPay(Cause),
     Down,
     Left,
 }
-use Says::{CannotPay, CannotSubmit, Down, Fails, Left, Nothing, Revealed, Signed, Working};
+use Says::{CannotPay, CannotSubmit, Declines, Down, Fails, Left, Nothing, Revealed, Signed, Working};
 
 fn verdict(stage: Stage, pace: Pace, operators: [Says; 4]) -> (Cause, Party, bool) {
     let mut sim = Sim::with(|_| {});
@@ -42,6 +43,7 @@ fn verdict(stage: Stage, pace: Pace, operators: [Says; 4]) -> (Cause, Party, boo
         Signed | CannotPay(_) => Some(signed.clone()),
         Revealed(response) => Some(Report { fingerprint: Some(B256::repeat_byte(response)), ..signed.clone() }),
         Fails(cause) => Some(Report { response: Some(Fault::new(cause, "")), ..Report::default() }),
+        Declines => Some(Report { response: Some(Fault::new(Cause::Rejected, "")), ..Report::default() }),
         CannotSubmit(cause) => Some(Report { submission: Some(Fault::new(cause, "")), ..signed.clone() }),
     };
     let mut others: BTreeMap<_, _> = said().filter_map(|(node, says)| Some((node, report(says)?))).collect();
@@ -50,7 +52,9 @@ fn verdict(stage: Stage, pace: Pace, operators: [Says; 4]) -> (Cause, Party, boo
     let senders: BTreeMap<_, _> = said().filter_map(unpaid).collect();
     let circumstances =
         Circumstances { own: OWN, has_leader: true, nobody_can_pay: senders.len() >= 3, senders, window_ms: 0 };
-    let case = Case { stage, pace, roster: Some(&roster), own: &own, unlock: None, others: &others, reason: "" };
+    let is_invalid = matches!(operators[0], Declines);
+    let case =
+        Case { stage, pace, roster: Some(&roster), own: &own, unlock: None, others: &others, reason: "", is_invalid };
     let verdict = diagnose(&circumstances, &case);
     (verdict.fault.cause, verdict.party, verdict.is_confirmed)
 }
@@ -81,6 +85,14 @@ fn a_response_failure_is_blamed_on_the_team_only_if_a_blocking_share_or_this_nod
     {
         assert_eq!(verdict(Stage::Signing, Pace::Running, operators), expected, "row {row}");
     }
+}
+
+#[test]
+fn a_question_that_enough_stake_declines_is_not_stuck() {
+    let party = |operators| verdict(Stage::Signing, Pace::Late, operators).1;
+    assert_eq!(party([Declines, Declines, Declines, Signed]), Party::Nobody);
+    assert_eq!(party([Declines, Declines, Signed, Signed]), Party::Team);
+    assert_eq!(party([Fails(Cause::Rejected); 4]), Party::Team);
 }
 
 #[test]

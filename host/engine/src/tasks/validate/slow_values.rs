@@ -19,6 +19,7 @@ use crate::logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETI
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::telemetry::counters::Counter;
 use crate::telemetry::times::millis;
+use crate::util::payloads::SEARCHED_BYTES;
 
 const MAX_OBSERVATIONS: usize = 4096;
 /// A call is abandoned if no leader has asked for it for this long. It covers an election.
@@ -32,6 +33,11 @@ pub(super) fn record(
 ) -> Result<Bytes, RequestError> {
     ctx.counters.add(Counter::Observation, if value.is_ok() { "given" } else { "failed" });
     ctx.findings.called(&query.trigger, query.bundle, value.as_ref().err());
+    if value.is_err()
+        && let Some(text) = ctx.versions.types(query.bundle).request(&query.request, SEARCHED_BYTES)
+    {
+        ctx.findings.requests.put(query.trigger.clone(), text);
+    }
     ctx.refusals.note_under(query.bundle, &query.trigger, value.as_ref().err(), ctx.now());
     value.inspect_err(|error| ctx.suspect_observe(query, error)).map_err(|error| match error {
         CallError::Busy => RequestError::not_now(error),

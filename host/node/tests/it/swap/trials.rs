@@ -42,6 +42,8 @@ async fn rolled_back(cluster: &Cluster, to: B256, words: &str) {
     wait_active(cluster, to).await;
     let why = |number: usize| cluster.handle(number).status().bundles.active_why.unwrap_or_default();
     until(&format!("a node says \"{words}\""), || cluster.live().any(|number| why(number).contains(words))).await;
+    let is_mentioned = cluster.live().any(|number| cluster.handle(number).questions_status().rollback.is_some());
+    assert_eq!(is_mentioned, !words.starts_with("its publisher"), "only an automatic rollback is news to the team");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
