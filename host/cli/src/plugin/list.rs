@@ -33,6 +33,7 @@ pub(super) async fn list(args: &AvsArgs) -> Result<(), CliError> {
         waiting,
         rolled_back,
         channel,
+        allows_rollback,
         ..
     } = bundles;
     let load_status = |digest: &B256| match names.get(digest) {
@@ -51,7 +52,9 @@ pub(super) async fn list(args: &AvsArgs) -> Result<(), CliError> {
         show(&format!("          active because {why}"));
     }
     let trial = settings.map_or(0, |settings| settings.trial.tasks);
-    if !former.is_empty() && active_tasks <= trial {
+    if allows_rollback == Some(false) {
+        show("          it has `rollback = false`, so it stays active even if it fails");
+    } else if !former.is_empty() && active_tasks <= trial {
         show(&format!(
             "          on trial: {active_tasks} of {trial} tasks; it is rolled back if it does worse than the version before it"
         ));

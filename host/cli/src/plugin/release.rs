@@ -1,5 +1,7 @@
 //! `eigenshift plugin release`: sign a plugin version, without a node.
 
+mod permissions;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,7 +21,6 @@ use super::PluginError;
 use super::artifact::{self, RELEASE_FILE, RegistryArgs};
 use super::members::{Members, Replies, View};
 use super::schema::{Former, SchemaArgs};
-use super::text::show;
 use crate::keys::PasswordArgs;
 use crate::{CliError, join, logs};
 
@@ -122,20 +123,21 @@ struct Destination {
     deployment: Deployment,
     /// The active version's schema, as each member reports it.
     active: Vec<Former>,
+    /// The active version's permissions. Empty if no member reports them.
+    permitted: Vec<String>,
 }
 
 pub(super) async fn release(args: &ReleaseArgs) -> Result<(), CliError> {
     let shadow = args.shadow.checked()?;
     artifact::check_replaceable(&args.out)?;
     let (bundle, manifest) = artifact::read_bundle(&args.component, args.manifest.as_deref(), &args.registry).await?;
-    let Destination { service, sequence, publishers, refuses_typed, deployment, active } = destination(args).await?;
+    let Destination { service, sequence, publishers, refuses_typed, deployment, active, permitted } =
+        destination(args).await?;
     let earlier = Source::File(args.out.clone());
     let former = Former::or_release(active, &earlier, &service, &args.registry);
     args.schema.check(&bundle, sequence, former).await?;
     artifact::print_terms(&bundle, &service, sequence, shadow);
-    for ask in manifest.uses() {
-        show(&format!("asks for         {ask}"));
-    }
+    permissions::print(&manifest, &permitted);
     for conflict in conflicts(&manifest, &deployment) {
         logs::warn(&conflict);
     }
@@ -218,6 +220,7 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
             refuses_typed: false,
             deployment: Deployment::default(),
             active: Vec::new(),
+            permitted: Vec::new(),
         });
     }
     // The parser demands --for unless all of the above are given.
@@ -239,7 +242,11 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     let deployment = replies.views.iter().find_map(|(_, view)| cluster_limits(view)).unwrap_or_default();
     let publishers = Some(current_publishers(&descriptor, &replies));
     let refuses_typed = replies.views.iter().any(|(_, view)| view.refuses_typed_releases());
-    Ok(Destination { service, sequence, publishers, refuses_typed, deployment, active: Former::of_members(&replies) })
+    let reported = replies.views.iter().map(|(_, view)| &view.bundles.permissions).filter(|list| !list.is_empty());
+    let most_common = reported.clone().max_by_key(|list| reported.clone().filter(|other| other == list).count());
+    let permitted = most_common.cloned().unwrap_or_default();
+    let active = Former::of_members(&replies);
+    Ok(Destination { service, sequence, publishers, refuses_typed, deployment, active, permitted })
 }
 
 fn cluster_limits(view: &View) -> Option<Deployment> {

@@ -160,6 +160,9 @@ fn assess(target: &Target, replies: &Replies, preview: &mut Preview) -> Result<O
     match verdict {
         Verdict::Active => {
             println!("active    {}", target.digest);
+            if views.iter().any(|view| view.bundles.allows_rollback == Some(true) && !view.bundles.former.is_empty()) {
+                println!("          if it fails its trial, it is rolled back, and `eigenshift task questions` says so");
+            }
             warn_of_left_behind(replies, target.digest);
             Ok(None)
         }

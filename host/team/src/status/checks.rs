@@ -93,6 +93,7 @@ checklist! {
     "publishers" => publishers,
     "events-only" => events_only,
     "members" => members,
+    "rollback" => rollback,
     "quorums" => quorums,
     "thresholds" => thresholds,
     "deadline" => deadline,
@@ -415,6 +416,11 @@ fn members(facts: &Facts) -> Outcome {
         return warning(problems, format!("ask those operators, or {DESCRIBE}"));
     }
     ok("each registered operator runs a node")
+}
+
+fn rollback(facts: &Facts) -> Outcome {
+    let Some(why) = &facts.rollback else { return ok("no member reports that the latest version was rolled back") };
+    warning(format!("an earlier version is active, because {why}"), "fix the plugin, and release it again")
 }
 
 fn quorums(facts: &Facts) -> Outcome {

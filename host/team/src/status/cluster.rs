@@ -21,6 +21,8 @@ pub(super) struct Replies {
     pub view: Option<View>,
     /// The active plugin's structs, according to most of the members that know them.
     pub plugin: Option<Structs>,
+    /// Why the latest version was rolled back, if a member says that it was.
+    pub rollback: Option<String>,
     pub problems: Vec<String>,
 }
 
@@ -32,12 +34,15 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
     let mut views = Vec::new();
     let mut plugins = Vec::new();
     let mut problems = Vec::new();
+    let mut rollbacks = Vec::new();
     for (url, result) in urls.into_iter().zip(results) {
         let plugin = result.as_ref().ok().and_then(|(_, status)| Structs::of_plugin(&status.bundles));
+        let rollback = result.as_ref().ok().and_then(|(_, status)| status.questions.rollback.as_deref().map(printable));
         match result.map(|(_, status)| view(&status, service, registry, descriptor.cluster_id)) {
             Ok(Some(view)) => {
                 views.push((url.as_str(), view));
                 plugins.extend(plugin);
+                rollbacks.extend(rollback);
             }
             Ok(None) => problems.push(printable(&format!("{url} serves another cluster, or has not joined yet"))),
             Err(JoinError::NoMember(why)) => problems.push(printable(&format!("{url} sends no status: {why}"))),
@@ -45,7 +50,7 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
         }
     }
     let plugin = plugins.iter().max_by_key(|plugin| plugins.iter().filter(|other| other == plugin).count()).cloned();
-    Replies { plugin, ..majority(&views, problems) }
+    Replies { plugin, rollback: rollbacks.pop(), ..majority(&views, problems) }
 }
 
 fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {
@@ -78,5 +83,5 @@ pub(super) fn majority(views: &[(&str, View)], mut problems: Vec<String>) -> Rep
     for (url, _) in views.iter().filter(|(_, view)| Some(view) != chosen) {
         problems.push(printable(&format!("{url} reports other settings or members than the rest")));
     }
-    Replies { view: chosen.cloned(), plugin: None, problems }
+    Replies { view: chosen.cloned(), plugin: None, rollback: None, problems }
 }

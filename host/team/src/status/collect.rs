@@ -46,7 +46,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let path = descriptor.map_or_else(|| launch::descriptor_path(team), Path::to_owned);
     let descriptor = tokio::task::block_in_place(|| read_descriptor(&path));
     let service = Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: snapshot.service_manager };
-    let Replies { view, plugin, problems } = match &descriptor {
+    let Replies { view, plugin, rollback, problems } = match &descriptor {
         Ok(descriptor) => cluster::ask(&team.env, descriptor, &service, snapshot.registry()).await,
         Err(_) => Replies::default(),
     };
@@ -94,6 +94,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         settings: is_known.then_some(settings),
         cluster,
         member_problems: problems,
+        rollback,
     })
 }
 

@@ -42,6 +42,8 @@ pub struct Facts {
     pub cluster: Option<Cluster>,
     /// One line for each member that does not reply, serves another cluster, or contradicts the others.
     pub member_problems: Vec<String>,
+    /// Why an earlier version is active, if a member reports an automatic rollback.
+    pub rollback: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]

@@ -96,6 +96,7 @@ fn ready() -> Facts {
         }),
         cluster: Some(Cluster { publishers, members: (0..4).map(member).collect() }),
         member_problems: Vec::new(),
+        rollback: None,
     }
 }
 
@@ -116,6 +117,7 @@ type Case = (fn(&mut Facts), &'static [(&'static str, Verdict)]);
 
 const CASES: &[Case] = &[
     (|_| {}, &[]),
+    (|f| f.rollback = Some("it panics".to_owned()), &[("rollback", Warning)]),
     (|f| f.unfinished.push("allow an operator".to_owned()), &[("launch", Failure)]),
     (|f| f.owner.chains[0].1 = OwnerKind::Key, &[("owner", Warning)]),
     (|f| f.owner.chains[1].1 = OwnerKind::Safe { threshold: 1, signers: 3 }, &[("owner", Warning)]),
