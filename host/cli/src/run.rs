@@ -45,6 +45,9 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let logs = Logs::default();
     let filter = section.log.as_deref().unwrap_or("info");
     crate::logs::install(filter, section.log_format, logs.clone(), &section.data_dir).map_err(NodeError::Threads)?;
+    if !eigenshift_env::platform::SUPPORTS_PRODUCTION {
+        tracing::warn!("the plugin compiler is not isolated on this system; run nodes with real keys on Linux");
+    }
     let opened = tokio::task::block_in_place(|| startup.open_files())?;
     let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(RunError::OwnPath)?;

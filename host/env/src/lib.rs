@@ -9,6 +9,7 @@
 //! - [`dial`]: open connections. [`http`]: the HTTP client, and tunnels through a [`proxy`].
 //! - [`connections`]: accept connections, with limits that keep one client from locking out the others.
 //! - [`confine`]: disable core dumps; sandbox a child process before it reads untrusted input.
+//! - [`platform`]: what only Linux has, and the fallback for macOS.
 //! - [`memory`]: allocator tuning, and the memory limit of a container.
 //! - [`database`]: redb databases on the disk of an [`Env`].
 //! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory.
@@ -37,6 +38,7 @@ pub mod http;
 mod journal;
 pub mod memory;
 pub mod net;
+pub mod platform;
 pub mod processes;
 pub mod random;
 pub mod real;
@@ -82,7 +84,7 @@ impl Env {
     /// limit to the hard limit.
     #[must_use]
     pub fn real() -> Self {
-        real::allow_open_files();
+        platform::native::allow_open_files();
         Self {
             clock: Arc::new(real::SystemClock::default()),
             random: Arc::new(real::OsRandom),

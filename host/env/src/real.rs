@@ -12,13 +12,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::TryRngCore;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::disk::{Lock, RandomAccess, TEMPORARY, Usage, longer_than};
 use crate::dns::Resolver;
+use crate::platform::native::lower_priority;
 use crate::threads::{Cores, Job};
 use crate::{Clock, Disk, Listener, Net, Pool, Random, Stream, Threads, dial};
 
@@ -84,25 +84,6 @@ fn rest_left(now: Duration) -> Option<Duration> {
     let into = now.as_nanos() % REST_INTERVAL.as_nanos();
     let left = REST_DURATION.as_nanos().checked_sub(into).filter(|left| *left > 0)?;
     u64::try_from(left).ok().map(Duration::from_nanos)
-}
-
-/// Lowers the priority of the calling thread, and of the threads that it starts.
-pub(crate) fn lower_priority(cores: Cores) -> io::Result<()> {
-    // On Linux this changes only the calling thread.
-    rustix::process::setpriority_process(None, if cores == Cores::Idle { 19 } else { 5 })?;
-    if cores == Cores::Idle {
-        schedule_when_idle();
-    }
-    Ok(())
-}
-
-/// Switches the calling thread to `SCHED_IDLE`: any other thread that wakes up preempts it immediately. If it merely had the lowest normal
-/// priority, the calling thread would keep the core until its time slice ends.
-pub(crate) fn schedule_when_idle() {
-    let none = libc::sched_param { sched_priority: 0 };
-    #[allow(unsafe_code, reason = "the pointer is of a value that outlives the call; 0 is the calling thread")]
-    // Linux never refuses this. If another system refuses it, the thread still has a low priority.
-    let _ = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const none) };
 }
 
 impl Threads for OsThreads {
@@ -307,13 +288,6 @@ impl Disk for FileSystem {
         }
         Ok(Box::new(file))
     }
-}
-
-/// Raises the soft limit on file descriptors to the hard limit. The usual 1,024 are too few for a node with many members.
-pub(crate) fn allow_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    // If the system refuses, the old limit stays.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
 /// Longer than the 5 s after which glibc asks the next name server, and shorter than the 10 s of a request to an

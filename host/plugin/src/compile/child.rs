@@ -30,8 +30,6 @@ const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_PROGRESS: Duration = Duration::from_millis(200);
 /// Stack size of the compiling thread: the same as a typical main thread's.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
-/// The highest `oom_score_adj`. Raising the score needs no privilege.
-const MAX_OOM_SCORE: &str = "1000";
 
 /// Runs a compiler process from start to end. `main` must call this first, while the process has only one thread.
 /// `args` are the four numbers that the host appends to the command line.
@@ -105,9 +103,6 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, ChildError> 
         .collect::<Option<_>>()
         .ok_or(ChildError::Usage)?;
     let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(ChildError::Usage) };
-    // When memory runs out, the kernel should kill this process and not the node. If `/proc` is unavailable, the kernel chooses by memory
-    // size.
-    let _ = std::fs::write("/proc/self/oom_score_adj", MAX_OOM_SCORE);
     confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) }).map_err(ChildError::Confine)?;
     let mut input = Vec::new();
     let max_len = frame::request_len(max_component);

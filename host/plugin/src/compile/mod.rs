@@ -114,9 +114,7 @@ impl Compiler {
     /// Compiles in a child process that runs this executable with these arguments.
     pub fn this_executable(args: impl IntoIterator<Item = OsString>) -> io::Result<Self> {
         let args = args.into_iter().collect();
-        // This path refers to the running executable even after an upgrade has replaced the file.
-        let running = PathBuf::from("/proc/self/exe");
-        let program = if running.exists() { running } else { std::env::current_exe()? };
+        let program = eigenshift_env::platform::own_executable()?;
         Ok(Self::Child { program, args })
     }
 }
@@ -279,7 +277,7 @@ impl ComponentLoader {
             Ending::Cancelled => LoadError::Internal("the load was cancelled".to_owned()),
             Ending::Code(child::UNUSABLE) => LoadError::CompilerUnusable(stderr_tail(errors)),
             Ending::Code(child::OUT_OF_MEMORY) => LoadError::CompileTooMuchMemory { max: limits.memory_bytes },
-            // A Rust program prints this and aborts when an allocation fails.
+            // A Rust program prints this and aborts when an allocation fails. The portable memory limit prints it too.
             Ending::Signal(_) | Ending::Code(_) if contains(errors, b"memory allocation of ") => {
                 LoadError::CompileTooMuchMemory { max: limits.memory_bytes }
             }
