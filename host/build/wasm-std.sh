@@ -18,6 +18,8 @@
 # EIGENSHIFT_NO_RUSTUP=1 skips the first way, even if the library is installed. Use it on machines that may reach only
 # package registries, and to test the other ways. With RUSTUP_AUTO_INSTALL=0, the first way uses an installed library
 # but does not install one. With either variable, rustup is never asked to install anything.
+#
+# The first way must work on macOS: with bash 3.2, and without GNU tools.
 set -euo pipefail
 
 wasm=wasm32-unknown-unknown
@@ -81,12 +83,12 @@ fi
 if [ "${1:-}" != --one-way ]; then
   cache=${1:-${XDG_CACHE_HOME:-$HOME/.cache}/eigenshift}/wasm-std
   need "the package coreutils" mkdir rm
-  need "the package util-linux" flock
   need "the package sed" sed
   need "Rust, for example from https://rustup.rs" rustc cargo
   mkdir -p "$cache"
   exec 9>"$cache/.lock"
-  flock 9
+  # macOS has no flock. Only the ways that need Debian write to the cache, and they require it.
+  if command -v flock >/dev/null; then flock 9; fi
   choose_ways
   for way in $ways; do
     if bash "$0" --one-way "$way" "$cache"; then exit 0; fi
@@ -107,7 +109,6 @@ host=$("$rustc" -vV | sed -n 's/^host: //p')
 work=$cache/.work-$way
 trap 'rm -rf "$work"' EXIT
 rm -rf "$work"
-mkdir -p "$work"
 
 # --- Debian packages from other suites than the machine's own, with separate lists and caches for apt ---------------
 
@@ -146,6 +147,7 @@ apt() {
 
 use_suites() {
   command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$way: this is not a Debian machine"
+  need "the package util-linux" flock
   need "the package mawk" awk
   need "the package findutils" find
   need "the package tar" tar
@@ -231,9 +233,11 @@ case $way in
     if ! has_std "$sysroot"; then
       [ "${RUSTUP_AUTO_INSTALL:-1}" != 0 ] || fail "rustup: $target is not installed, and automatic installation is off"
       need "it from https://rustup.rs" rustup
-      need "the package coreutils" timeout
+      # macOS has no timeout.
+      limit=
+      if command -v timeout >/dev/null; then limit="timeout 300"; fi
       say "rustup: adding the target $target to the toolchain"
-      timeout 300 rustup target add $target >&2 || fail "rustup: could not add the target"
+      $limit rustup target add $target >&2 || fail "rustup: could not add the target"
       has_std "$sysroot" || fail "rustup: added the target, but $sysroot has no libstd for it"
     fi
     printf 'ORIGIN=%s\n' "rustup's standard library of $version"

@@ -90,13 +90,23 @@ fn either_variable_keeps_rustup_from_installing() {
 }
 
 #[test]
+fn rustup_installs_a_target_without_the_tools_that_macos_lacks() {
+    let machine = Machine::new();
+    for tool in ["apt-cache", "apt-get", "dpkg-deb", "flock", "timeout"] {
+        std::fs::remove_file(machine.path("bin").join(tool)).unwrap();
+    }
+    let output = machine.run(&[], &[]);
+    assert!(output.status.success() && output.stdout.starts_with(b"ORIGIN=rustup's"), "{output:?}");
+}
+
+#[test]
 fn a_missing_tool_is_named_with_its_fix() {
-    for (tool, fix) in
-        [("flock", "util-linux"), ("rustc", "rustup.rs"), ("rustup", "rustup.rs"), ("timeout", "coreutils")]
+    for (tool, way, fix) in
+        [("flock", "src", "util-linux"), ("rustc", "auto", "rustup.rs"), ("rustup", "auto", "rustup.rs")]
     {
         let machine = Machine::new();
         std::fs::remove_file(machine.path("bin").join(tool)).unwrap();
-        let output = machine.run(&[], &[]);
+        let output = machine.run(&[], &[("EIGENSHIFT_WASM_STD", way)]);
         let messages = String::from_utf8_lossy(&output.stderr);
         let line = messages.lines().find(|line| line.contains(&format!("{tool} is missing")));
         assert!(!output.status.success() && line.is_some_and(|line| line.contains(fix)), "{tool}: {output:?}");
