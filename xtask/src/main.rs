@@ -13,6 +13,7 @@
 //! - `bench`: runs the benchmarks. `node` measures a node alone, `mcl` the library that the curve arithmetic is compared with, and `scale`
 //!   draws how costs grow with the number of operators. `peers` compares EigenShift with a central aggregator and etcd.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
+//! - `macos`: type-checks the program for macOS.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
 //! - `openapi`: checks a real node against its OpenAPI documents.
 //! - `shipping`: runs the tests that need a real OCI registry.
@@ -40,6 +41,7 @@ mod go;
 mod go_bindings;
 mod installed;
 mod languages;
+mod macos;
 mod mcl;
 mod node;
 mod openapi;
