@@ -154,7 +154,7 @@ async function component() {
   writeWorld([...imports], names.map((name) => EXPORTS[name]));
   const code = readFileSync(BUNDLE, 'utf8');
   writeFileSync(BUNDLE, `${code}const EIGENSHIFT_LINES = ${JSON.stringify(locations(code))};\n`);
-  const disabled = ['stdio', 'random', 'fetch-event', ...(/\.fetch\b/.test(code) ? [] : ['http'])];
+  const disabled = ['fetch-event', ...(/\.fetch\b/.test(code) ? [] : ['http'])];
   const options = ['-w', WIT, '-n', 'plugin', ...disabled.flatMap((feature) => ['-d', feature])];
   node('node_modules/.bin/componentize-js', BUNDLE, ...options, '-o', 'plugin.wasm');
 }

@@ -24,7 +24,7 @@ const PLUGINS: [Plugin; 2] = [
         guest: Guest {
             name: "incredible-squaring-js",
             imports: &["log"],
-            unused: &[],
+            unused: &["interpreter"],
             exports: &["task-lifecycle"],
             leftover: None,
         },
@@ -35,7 +35,7 @@ const PLUGINS: [Plugin; 2] = [
         guest: Guest {
             name: "incredible-squaring-py",
             imports: &["log"],
-            unused: &[],
+            unused: &["interpreter"],
             exports: &["task-lifecycle"],
             // The build tool adds this export to start the interpreter during the build.
             leftover: Some("exports"),

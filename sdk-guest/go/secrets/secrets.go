@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"eigenshift/internal/fault"
 )
@@ -34,6 +35,9 @@ func (s Secret) Reveal() string {
 	}
 	return s.reveal()
 }
+
+// Text is like [Secret.Reveal], but without surrounding whitespace.
+func (s Secret) Text() string { return strings.TrimSpace(s.Reveal()) }
 
 // Bytes is like [Secret.Reveal].
 func (s Secret) Bytes() []byte { return []byte(s.Reveal()) }

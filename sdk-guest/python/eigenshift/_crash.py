@@ -1,4 +1,4 @@
-"""Formats an uncaught exception. `traceback` would open source files and import modules, which traps."""
+"""Formats an uncaught exception. Unlike `traceback`, it needs little fuel, and shows the project's paths."""
 
 from traceback import walk_tb
 

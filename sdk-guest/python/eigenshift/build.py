@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from . import avs
+from . import _packages, avs
 from ._load import load
 
 # `--stub-wasi` removes the files and sockets that CPython imports, but also every other interface of that namespace.
@@ -23,12 +23,15 @@ WASI = b"wasi:"
 WASI_ALIAS = b"wazi:"
 
 IMPORTS = {
-    # Every plugin uses the log: its tracebacks go there.
+    # Every plugin uses the log: its tracebacks go there. Clocks and random bytes need no grant.
     "eigenshift": [
         "eigenshift:avs/types@0.1.0",
         "eigenshift:avs/log@0.1.0",
         "wazi:io/streams@0.2.12",
         "wazi:cli/stderr@0.2.12",
+        "wazi:clocks/monotonic-clock@0.2.12",
+        "wazi:clocks/wall-clock@0.2.12",
+        "wazi:random/random@0.2.12",
     ],
     "eigenshift.chain": ["eigenshift:avs/chain@0.1.0"],
     "eigenshift.chains": ["eigenshift:avs/chain@0.1.0", "eigenshift:chains/reader@0.1.0"],
@@ -55,7 +58,8 @@ def _imports(modules: Iterable[str]) -> list[str]:
 
 def world() -> tuple[list[str], list[str]]:
     """Loads the plugin, and returns the interfaces that it imports and exports."""
-    parts = load()
+    with _packages.checked(Path(sysconfig.get_path("platlib"))):
+        parts = load()
     exports = [name for base, name in EXPORTS.items() if any(isinstance(part, base) for part in parts)]
     return _imports(sys.modules), exports
 

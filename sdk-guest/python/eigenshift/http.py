@@ -45,12 +45,24 @@ class Response:
             raise HostError(f"the service replied with status {self.status}")
         return self
 
+    def text(self) -> str:
+        """Decodes the body as UTF-8, and replaces invalid bytes."""
+        return self.body.decode(errors="replace")
+
     def json(self) -> Any:  # noqa: ANN401
         """Parses the body, or raises `Malformed`. Check its shape, as with `match`: a `KeyError` would trap."""
         return JSON.decode(self.body)
 
 
+def send(
+    url: str, *, method: str = "GET", body: bytes = b"", headers: Headers | None = None, query: Query | None = None
+) -> Response:
+    """Returns the response, whatever its status, as `send` does in Rust and TypeScript."""
+    return request(method, url, body, headers=headers, query=query)
+
+
 def get(url: str, *, headers: Headers | None = None, query: Query | None = None) -> Response:
+    """Returns the response, whatever its status: call `raise_for_status`."""
     return request("GET", url, headers=headers, query=query)
 
 

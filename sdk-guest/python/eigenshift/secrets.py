@@ -18,3 +18,11 @@ def get(name: str) -> bytes:
         return fake().secrets[name]
     with host_errors(unavailable):
         return wit.open(name).reveal()
+
+
+def text(name: str) -> str:
+    """Like `get`, but as text without surrounding whitespace, such as the newline at the end of a file."""
+    try:
+        return get(name).decode().strip()
+    except UnicodeError:
+        raise HostError(f'the secret "{name}" is not UTF-8: read it with `secrets.get`') from None

@@ -50,4 +50,10 @@ class Host(unittest.TestCase):
             script = "from eigenshift import build; print(*sum(build.world(), []))"
             printed = subprocess.check_output([sys.executable, "-c", script], cwd=folder, text=True)
         names = " ".join(name.split(":")[1].split("@")[0] for name in printed.split())
-        self.assertEqual(names, "avs/types avs/log io/streams cli/stderr secrets/store avs/task-lifecycle avs/rotation")
+        always = "avs/types avs/log io/streams cli/stderr clocks/monotonic-clock clocks/wall-clock random/random"
+        self.assertEqual(names, f"{always} secrets/store avs/task-lifecycle avs/rotation")
+
+    def test_a_secrets_text_is_trimmed_and_must_be_utf8(self) -> None:
+        with testing.Host(secrets={"text": b" key\n", "binary": b"\xff"}):
+            self.assertEqual(secrets.text("text"), "key")
+            self.assertRaisesRegex(HostError, "secrets.get", secrets.text, "binary")

@@ -1,15 +1,12 @@
 """The component's exports: one module for each interface. Only a component can import this package."""
 
-import io
 from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout
 from typing import ParamSpec, TypeVar
 
 from componentize_py_types import Err
 from wit_world.imports import avs_types as wit
-from wit_world.imports import cli_stderr
 
-from .. import _crash, _streams
+from .. import _crash, _stdlib
 from .._load import load
 from ..errors import ChainError, Failure, InvalidTask, NotApplicable, RetryAfter
 
@@ -18,19 +15,8 @@ R = TypeVar("R")
 
 CHAIN_RETRY_MS = 1000
 
+_stdlib.connect()
 PLUGIN, AVS = load()
-
-
-class _Stderr(io.StringIO):
-    """Reaches the operator's log. The interpreter's own streams are stubs that trap."""
-
-    def write(self, text: str, /) -> int:
-        with cli_stderr.get_stderr() as stream:
-            _streams.write(stream, text.encode(errors="replace"))
-        return len(text)
-
-
-_STDERR = _Stderr()
 
 
 def export(convert: Callable[[Failure], object] | None = None) -> Callable[[Callable[P, R]], Callable[P, R]]:
@@ -39,13 +25,15 @@ def export(convert: Callable[[Failure], object] | None = None) -> Callable[[Call
     def decorate(callback: Callable[P, R]) -> Callable[P, R]:
         def guarded(*arguments: P.args, **keywords: P.kwargs) -> R:
             try:
-                with redirect_stdout(_STDERR), redirect_stderr(_STDERR):
-                    return callback(*arguments, **keywords)
+                _stdlib.enter()
+                return callback(*arguments, **keywords)
             except BaseException as error:
                 if convert and isinstance(error, Failure):
                     raise Err(convert(error)) from None
-                _STDERR.write(_crash.describe(error))
+                _stdlib.STDERR.write(_crash.describe(error))
                 raise
+            finally:
+                _stdlib.leave()
 
         return guarded
 

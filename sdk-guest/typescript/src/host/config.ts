@@ -14,3 +14,5 @@ export function required(key: string): string {
   if (value === undefined) throw new Failure(`config: "${key}" has no value: set it, or add a default to avs.toml`);
   return value;
 }
+
+export { required as require };

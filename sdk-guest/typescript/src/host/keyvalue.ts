@@ -12,6 +12,7 @@ const withBucket = <T>(use: (bucket: Bucket) => T) =>
 export const get = (key: string): Uint8Array | undefined => withBucket((bucket) => bucket.get(key));
 export const set = (key: string, value: Uint8Array): void => withBucket((bucket) => bucket.set(key, value));
 export const remove = (key: string): void => withBucket((bucket) => bucket.delete(key));
+export { remove as delete };
 
 /** Atomically adds to a counter that starts at 0. Returns its new value. `by` must not be negative. */
 export function increment(key: string, by = 1n): bigint {

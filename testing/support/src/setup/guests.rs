@@ -17,6 +17,10 @@ const TARGET: Target = Target::Unknown;
 /// Interfaces that every component may import. `types` has no functions, and `wasi:http` and timers need the others.
 const ALWAYS_ALLOWED_IMPORTS: [&str; 4] = ["eigenshift:avs/types@", "wasi:io/", "wasi:clocks/", "wasi:cli/stderr@"];
 
+/// In [`Guest::unused`], this name allows the interfaces behind an interpreter's standard streams and random numbers.
+const INTERPRETER: &str = "interpreter";
+const INTERPRETER_IMPORTS: [&str; 3] = ["wasi:cli/", "wasi:filesystem/", "wasi:random/"];
+
 /// In [`Guest::unused`], this name stands for the imports of the adapter for WASI preview 1, which Go's runtime needs.
 const PREVIEW1: &str = "preview1";
 const PREVIEW1_IMPORTS: [&str; 12] = [
@@ -251,6 +255,9 @@ impl Guest {
         if let Some(leftover) = self.leftover {
             exports.remove(leftover);
         }
+        if self.unused.contains(&INTERPRETER) {
+            imports.retain(|name| !INTERPRETER_IMPORTS.iter().any(|free| name.starts_with(free)));
+        }
         if self.unused.contains(&PREVIEW1) {
             // The standard streams reach the log, too.
             imports.extend(interfaces("log"));
@@ -272,6 +279,7 @@ fn interfaces(name: &str) -> Vec<String> {
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
         "events" => vec!["eigenshift:chains/events@0.1.0".to_owned()],
         "http" => ["outgoing-handler", "types"].map(|name| format!("wasi:http/{name}@0.2.12")).to_vec(),
+        INTERPRETER => Vec::new(),
         "observer" => vec!["eigenshift:observation/observer@0.1.0".to_owned()],
         PREVIEW1 => PREVIEW1_IMPORTS.map(|name| format!("wasi:{name}@0.2.12")).to_vec(),
         "secrets" => vec!["eigenshift:secrets/store@0.1.0".to_owned()],
