@@ -196,6 +196,12 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     println!("bundle {}: {} {}", bundle.digest(), manifest.name, manifest.version);
     let imports = Vec::from_iter(manifest.imports.iter().map(|import| import.as_str())).join(", ");
     println!("  imports: {}", if imports.is_empty() { "none" } else { &imports });
+    if !manifest.http.allow.is_empty() {
+        println!("  HTTP servers: {}", Vec::from_iter(manifest.http.allow.iter().map(ToString::to_string)).join(", "));
+    }
+    if !manifest.secrets.is_empty() {
+        println!("  secrets: {}", Vec::from_iter(manifest.secrets.iter().map(String::as_str)).join(", "));
+    }
     print_effects(&report, &manifest);
     check(&report, &manifest).map_err(refused)?;
     if let Some(message) = unlisted_message(&unlisted_imports(&report, &manifest), language) {

@@ -16,7 +16,7 @@ const MAX_STDERR_BYTES: usize = 1024 * 1024;
 /// Fragments of esbuild errors, each with the reason why the package cannot be part of a component.
 const UNSUPPORTED: [(&str, &str); 2] = [
     ("No loader is configured for \".node\" files", "has native code"),
-    ("is built into node", "needs Node's own modules, such as files or sockets"),
+    ("is built into node", "needs Node's own modules, such as files or sockets. For HTTP, use the SDK's `http`"),
 ];
 
 /// Runs `npm run build`. Its output goes to standard error.
