@@ -9,6 +9,7 @@ mkdir projects
 cp -r "$root/sdk-guest/python" sdk
 cp -r "$root/plugins/flights/python" projects/flights
 cp -r "$source_chains" projects/source-chains
+cp -r "$root/sdk-guest/behaviours" projects/behaviours
 new() { eigenshift plugin new "$1" --lang python --path "projects/$1" "${@:2}"; }
 for template in $templates; do new "${template/,/-}" --template "$template"; done
 with_base=$root/plugins/flights/rust/contracts/out/FlightDelay.json

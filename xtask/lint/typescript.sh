@@ -30,6 +30,7 @@ generate base-observe --contract "$with_base" --template observe
 generate manual --contract "$without_base"
 generate manual-observe --contract "$without_base" --template observe
 add flights "$root/plugins/flights/typescript"
+add behaviours "$root/sdk-guest/behaviours"
 add source-chains "$source_chains"
 
 cd all

@@ -1,0 +1,7 @@
+module behaviours
+
+go 1.25
+
+require eigenshift v0.0.0
+
+replace eigenshift => ../go
