@@ -36,6 +36,9 @@ pub struct Lock {
     pub first_source_block: Option<u64>,
     /// Operators that a launch must not admit again, although the launch file may still list them.
     pub ejected: BTreeSet<Address>,
+    /// The senders that `team allow` has admitted, by operator, where the launch file names none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub senders: BTreeMap<Address, Address>,
     /// For each contract that is not deployed yet, the addresses that earlier runs recorded, newest first. A Safe may still execute
     /// their batches.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -125,6 +128,13 @@ impl Lock {
             Some(key) => Err(TeamError::OtherLock { path: Self::path(launch_file), key }),
             None => Ok(Self { launch: Some(identity), ..lock }),
         }
+    }
+
+    /// Returns each operator's sender. The launch file takes precedence.
+    pub(crate) fn senders_with(&self, file: &LaunchFile) -> BTreeMap<Address, Address> {
+        let mut senders = self.senders.clone();
+        senders.extend(file.operators.iter().filter_map(|entry| Some((entry.address, entry.sender?))));
+        senders
     }
 
     /// Returns the addresses at which earlier runs meant to deploy a contract, newest first. Deleting its key forgets them all.

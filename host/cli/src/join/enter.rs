@@ -78,6 +78,10 @@ impl Joining<'_> {
         println!(
             "sender {sender}\nThis account pays for the AVS's transactions, so it needs ether if the AVS sends any."
         );
+        println!(
+            "If the AVS refunds gas, its team admits this account with: eigenshift team allow LAUNCH_FILE {} --sender {sender}",
+            args.operator
+        );
         let mut contracts = vec![self.avs.service_manager];
         for rule in &self.avs.transactions {
             match rule.contract {

@@ -15,7 +15,7 @@ pub(crate) struct AllowArgs {
     /// The operators' accounts.
     #[arg(value_name = "OPERATOR", required = true, value_parser = Address::from_text)]
     operators: Vec<Address>,
-    /// The account that pays for the operator's transactions. A contract with fees refunds it. [default: as in the launch file]
+    /// The account that pays for the operator's transactions. A contract with fees refunds it. [default: as in the launch file or its lock]
     #[arg(long, value_name = "ADDRESS", value_parser = Address::from_text)]
     sender: Option<Address>,
     /// Each operator's stake. Only for `operator-registry`. [default: unchanged, or else as in the launch file]
@@ -32,7 +32,7 @@ pub(crate) struct EjectArgs {
     /// The operators' accounts.
     #[arg(value_name = "OPERATOR", required = true, value_parser = Address::from_text)]
     operators: Vec<Address>,
-    /// Stop refunding this account too, besides the operators' senders in the launch file. May be repeated.
+    /// Stop refunding this account too, besides the operators' senders in the launch file and its lock. May be repeated.
     #[arg(long = "sender", value_name = "ADDRESS", value_parser = Address::from_text)]
     senders: Vec<Address>,
     /// Wait for the next operator table, which can take days, and finish the ejection.

@@ -7,12 +7,12 @@ use eigenshift_types::Address;
 use super::RosterError;
 use super::snapshot::Snapshot;
 use crate::file::Operator;
-use crate::{Delivered, Delivery, Team, launch};
+use crate::{Delivered, Delivery, Lock, Team, launch};
 
 #[derive(Clone, Debug, Default)]
 pub struct Admission {
     pub operators: BTreeSet<Address>,
-    /// The account whose gas is refunded. Only for a single operator. `None` takes the launch file's.
+    /// The account whose gas is refunded. Only for a single operator. `None` takes the launch file's, or else the lock's.
     pub sender: Option<Address>,
     /// Only for `operator-registry`. `None` keeps the present stake, or else takes the launch file's.
     pub stake: Option<u64>,
@@ -49,16 +49,16 @@ pub async fn allow(team: &Team, admission: &Admission, delivery: &Delivery) -> R
     if admission.sender.is_some() && !snapshot.has_fees().await? {
         return Err(RosterError::Arguments("the contract charges no fees, and refunds nobody: leave out --sender"));
     }
+    let before = lock.clone();
     let mut operators = Vec::new();
     for address in &admission.operators {
-        operators.push(complete(&snapshot, admission, *address).await?);
+        operators.push(complete(&snapshot, &mut lock, admission, *address).await?);
     }
-    let was_ejected = !lock.ejected.is_disjoint(&admission.operators);
     lock.ejected.retain(|operator| !admission.operators.contains(operator));
 
     let steps = launch::admission_steps(team, &lock, &operators).await?;
     let delivered = team.deliver("allow", &steps, delivery).await?;
-    if was_ejected && !matches!(delivery, Delivery::DryRun) {
+    if lock != before && !matches!(delivery, Delivery::DryRun) {
         tokio::task::block_in_place(|| lock.write(&team.path))?;
     }
     for Operator { address, .. } in operators {
@@ -74,18 +74,29 @@ pub async fn allow(team: &Team, admission: &Admission, delivery: &Delivery) -> R
     Ok(delivered)
 }
 
-/// Combines the flags with the operator's entry in the launch file.
-async fn complete(snapshot: &Snapshot<'_>, admission: &Admission, address: Address) -> Result<Operator, RosterError> {
+/// Combines the flags with the operator's entry in the launch file. Records a sender that the file lacks.
+async fn complete(
+    snapshot: &Snapshot<'_>,
+    lock: &mut Lock,
+    admission: &Admission,
+    address: Address,
+) -> Result<Operator, RosterError> {
     let team = snapshot.team;
     let listed = team.file.operators.iter().find(|operator| operator.address == address).copied();
-    let sender = admission.sender.or(listed.and_then(|operator| operator.sender));
+    let known = lock.senders_with(&team.file).get(&address).copied();
+    let sender = admission.sender.or(known);
     let mut stake = admission.stake;
     if stake.is_none() && snapshot.set.is_none() {
         let present = snapshot.admitted_stake(address).await?;
         let missing = RosterError::Arguments("this registry gives each operator a fixed stake: add --stake");
         stake = Some(present.or(listed.and_then(|operator| operator.stake)).ok_or(missing)?);
     }
-    if listed.is_none_or(|operator| operator.sender != sender) {
+    if let Some(former) = known.filter(|_| known != sender) {
+        (team.progress)(&format!("note: this does not end the refunds of {former}: call `setRefundable` for that"));
+    }
+    if listed.is_none_or(|operator| operator.sender.is_none()) {
+        lock.senders.extend(sender.map(|sender| (address, sender)));
+    } else if known != sender {
         let path = team.path.display();
         (team.progress)(&format!("note: list {address} with its sender in {path}, for `team status` and `team eject`"));
     }

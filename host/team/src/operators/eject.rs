@@ -162,14 +162,14 @@ async fn senders(snapshot: &Snapshot<'_>, lock: &Lock, ejection: &Ejection) -> R
         (team.progress)("warning: the contract has another owner, who must end the refunds with `setRefundable`");
         return Ok(BTreeSet::new());
     }
-    let listed = &team.file.operators;
-    let addresses: Vec<Address> = listed.iter().map(|entry| entry.address).collect();
+    let known = lock.senders_with(&team.file);
+    let addresses: Vec<Address> = known.keys().copied().collect();
     let leaving = leaving(snapshot, lock, &ejection.operators, addresses).await?;
     let stays = |operator: &Address| !leaving.contains(operator);
     let mut senders = ejection.senders.clone();
     for operator in &ejection.operators {
-        match listed.iter().find(|entry| entry.address == *operator).and_then(|entry| entry.sender) {
-            Some(sender) if listed.iter().any(|entry| entry.sender == Some(sender) && stays(&entry.address)) => {}
+        match known.get(operator).copied() {
+            Some(sender) if known.iter().any(|(other, shared)| *shared == sender && stays(other)) => {}
             Some(sender) => {
                 senders.insert(sender);
             }

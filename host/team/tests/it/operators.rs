@@ -42,6 +42,21 @@ async fn two_operators(world: &World, kind: RegistryKind) -> Team {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sender_that_the_launch_file_lacks_is_known_to_status_and_eject() {
+    let world = World::start().await;
+    let mut team = two_operators(&world, RegistryKind::OperatorRegistry).await;
+    team.file.operators[1].sender = None;
+    let operator = world.operator(1);
+    let late = Admission { sender: Some(Address::repeat_byte(0xa7)), ..admission(operator) };
+    allow(&team, &late, &Delivery::DryRun).await.unwrap();
+    assert_eq!(state(&team, operator).await.sender, None);
+    allow(&team, &late, &key(&world)).await.unwrap();
+    assert_eq!(state(&team, operator).await.is_refunded, Some(true));
+    eject(&team, &ejection(operator), &key(&world)).await.unwrap();
+    assert_eq!(state(&team, operator).await.is_refunded, Some(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_operator_registers_only_once_it_is_allowed_and_allowing_again_sends_nothing() {
     let world = World::start().await;
     let team = world.launched(RegistryKind::OperatorRegistry, 1).await;
