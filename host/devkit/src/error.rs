@@ -11,6 +11,7 @@ use eigenshift_types::{Address, Outcome, TaskIndex};
 use crate::author::contract::CallDataError;
 use crate::author::{AuthorError, InputError};
 use crate::cluster::STEP_TIMEOUT;
+use crate::localnet::LocalnetError;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +77,11 @@ pub enum Error {
     // `eigenshift team rehearse`.
     #[error("the endpoint is not a local anvil ({0}): start `anvil`, and pass its URL as --rpc")]
     NotAnvil(eigenshift_chain::Error),
+
+    // `eigenshift team localnet`.
+    #[error("{code}: {0}", code = .0.code())]
+    Localnet(#[from] LocalnetError),
+
     // `eigenshift dev`.
     #[error("cannot serve the chain: {0}")]
     Listen(io::Error),

@@ -6,6 +6,7 @@
 //! - [`demo`]: `eigenshift demo` and `eigenshift devnet`.
 //! - [`dev`]: `eigenshift dev` runs a plugin with three operators.
 //! - [`author`]: `eigenshift plugin new`, `build`, and `test`, and the report of `inspect`.
+//! - [`localnet`]: `eigenshift team localnet` launches an AVS with four node processes.
 //! - [`rehearsal`]: `eigenshift team rehearse` plays EigenLayer on a local chain.
 //! - [`cluster`]: operators in this process, with a chain.
 //!
@@ -22,6 +23,7 @@ pub mod cluster;
 pub mod demo;
 pub mod dev;
 mod error;
+pub mod localnet;
 pub mod rehearsal;
 
 pub use error::Error;

@@ -7,7 +7,8 @@ use alloy_primitives::{Address, U256};
 use clap::Args;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::registry::table::SetTable;
-use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl, Wallet};
+use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl, TransactionRequest, Wallet};
+use eigenshift_eigenlayer::Contracts;
 use eigenshift_eigenlayer::code::Deployer;
 use eigenshift_eigenlayer::network::Network;
 use eigenshift_env::Env;
@@ -33,12 +34,14 @@ pub struct RehearseArgs {
     pub ecdsa: bool,
 }
 
-struct Rehearsal {
+pub(crate) struct Rehearsal {
     env: Env,
     chain: EthereumChain,
     network: Network,
     /// Owns EigenLayer's contracts. It is none of anvil's accounts, whose nonces belong to the team.
     owner: Wallet,
+    /// Funds new accounts on a chain that is not anvil.
+    faucet: Option<Wallet>,
     /// The first block that has not been searched for new operators.
     next_block: u64,
     transported: Vec<SetTable>,
@@ -48,35 +51,57 @@ struct Rehearsal {
 /// Runs until the process is stopped, or the chain is gone.
 pub async fn run(args: RehearseArgs) -> Result<(), Error> {
     let contracts = tokio::task::block_in_place(read_contracts)?;
-    let env = Env::real();
-    let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
-    let chain = EthereumChain::connect(&args.rpc, options, &env).await.map_err(Error::NotAnvil)?;
-    let owner = funded_account(&chain, &env).await.map_err(Error::NotAnvil)?;
-    let next_block = chain.head().await?.block.number;
-    let network = Network::deploy(&Deployer::new(&setup(&chain, &env, &owner), &contracts).await?).await?;
-
-    println!("{}", network.launch_section(chain.chain_id(), args.ecdsa));
+    let mut rehearsal = Rehearsal::deploy(&args.rpc, &contracts, None).await?;
+    println!("{}", rehearsal.launch_section(args.ecdsa));
     println!("# Put this section into your launch file, and keep this command running.");
-    println!("# Anybody may call mint(address,uint256) on the token {}", network.source.core.token);
-    let mut rehearsal =
-        Rehearsal { env, chain, network, owner, next_block, transported: Vec::new(), transported_at: 0 };
+    println!("# Anybody may call mint(address,uint256) on the token {}", rehearsal.network.source.core.token);
     loop {
         rehearsal.env.clock.sleep(ROUND_INTERVAL).await;
-        let head = rehearsal.chain.head().await?;
-        // One team's broken calculator, or a table that changes during a transport, must not end the rehearsal.
-        if let Err(error) = rehearsal.round(head.block.number, head.timestamp).await {
-            note(&error.to_string());
-        }
+        rehearsal.catch_up().await?;
     }
 }
 
-async fn funded_account(chain: &EthereumChain, env: &Env) -> Result<Wallet, eigenshift_chain::Error> {
+async fn funded_account(
+    chain: &EthereumChain,
+    env: &Env,
+    faucet: Option<&Wallet>,
+) -> Result<Wallet, eigenshift_chain::Error> {
     let wallet = Wallet::random(env)?;
-    anvil::fund(chain, &[wallet.address()], U256::from(1_000 * ETHER)).await?;
+    let value = U256::from(1_000 * ETHER);
+    if let Some(faucet) = faucet {
+        let transfer = TransactionRequest { to: Some(wallet.address()), value, ..TransactionRequest::default() };
+        setup(chain, env, faucet).run(&transfer).await?;
+    } else {
+        anvil::fund(chain, &[wallet.address()], value).await?;
+    }
     Ok(wallet)
 }
 
 impl Rehearsal {
+    pub(crate) async fn deploy(rpc: &RpcUrl, contracts: &Contracts, faucet: Option<Wallet>) -> Result<Self, Error> {
+        let env = Env::real();
+        let options = EthereumOptions { poll_interval: POLL_INTERVAL, ..EthereumOptions::default() };
+        let chain = EthereumChain::connect(rpc, options, &env).await.map_err(Error::NotAnvil)?;
+        let owner = funded_account(&chain, &env, faucet.as_ref()).await.map_err(Error::NotAnvil)?;
+        let next_block = chain.head().await?.block.number;
+        let network = Network::deploy(&Deployer::new(&setup(&chain, &env, &owner), contracts).await?).await?;
+        Ok(Self { env, chain, network, owner, faucet, next_block, transported: Vec::new(), transported_at: 0 })
+    }
+
+    pub(crate) fn launch_section(&self, is_ecdsa: bool) -> String {
+        self.network.launch_section(self.chain.chain_id(), is_ecdsa)
+    }
+
+    /// Reacts to the blocks since the last call. Fails only if the chain is gone.
+    pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
+        let head = self.chain.head().await?;
+        // One team's broken calculator, or a table that changes during a transport, must not end the rehearsal.
+        if let Err(error) = self.round(head.block.number, head.timestamp).await {
+            note(&error.to_string());
+        }
+        Ok(())
+    }
+
     async fn round(&mut self, head: u64, now: u64) -> Result<(), Error> {
         if head < self.next_block {
             return Ok(());
@@ -100,7 +125,7 @@ impl Rehearsal {
     }
 
     async fn delegate_to(&self, operator: Address) -> Result<(), Error> {
-        let staker = funded_account(&self.chain, &self.env).await?;
+        let staker = funded_account(&self.chain, &self.env, self.faucet.as_ref()).await?;
         self.network.delegate(&setup(&self.chain, &self.env, &staker), operator, DELEGATED_TOKENS).await?;
         note(&format!("delegated {} tokens to {operator}", DELEGATED_TOKENS / ETHER));
         Ok(())

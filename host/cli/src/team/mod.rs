@@ -7,7 +7,8 @@ mod rewards;
 mod status;
 
 use clap::Subcommand;
-use eigenshift_devkit::rehearsal;
+use eigenshift_devkit::{localnet, rehearsal};
+use eigenshift_team::launch::FACTORY;
 
 use crate::CliError;
 
@@ -26,6 +27,8 @@ pub(crate) enum TeamCommand {
         #[command(subcommand)]
         command: rewards::RewardsCommand,
     },
+    /// Launch the AVS on a local chain, and run four operators' nodes. Needs no other server, and none of your keys.
+    Localnet(localnet::LocalnetArgs),
     /// Run a local chain on which to rehearse a launch.
     Rehearse(rehearsal::RehearseArgs),
 }
@@ -37,6 +40,7 @@ pub(crate) async fn run(command: TeamCommand) -> Result<(), CliError> {
         TeamCommand::Allow(args) => operators::allow(&args).await,
         TeamCommand::Eject(args) => operators::eject(&args).await,
         TeamCommand::Rewards { command } => rewards::run(command).await,
+        TeamCommand::Localnet(args) => Ok(localnet::run(args, FACTORY).await?),
         TeamCommand::Rehearse(args) => Ok(rehearsal::run(args).await?),
     }
 }

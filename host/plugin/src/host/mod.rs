@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use eigenshift_env::memory::memory_limit;
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::logic::BudgetUse;
-use eigenshift_types::{Bundle, sha256};
+use eigenshift_types::{Bundle, Bytes, sha256};
 use wasmtime::component::Linker;
 
 use crate::budget::{Account, Budget, Ceilings, HostBudget, TenantLimits};
@@ -270,6 +270,24 @@ impl Host {
                 tenant.account.report(error.code());
             }
         })
+    }
+
+    /// Compiles a component into the cache, where other hosts with the same directory find it. Runs none of its code.
+    #[eigenshift_env::boxed]
+    pub async fn precompile(&self, component: Vec<u8>) -> Result<(), LoadError> {
+        let resources = &self.0.resources;
+        let len = component.len();
+        let max = self.0.options.max_component_bytes;
+        if len > max {
+            return Err(LoadError::TooLarge { len, max });
+        }
+        let component = Bytes::from(component);
+        let bytes = component.clone();
+        let (_, digest) = resources.components.run(move || Ok((inspect(&bytes)?, sha256(&bytes)))).await?;
+        let source: ComponentSource = Arc::new(move || Some(component.clone()));
+        let tenant = self.tenant_with(TenantOptions::default());
+        let memory = resources.versions.memory_for_compiler(&tenant.account);
+        resources.components.load(digest, &source, memory).await.map(drop)
     }
 
     async fn load_bundle(&self, tenant: &Tenant, bundle: Bundle, grants: &Grants) -> Result<Plugin, LoadError> {
