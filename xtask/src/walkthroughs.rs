@@ -5,6 +5,7 @@ pub mod lints;
 pub mod projects;
 mod quickstarts;
 pub mod templates;
+pub mod tutorial;
 
 use std::ffi::OsString;
 
@@ -224,7 +225,7 @@ fn script(text: &str) -> String {
 fn named_file(line: &str) -> Option<&str> {
     let file = line.strip_prefix("// ").or_else(|| line.strip_prefix("# "))?;
     (["src/", "tests/", "logic/"].iter().any(|folder| file.starts_with(folder))
-        || ["avs.toml", "tasks.toml", "eigenshift.toml", "main.go"].contains(&file))
+        || ["avs.toml", "tasks.toml", "eigenshift.toml", "main.go", "service.py"].contains(&file))
     .then_some(file)
 }
 

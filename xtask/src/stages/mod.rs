@@ -91,7 +91,16 @@ const STAGES: &[Stage] = {
             &[("page", page::stage), ("openapi", openapi::stage)],
         ),
         stage(Extended, "shipping", &[Tests, Registry], &[("registries", shipping::stage)]),
-        stage(Extended, "operators", &[Tests, Python, Registry], &[("quickstarts", walkthroughs::operators)]),
+        stage(
+            Extended,
+            "operators",
+            &[Tests, Python, Registry],
+            &[
+                ("quickstarts", walkthroughs::operators),
+                ("tutorial", walkthroughs::tutorial::in_rust),
+                ("localnet", walkthroughs::tutorial::launch_file),
+            ],
+        ),
         stage(Extended, "mixed", &[Tests], &[("previous-release", releases::previous)])
             .prepared_by(("prepare", releases::prepare_previous)),
         stage(
@@ -170,7 +179,12 @@ const STAGES: &[Stage] = {
             Release,
             "walkthroughs",
             &[Tests, Node, Python, Go],
-            &[("guides", walkthroughs::run), ("book", docs::book)],
+            &[
+                ("guides", walkthroughs::run),
+                ("tutorial-languages", walkthroughs::tutorial::in_other_languages),
+                ("localnet-eigenlayer", walkthroughs::tutorial::launch_file_on_eigenlayer),
+                ("book", docs::book),
+            ],
         ),
         stage(
             Release,

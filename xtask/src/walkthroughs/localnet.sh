@@ -1,0 +1,69 @@
+# What a reader does besides pasting commands: keep `team localnet` in a second terminal, and press Ctrl-C there.
+# The caller sets $cast to the path of that program.
+exec 2>&1
+terminal=$PWD/terminal.log
+export DOCKER_CONFIG=$PWD
+trap '[ $? = 0 ] || tail -n 20 "$terminal" localnet/node-*/node.log || true; kill $(jobs -p) 2> /dev/null || true; wait' EXIT
+
+cast() { "$cast" "$@"; }
+
+# The page polls without a limit.
+naps=0
+sleep() {
+    if ((++naps > 600)); then
+        echo "timed out"
+        eigenshift task questions --for "$DESCRIPTOR"
+        exit 1
+    fi
+    command sleep "$@"
+}
+
+# start_until TEXT ARGUMENTS...
+start_until() {
+    : > "$terminal"
+    (exec eigenshift "${@:2}") >> "$terminal" 2>&1 &
+    network=$!
+    until grep -q "$1" "$terminal"; do kill -0 "$network"; sleep 1; done
+    cat "$terminal"
+}
+
+eigenshift() {
+    if [ "$1 $2" = "team localnet" ]; then start_until "is ready" "$@"; else command eigenshift "$@"; fi
+}
+
+# Sends the signal $1 to the command alone. Each of its children has the network's folder in its arguments.
+stop_network() {
+    kill "-$1" "$network"
+    wait "$network"
+    for arguments in /proc/[0-9]*/cmdline; do
+        words=()
+        { mapfile -d '' words < "$arguments"; } 2> /dev/null || continue
+        if [[ "${words[*]}" == *"$PWD/localnet/"* ]]; then echo "left behind: ${words[*]}"; exit 1; fi
+    done
+}
+
+# A production launch file with the registry kind $1 gives a paid answer, and stays as it is.
+check_launch_file() {
+    cp eigenshift/plugins/target/components/squares-avs.wasm plugin.wasm
+    cp eigenshift/plugins/target/components/squares-avs.avs.toml avs.toml
+    mkdir -p out/MyAvs.sol
+    cp eigenshift/testing/support/contracts/out/PaidSquares.json out/MyAvs.sol/MyAvs.json
+    awk '/^```toml/ { inside = 1; next } inside && /^```/ { exit } inside' eigenshift/docs/teams/launch.md |
+        sed "s/^registry-kind = .*/registry-kind = \"$1\"/" > launch.toml
+    echo 'checker = "0x1111111111111111111111111111111111111111"' > launch.lock
+    sha256sum launch.toml launch.lock > before
+
+    start_until "node 1 has joined" team localnet
+    stop_network HUP
+    eigenshift team localnet
+    source localnet/env
+    cast send "$CONTRACT" 'ask(uint256)' 12 --value 0.1ether --private-key "$TEAM_KEY"
+    until [ "$(cast call "$CONTRACT" 'answers(uint32)(uint256)' 0)" = 144 ]; do sleep 1; done
+    stop_network TERM
+    sha256sum --check before
+}
+
+check_no_node_compiled() {
+    grep -q "origin=Disk" localnet/node-4/node.log
+    if grep "origin=Compiled" localnet/node-*/node.log; then exit 1; fi
+}
