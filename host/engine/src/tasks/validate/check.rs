@@ -239,7 +239,8 @@ pub(crate) async fn task_of_event(
     if !event.is_selected(&feeds) {
         return Err(NoResponse::invalid(TASK_MISMATCH));
     }
-    match plan_event(source, &event).await {
+    // A malicious leader may have created the task without calling the plugin, which would hide a trap from the trial.
+    match plan_event(source, &event).await.inspect_err(|error| ctx.suspect_trigger(trigger, block.number, error)) {
         Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
         Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(TASK_MISMATCH)),
         Err(error) => Err(call_failed(error)),
