@@ -197,6 +197,7 @@ const STAGES: &[Stage] = {
         ),
         stage(Release, "packages", &[Packaging], &[("demos", packaged::stage)])
             .prepared_by(("prepare-packages", package::prepare)),
+        stage(Release, "macos", &[Python, Need::MacosRust], &[("type-check", crate::macos::stage)]),
         stage(Release, "advisories", &[Python], &[("rustsec", checks::advisories)]),
     ]
 };

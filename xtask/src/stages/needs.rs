@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use eigenshift_testing::setup::workspace::Workspace;
 use eigenshift_testing::setup::{chain_tools, eigenlayer, guests, packages};
 
-use crate::{checks, packaged, page, shipping};
+use crate::{checks, macos, packaged, page, shipping};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
@@ -19,6 +19,8 @@ pub enum Need {
     /// An OCI registry and a client for it.
     Registry,
     Packaging,
+    /// A Rust compiler with the standard library for macOS.
+    MacosRust,
     /// The workspace's tests and programs. Their tools are installed at once; they are built before the first stage that needs them.
     /// This comes last, because it may compile the standard library for plugins.
     Tests,
@@ -41,6 +43,7 @@ impl Need {
             Self::Go => Ok(eigenshift_build::go::check_version(&workspace.root)?),
             Self::Promtool => page::promtool(workspace).map(drop),
             Self::Registry => shipping::registry(workspace).and_then(|_| shipping::skopeo(workspace)).map(drop),
+            Self::MacosRust => macos::rust(workspace).map(drop),
             Self::Packaging => packaged::require_stage_tools(workspace),
         }
     }

@@ -102,7 +102,12 @@ expect_failure build "native code, which cannot be part of a component: .*regex"
 /// Tests the projects in `$archive`, which a release's `eigenshift plugin new` generated: one per language, plus some templates.
 const RELEASE_PROJECTS: &str = r#"
 tar -xzf "$archive"
-check() { (cd "$1"; eigenshift plugin build; eigenshift plugin test) > "$1.log" 2>&1; }
+check() {
+    (
+        cd "$1"; eigenshift plugin build; eigenshift plugin test
+        if [ -d eigenshift ]; then eigenshift plugin update --no-library; eigenshift plugin build; eigenshift plugin test; fi
+    ) > "$1.log" 2>&1
+}
 languages=(js python)
 # Go has templates since release 0.3.
 if [ -d go ]; then languages+=(go); fi

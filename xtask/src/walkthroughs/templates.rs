@@ -33,6 +33,16 @@ for artifact in my-*/out/*/*.json eigenshift/plugins/onchain-squares/contracts/o
 done
 "#;
 
+/// Adds everyday calls of the standard library to the template `onchain`, so that CI checks them without another build.
+const EVERYDAY_CALLS: &str = r#"
+if [ -f src/plugin.py ]; then
+    sed -i 's/^from bindings/import logging, uuid\nfrom datetime import datetime\n&/
+        s/^        square = /        logging.warning("everyday %s", (datetime.now(), datetime.strptime("2024", "%Y"), uuid.uuid4()))\n&/' src/plugin.py
+else
+    sed -i 's/^    const square = /    console.error("everyday", Date.now(), crypto.randomUUID());\n&/' src/plugin.ts
+fi
+"#;
+
 #[derive(Clone, Copy, Debug)]
 struct Combination {
     language: &'static str,
@@ -56,14 +66,17 @@ impl Combination {
         let name = format!("my-{}", template.replace(',', "-"));
         let recorded = if template.contains("observe") { " --recorded" } else { "" };
         let starters = if with_starters && template.contains("onchain") { STARTERS } else { "" };
+        let is_edited = !with_starters && template == "onchain" && ["js", "python"].contains(&language);
+        let edit = if is_edited { EVERYDAY_CALLS } else { "" };
+        let check = if is_edited { " 2>&1 | tee test.log; grep -q everyday test.log" } else { "" };
         format!(
             "eigenshift plugin new {name} --lang {language} --template {template}\n\
-             cd {name}\n\
+             cd {name}{edit}\n\
              eigenshift plugin build\n\
              timeout 600 eigenshift dev --tasks 1{recorded}\n\
              echo \"{MARK}$SECONDS\"\n\
              {unit_tests}\n\
-             eigenshift plugin test\n\
+             eigenshift plugin test{check}\n\
              language={language} template={template}{starters}"
         )
     }

@@ -31,9 +31,7 @@ pub enum GoError {
     UnknownImport { module: String, name: String },
     /// The module's functions do not match the WIT interfaces. Usually the SDK's generated bindings were edited, or are from a
     /// later release.
-    #[error(
-        "the compiled module cannot become a component ({0}): replace the folder `eigenshift` with that of a new project"
-    )]
+    #[error("the compiled module cannot become a component ({0}): run `eigenshift plugin update`")]
     Encode(String),
     /// The build cannot use the folder for temporary files. Common reasons are missing permissions and a full disk.
     #[error("cannot use a temporary file for the compiled module: {0}; check TMPDIR")]

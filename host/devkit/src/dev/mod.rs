@@ -8,7 +8,7 @@
 
 mod ask;
 mod clock;
-mod endpoint;
+pub(crate) mod endpoint;
 mod overdue;
 mod questions;
 mod report;

@@ -255,7 +255,7 @@ fn refunds(facts: &Facts) -> Outcome {
     match those(facts, |operator| operator.is_registered && !operator.is_ejected && operator.sender.is_none()) {
         Some(names) => warning(
             format!("the launch file names no sender of {names}"),
-            "add `sender` under [[operators]], and run `eigenshift team launch`",
+            "run `eigenshift team allow` with the --sender that `avs join` has printed",
         ),
         None => ok("the contract refunds each operator's sender"),
     }

@@ -181,6 +181,7 @@ async fn operators(
     newest: Option<&Newest>,
 ) -> Result<Vec<OperatorFacts>, Error> {
     let listed = &snapshot.team.file.operators;
+    let senders = lock.senders_with(&snapshot.team.file);
     let weights = snapshot.weights(quorums).await?;
     let in_table = newest.and_then(|newest| newest.operators.as_ref());
     let mut addresses: BTreeSet<Address> = listed.iter().map(|operator| operator.address).collect();
@@ -188,7 +189,7 @@ async fn operators(
     let mut operators = Vec::with_capacity(addresses.len());
     for address in addresses {
         let entry = listed.iter().find(|operator| operator.address == address);
-        let sender = entry.and_then(|operator| operator.sender);
+        let sender = senders.get(&address).copied();
         operators.push(OperatorFacts {
             address,
             is_listed: entry.is_some(),
