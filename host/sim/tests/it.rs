@@ -841,7 +841,7 @@ fn long_neither_a_locked_minority_nor_new_keys_nor_pruning_need_an_unlock() {
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_leader_cannot_hide_a_trap_in_on_trigger_from_the_trial() {
-    passes(&["--changes", "--seed", "187"]);
+    is_deterministic(&["--changes", "--seed", "187"]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ pub enum LocalnetError {
     #[error("there is no contract to deploy: set `artifact` in contract.toml, or under [contract] in the launch file")]
     NoContract,
     /// One of the commands that launch the AVS and join it has failed. The message ends with that command's output.
-    #[error("`eigenshift {command}` did not succeed; {} ends with:\n{output}", log.display())]
+    #[error("the command `{command}` did not succeed; {} ends with:\n{output}", log.display())]
     Step { command: String, log: PathBuf, output: String },
     /// The system refused a process, a port or a signal handler.
     #[error("cannot start a process or listen on loopback: {0}; check this user's limits with `ulimit -a`")]

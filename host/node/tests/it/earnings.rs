@@ -47,7 +47,7 @@ async fn refunds_are_summed_from_receipts_and_survive_a_restart() {
     // The contract has paid nothing.
     answer(&cluster, "third").await;
     let is_counted = async {
-        while !cluster.handle(0).status().counters.get("loss/not-received").is_some_and(|count| *count > 0) {
+        while cluster.handle(0).status().counters.get("loss/not-received") < Some(&1) {
             cluster.env.clock.sleep(std::time::Duration::from_millis(20)).await;
         }
     };
