@@ -8,6 +8,7 @@ use eigenshift_types::RegistryKind;
 use super::operator::Operator;
 use super::rehearsal::Rehearsal;
 use super::{ALLOW, DAY_SECONDS, EJECT, LAUNCH, ask_and_wait, launch_and_join, pay_rewards};
+use crate::operators::write;
 use crate::program::PROGRAM;
 
 async fn start_with_selected_release() -> Rehearsal {
@@ -43,6 +44,8 @@ async fn leaves_the_files_of_a_team() {
 async fn mixed_a_launch_of_0_4_is_not_repeated_and_admits_another_operator() {
     let _alone = alone();
     let mut rehearsal = start_with_selected_release().await;
+    // Today's `Fees` would count as an upgrade, whose prices the launch sets.
+    write(&rehearsal.team, "out/MyAvs.sol/MyAvs.json", include_str!("../geth/PaidSquares-0.4.json"));
     let operators = Operator::prepare_four(&rehearsal).await;
     rehearsal.write_launch_file(&operators[..3]);
     rehearsal.follow_with_safe(LAUNCH).await;
