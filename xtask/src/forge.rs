@@ -8,10 +8,11 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 9] = [
+const LINTED: [&str; 10] = [
     "contracts/avs/AvsBase.sol",
     "contracts/avs/Fees.sol",
     "contracts/avs/ReceiptMeter.sol",
+    "contracts/avs/SharedState.sol",
     "contracts/interfaces/IAvsConsumer.sol",
     "contracts/launch",
     "contracts/test",
@@ -21,9 +22,10 @@ const LINTED: [&str; 9] = [
 ];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
-const PROJECTS: [&str; 4] = [
+const PROJECTS: [&str; 5] = [
     "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
+    "plugins/templates/scores/rust/contracts",
     "plugins/templates/squares/rust/contracts",
     "plugins/templates/weather/rust/contracts",
 ];

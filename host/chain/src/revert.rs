@@ -99,7 +99,7 @@ const OWN_ERRORS: &str = "
     ResponseWindowClosed(uint32,uint256) StalePrice(uint64,uint64) TaskMismatch(uint32)
     ThresholdNotMet(bytes32,uint8,uint96,uint96) ThresholdNotMet(uint96,uint96) TooFewSources(uint256,uint32)
     UnknownFeed(bytes32) UnknownNonSigner(bytes32) UnknownRequest(uint32) UnknownSource(bytes32) UnknownTask(uint32)
-    AvsRequestTooLarge(uint256,uint32)
+    AvsRequestTooLarge(uint256,uint32) CheckpointOutOfRange(uint64,uint32) StepNotDue()
     CallbackGasTooHigh(uint32,uint32) ForbiddenConsumer(address) InsufficientCallbackGas(uint256) ReentrantAnswer()
     WeightTooLarge(uint256) WrongTask(uint32,uint32) WrongTaskIndex(uint32,uint32) ZeroOwner() ZeroPubkey() ZeroRegistry()";
 
@@ -160,6 +160,7 @@ mod tests {
             "contracts/out",
             "examples/price-oracle/contracts/out",
             "plugins/onchain-squares/contracts/out",
+            "plugins/templates/scores/rust/contracts/out",
             "plugins/templates/squares/rust/contracts/out",
             "plugins/message-attestor/contracts/out",
         ];
