@@ -9,7 +9,7 @@
 //
 // The packages chain, chains, config, log, secrets, state and wasihttp call the host; avs.toml must list what a plugin
 // uses. The packages observe, source, chainevents, submit, rotation and directory each add one optional interface.
-// Package avstest replaces the host in go test.
+// Package sharedstate keeps a map that all operators share. Package avstest replaces the host in go test.
 //
 // # Differences from a native program
 //

@@ -46,3 +46,16 @@ func realloc(old unsafe.Pointer, oldSize, _, size uintptr) unsafe.Pointer {
 	copy(unsafe.Slice((*byte)(memory), size), unsafe.Slice((*byte)(old), oldSize))
 	return memory
 }
+
+// Scoped calls an import's binding, and then releases the memory that the host has written to, so that only the result
+// keeps it alive. Otherwise the results of many calls would add up until the next export. call must not block.
+func Scoped[T any](call func() T) T {
+	// No other goroutine may run meanwhile, or this would release memory whose slices it has yet to make.
+	procPin()
+	before := len(lent)
+	result := call()
+	clear(lent[before:])
+	lent = lent[:before]
+	procUnpin()
+	return result
+}
