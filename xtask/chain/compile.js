@@ -3,14 +3,14 @@
 // Compiles contracts: node compile.js ROOT OUT_DIR DIR...
 //
 // Compiles every *.sol in the folders DIR of ROOT and in their subfolders, except tests and those that are listed too. A
-// source imports others by relative paths, or ROOT/contracts as `eigenshift/`. For each contract that can be
-// deployed, writes OUT_DIR/DIR/Name.json: {"abi": [...], "bytecode": "0x..."}. Contracts in a folder `readers` are never
-// deployed: nodes send their code with `eth_call`. They get {"abi": [...], "code": "0x..."}, with the code that runs.
+// source imports others by relative paths, ROOT/contracts as `eigenshift/`, or `@openzeppelin/contracts/`. For each contract
+// that can be deployed, writes OUT_DIR/DIR/Name.json: {"abi": [...], "bytecode": "0x..."}. Contracts in a folder `readers` are
+// never deployed: nodes send their code with `eth_call`. They get {"abi": [...], "code": "0x..."}, with the code that runs.
 // The output depends only on the sources and the compiler's version: it has no absolute paths and no times. So it
 // can be committed, and compared after compiling again. An error or a warning ends the script with exit code 1 before it
 // writes anything.
 //
-// `solc` comes from NODE_PATH or from a node_modules folder beside this file, at the version of package-lock.json.
+// The packages come from NODE_PATH or from a node_modules folder beside this file, at the versions of package-lock.json.
 "use strict";
 
 const fs = require("fs");
@@ -64,10 +64,17 @@ const input = {
   },
 };
 
-// The input has all files, so solc calls this only for an import that does not exist.
-const output = JSON.parse(
-  solc.compile(JSON.stringify(input), { import: (file) => ({ error: `there is no ${file}` }) }),
-);
+// The input has all of the repository's files, so any other import is OpenZeppelin's, or does not exist.
+function readImport(file) {
+  if (!file.startsWith("@openzeppelin/contracts/")) return { error: `there is no ${file}` };
+  try {
+    return { contents: fs.readFileSync(require.resolve(file), "utf8") };
+  } catch (error) {
+    return { error: error.message };
+  }
+}
+
+const output = JSON.parse(solc.compile(JSON.stringify(input), { import: readImport }));
 
 // solc warns about every `tstore`, because its slots outlive a call. Batches.sol derives them from the running batch.
 const TRANSIENT_STORAGE_WARNING = "2394";

@@ -8,7 +8,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, packages};
 
 /// The library's sources that follow forge's format and lints.
-const LINTED: [&str; 10] = [
+const LINTED: [&str; 11] = [
     "contracts/avs/AvsBase.sol",
     "contracts/avs/Fees.sol",
     "contracts/avs/ReceiptMeter.sol",
@@ -19,12 +19,14 @@ const LINTED: [&str; 10] = [
     "contracts/testing",
     "testing/support/contracts/PaidEcho.sol",
     "testing/support/contracts/PaidSquares.sol",
+    "testing/support/contracts/ScatterToken.sol",
 ];
 
 /// The contracts of plugin projects. Each folder has its tests in `test`.
-const PROJECTS: [&str; 5] = [
+const PROJECTS: [&str; 6] = [
     "plugins/classifier/contracts",
     "plugins/flights/rust/contracts",
+    "plugins/points/contracts",
     "plugins/templates/scores/rust/contracts",
     "plugins/templates/squares/rust/contracts",
     "plugins/templates/weather/rust/contracts",
@@ -41,7 +43,14 @@ pub fn command(workspace: &Workspace, folder: &Path) -> Result<Command> {
 }
 
 pub fn stage(workspace: &Workspace) -> Result<()> {
-    let forge = || command(workspace, &workspace.root);
+    // Not in foundry.toml, whose remappings reach the projects that use this repository as a library.
+    let modules = chain_tools::install(workspace)?.modules;
+    let remapping = format!("@openzeppelin/contracts/={}/@openzeppelin/contracts/", modules.display());
+    let forge = || -> Result<Command> {
+        let mut forge = command(workspace, &workspace.root)?;
+        forge.env("FOUNDRY_REMAPPINGS", &remapping);
+        Ok(forge)
+    };
     workspace::run(forge()?.args(["fmt", "--check"]).args(LINTED).args(PROJECTS), "forge fmt")?;
     let test = |folder: &str, optimizer: &str| -> Result<()> {
         let settings = [("FOUNDRY_SRC", folder), ("FOUNDRY_TEST", folder), ("FOUNDRY_OPTIMIZER", optimizer)];

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: MIT OR Apache-2.0
+pragma solidity ^0.8.28;
+
+import {AvsTest} from "eigenshift/testing/AvsTest.sol";
+import {Owned, Points, SharedState} from "../Points.sol";
+import {PointsToken} from "../PointsToken.sol";
+
+contract PointsTest is AvsTest {
+    address private constant ALICE = address(0xA11CE);
+
+    Points private avs;
+    Points.Holder private holder;
+    /// @dev Empty, because each map has one entry.
+    bytes32[] private proof;
+
+    function setUp() public {
+        avs = new Points(checker, 1);
+        avs.setTiming(0, 60);
+        cheats.roll(100);
+        holder = Points.Holder({balance: 10, points: 7, lastBlock: 20});
+    }
+
+    function test_pointsAccrueUpToTheCheckpointAndAreCreditedOnce() public {
+        _step(50, 0);
+        cheats.assertEq(avs.claim(ALICE, holder, proof), 307);
+        _expectNothingToClaim();
+        _step(60, 0);
+        cheats.assertEq(avs.claim(ALICE, holder, proof), 100);
+        cheats.assertEq(avs.claimed(ALICE), 407);
+    }
+
+    function test_aBalanceThatIsHeldOnlyInsideABlockEarnsNothing() public {
+        holder = Points.Holder({balance: 1e30, points: 7, lastBlock: 20});
+        _step(20, 3);
+        cheats.assertEq(avs.claim(ALICE, holder, proof), 7);
+        holder.balance = 0;
+        _step(21, 0);
+        _expectNothingToClaim();
+    }
+
+    function test_pointsSaturate() public {
+        holder.balance = type(uint256).max / 2;
+        _step(50, 0);
+        cheats.assertEq(avs.claim(ALICE, holder, proof), type(uint256).max);
+        _step(60, 0);
+        _expectNothingToClaim();
+    }
+
+    function test_aClaimNeedsTheAccountsCurrentEntry() public {
+        _step(50, 0);
+        cheats.expectPartialRevert(Points.InvalidProof.selector);
+        avs.claim(address(this), holder, proof);
+        Points.Holder memory former = holder;
+        holder = Points.Holder({balance: 0, points: 357, lastBlock: 55});
+        _step(60, 0);
+        cheats.expectPartialRevert(Points.InvalidProof.selector);
+        avs.claim(ALICE, former, proof);
+    }
+
+    function test_aReplayCreditsNothingTwice() public {
+        _step(50, 0);
+        avs.claim(ALICE, holder, proof);
+        avs.resetState(1);
+        _step(30, 0);
+        _expectNothingToClaim();
+        _step(51, 0);
+        cheats.assertEq(avs.claim(ALICE, holder, proof), 10);
+    }
+
+    function test_onlyTheOwnerSetsTheTimingAndResets() public {
+        cheats.expectPartialRevert(Owned.NotOwner.selector);
+        cheats.prank(ALICE);
+        avs.setTiming(1, 1);
+        cheats.expectPartialRevert(Owned.NotOwner.selector);
+        cheats.prank(ALICE);
+        avs.resetState(1);
+        cheats.expectPartialRevert(Points.InvalidWindow.selector);
+        avs.setTiming(1, 0);
+    }
+
+    function test_theFirstStepOfTheTokenReadsItsMint() public {
+        PointsToken token = new PointsToken(checker, 5, 900);
+        (SharedState.Checkpoint memory checkpoint,) = token.sharedState();
+        cheats.assertEq(checkpoint.nextBlock, uint256(100));
+        cheats.assertEq(token.balanceOf(address(this)), token.totalSupply());
+        cheats.assertTrue(token.isStepDue() && token.stepInterval(true) == 5 && token.responseWindow() == 900);
+    }
+
+    /// @dev Certifies a map whose only entry is `holder`. Its root is that entry's leaf.
+    function _step(uint64 nextBlock, uint32 nextLog) private {
+        avs.advance();
+        bytes32 root = keccak256(bytes.concat(keccak256(abi.encode(abi.encode(ALICE), abi.encode(holder)))));
+        answer(avs, avs.count() - 1, abi.encode(SharedState.Checkpoint(root, nextBlock, nextLog)), 67);
+    }
+
+    function _expectNothingToClaim() private {
+        cheats.expectPartialRevert(Points.NothingToClaim.selector);
+        avs.claim(ALICE, holder, proof);
+    }
+}
