@@ -401,3 +401,76 @@ tests:
             exp_annotations:
               summary: "Long calls of x have been queueing on a for 30 minutes"
               description: "Questions arrive faster than this node answers them. Check the service that the plugin calls, the CPU and memory of the node, and `max-concurrent-calls`."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_state_held{avs="x",instance="a"}'
+        values: 1 0x15
+      # A download that ends in time.
+      - series: 'eigenshift_state_held{avs="x",instance="b"}'
+        values: 1 0x5 1x10
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftStateMissing
+      - eval_time: 11m
+        alertname: EigenShiftStateMissing
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "a has lacked the shared map of x for 10 minutes"
+              description: "This node abstains until it has the map. `eigenshift status` shows the error, and the members that have it. Check `rpc`, the disk and the connections to those members. If no member has the map, restore a backup."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_state_copies{avs="x",instance="a"}'
+        values: 3 2x15
+      - series: 'eigenshift_ledger_members{avs="x",instance="a"}'
+        values: 4x16
+      # Three copies are enough, and so is one on each member of a smaller cluster.
+      - series: 'eigenshift_state_copies{avs="large",instance="a"}'
+        values: 3x16
+      - series: 'eigenshift_ledger_members{avs="large",instance="a"}'
+        values: 7x16
+      - series: 'eigenshift_state_copies{avs="small",instance="a"}'
+        values: 2x16
+      - series: 'eigenshift_ledger_members{avs="small",instance="a"}'
+        values: 2x16
+      - series: 'eigenshift_ledger_members{avs="stateless",instance="a"}'
+        values: 4x16
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: EigenShiftStateFewCopies
+      - eval_time: 11m
+        alertname: EigenShiftStateFewCopies
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "Too few members have the shared map of x: 2"
+              description: "`eigenshift status` names the members that have it. Back up the folder `state` in the AVS's directory, and contact the other operators. If the last copy is lost, the team must reset the state."
+  - interval: 1m
+    input_series:
+      # x nears its size limit, and y the limit on keys.
+      - series: 'eigenshift_state_bytes{avs="x",instance="a"}'
+        values: 900 901
+      - series: 'eigenshift_state_limit_bytes{avs="x",instance="a"}'
+        values: 1000 1000
+      - series: 'eigenshift_state_keys{avs="x",instance="a"}'
+        values: 10 10
+      - series: 'eigenshift_state_bytes{avs="y",instance="a"}'
+        values: 16000000 16000064
+      - series: 'eigenshift_state_limit_bytes{avs="y",instance="a"}'
+        values: 32000000 32000000
+      - series: 'eigenshift_state_keys{avs="y",instance="a"}'
+        values: 225000 225001
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EigenShiftStateNearlyFull
+      - eval_time: 1m
+        alertname: EigenShiftStateNearlyFull
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "The shared map of x is more than 90 % full"
+              description: "Contact the AVS's team. Once the map is full, steps stop until the team raises `state.bytes` or removes entries. The limit of 250,000 keys cannot be raised."
+          - exp_labels: {avs: "y"}
+            exp_annotations:
+              summary: "The shared map of y is more than 90 % full"
+              description: "Contact the AVS's team. Once the map is full, steps stop until the team raises `state.bytes` or removes entries. The limit of 250,000 keys cannot be raised."

@@ -123,6 +123,25 @@ groups:
         annotations:
           summary: "Questions and reads of chain {{ $labels.chain }} wait in {{ $labels.avs }} on {{ $labels.instance }}"
           description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."
+      - alert: EigenShiftStateMissing
+        expr: eigenshift_state_held == 0
+        for: 10m
+        annotations:
+          summary: "{{ $labels.instance }} has lacked the shared map of {{ $labels.avs }} for 10 minutes"
+          description: "This node abstains until it has the map. `eigenshift status` shows the error, and the members that have it. Check `rpc`, the disk and the connections to those members. If no member has the map, restore a backup."
+      - alert: EigenShiftStateFewCopies
+        expr: max by (avs) (eigenshift_state_copies) < clamp_max(max by (avs) (eigenshift_ledger_members), 3)
+        for: 10m
+        annotations:
+          summary: "Too few members have the shared map of {{ $labels.avs }}: {{ $value }}"
+          description: "`eigenshift status` names the members that have it. Back up the folder `state` in the AVS's directory, and contact the other operators. If the last copy is lost, the team must reset the state."
+      - alert: EigenShiftStateNearlyFull
+        expr: |
+          max by (avs) (eigenshift_state_bytes / eigenshift_state_limit_bytes) > 0.9
+            or max by (avs) (eigenshift_state_keys) > 0.9 * 250000
+        annotations:
+          summary: "The shared map of {{ $labels.avs }} is more than 90 % full"
+          description: "Contact the AVS's team. Once the map is full, steps stop until the team raises `state.bytes` or removes entries. The limit of 250,000 keys cannot be raised."
       - alert: EigenShiftEndpointFails
         expr: rate(eigenshift_rpc_failures_total[5m]) > 0.1 * rate(eigenshift_rpc_requests_total[5m])
         for: 5m

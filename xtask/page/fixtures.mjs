@@ -130,6 +130,22 @@ function status(members = 4) {
 }
 
 /**
+ * A shared map that three of four members hold.
+ * @type {(changes?: Partial<Api.StateStatus>) => Api.StateStatus}
+ */
+export const sharedState = (changes) => ({
+  root: hash(55),
+  blocks_behind: 12,
+  keys: 50_000,
+  bytes: 6 * 2 ** 20,
+  max_bytes: 8 * 2 ** 20,
+  disk_bytes: 18 * 2 ** 20,
+  holders: [1, 2, 3],
+  problem: null,
+  ...changes,
+});
+
+/**
  * The newest question is in progress, and the next four are: panicking, answered, expired, and too expensive.
  * @type {(index: number) => Api.QuestionRow}
  */
@@ -333,6 +349,7 @@ const FREE_TEXT = new Set([
   "example",
   "url",
   "message",
+  "problem",
   "description",
   "tx",
 ]);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { DESKTOP, PHONE, until, withTab } from "./browser.mjs";
-import { AVS, PANIC, PATH, hash, hostile, incident, overview, row, story } from "./fixtures.mjs";
+import { AVS, PANIC, PATH, hash, hostile, incident, overview, row, sharedState, story } from "./fixtures.mjs";
 import { startDemo } from "./processes.mjs";
 
 const DASHBOARD = `#/avs/${AVS}`;
@@ -123,6 +123,36 @@ export async function testViews(context, url) {
     assert.doesNotMatch(await tab.text("main"), /is rolled back|on trial/i);
   });
 
+  await check("shared state shows its size, its copies, and what this node lacks", "", { replies: incident() }, async (tab) => {
+    const card = "#shared-state";
+    const report = (changes, members) =>
+      Object.assign(tab.replies, incident({ members, edit: (status) => (status.state = sharedState(changes)) }));
+    await tab.has("#operators");
+    assert.deepEqual(await tab.all(card), []);
+
+    report({});
+    await tab.shows(card, hash(55).slice(0, 10), "12 blocks behind", "50,000 keys, 6.0 MiB of 8.0 MiB", "disk: 18 MiB");
+    await tab.shows(card, "Held by nodes 1, 2, 3", "Not confirmed by node 4");
+    assert.deepEqual(await tab.all(`${card} :is(.notice, .warn, .bad)`), []);
+    await tab.picture("shared-state");
+
+    const missing = { keys: null, bytes: null };
+    report({ ...missing, holders: [2], problem: "the disk is full" });
+    await tab.shows(`${card} .notice.bad`, "lacks the current map", "the disk is full");
+    await tab.shows(card, "Held by node 2", "Not confirmed by nodes 1, 3, 4", "At least 3 members should hold it");
+    assert.deepEqual(await tab.all(`${card} .meter`), []);
+    await tab.picture("shared-state-missing", { scheme: "dark" });
+
+    const root = `0x${"0".repeat(64)}`;
+    report({ ...missing, root, holders: [] });
+    await tab.shows(card, "within seconds");
+    assert.doesNotMatch(await tab.text(card), /Root|behind|member/, "the node has not read the checkpoint yet");
+
+    report({ root, keys: 0, bytes: 0, holders: [1] }, 1);
+    await tab.shows(card, "0 keys", "Held by node 1");
+    assert.deepEqual(await tab.all(`${card} :is(.notice, .warn, .bad)`), []);
+  });
+
   const waiting = story({ ...row(1), request: undefined, diagnosis: { ...row(0).diagnosis, cause: "delayed" } });
   for (const attempt of waiting.attempts) attempt.is_delayed = true;
   for (const operator of waiting.operators) operator.cause = "delayed";
@@ -181,7 +211,8 @@ export async function testViews(context, url) {
     },
   );
 
-  const poisoned = hostile({ ...incident(), ...overview(10, "javascript:alert(1)") });
+  const withState = incident({ edit: (status) => (status.state = sharedState()) });
+  const poisoned = hostile({ ...withState, ...overview(10, "javascript:alert(1)") });
   for (const [screen, viewport] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
     await check(`hostile text stays text on a ${screen}`, DASHBOARD, { replies: poisoned, viewport }, async (tab) => {
       const inspect = async (name, selector) => {
@@ -191,6 +222,7 @@ export async function testViews(context, url) {
         await tab.picture(`hostile-${name}-${screen}`);
       };
       await tab.has("figure");
+      await tab.shows("#shared-state", "cannot keep its copy up to date", "<img src=x");
       await inspect("dashboard", "#questions");
       await tab.go(STUCK);
       await inspect("question", "#outcomes");

@@ -1,13 +1,15 @@
-// The cluster around the questions: operators, chain endpoints and proposed settings.
-import { age, capitalized, duration, isHash, nodeList, plural, printable } from "./format.js";
+// The cluster around the questions: operators, shared state, chain endpoints and proposed settings.
+import { age, bytes, capitalized, duration, isHash, nodeList, plural, printable } from "./format.js";
 import { html } from "./preact.js";
-import { Card, Copyable, Icon, Quote, ShortHex, ShortList } from "./widgets.js";
+import { Card, Copyable, Icon, Meter, Notice, Quote, ShortHex, ShortList } from "./widgets.js";
 
-/** @import { Endpoint, Member, ProposedSettings, Status } from "./types.js" */
+/** @import { Endpoint, Member, ProposedSettings, StateStatus, Status } from "./types.js" */
 
 const VISIBLE_MEMBERS = 8;
 /** Healthy members reply to each heartbeat, so shorter silences are noise. */
 const NOTABLE_SILENCE_MS = 2000;
+/** The engine's `StateStatus::MIN_COPIES`. */
+const MIN_COPIES = 3;
 
 /** @param {{ status: Status }} props */
 export function Operators({ status }) {
@@ -38,6 +40,58 @@ export function Operators({ status }) {
   return html`<${Card} id="operators" title="Operators">
     <${ShortList} class="rows" items=${sorted.map(item)} limit=${VISIBLE_MEMBERS} />
   <//>`;
+}
+
+/** @param {{ status: Status }} props */
+export function SharedState({ status: { state, members } }) {
+  if (!state) return null;
+  const isHeld = state.keys !== null;
+  // Every node has the empty map, so a zero root without a map means that the node has not read the contract yet.
+  const hasCheckpoint = isHeld || !/^0x0+$/.test(state.root);
+  const title = isHeld ? "This node cannot keep its copy up to date." : "This node lacks the current map, and abstains.";
+  return html`<${Card} id="shared-state" title="Shared state">
+    <div class="stack tight">
+      ${
+        (!isHeld || state.problem) &&
+        html`<${Notice} tone=${state.problem ? "bad" : "busy"}>
+          <b>${title}</b>
+          ${!state.problem && " It normally has a copy within seconds."}
+          <${Quote} text=${state.problem} />
+        <//>`
+      }
+      ${hasCheckpoint && html`<ul class="rows"><${MapSize} state=${state} /><${Copies} holders=${state.holders} members=${members} /></ul>`}
+    </div>
+  <//>`;
+}
+
+/** @param {{ state: StateStatus }} props */
+const MapSize = ({ state: { root, blocks_behind, keys, bytes: size, max_bytes, disk_bytes } }) =>
+  html`<li><div>
+    <div class="line">
+      <b>Root</b> <${ShortHex} value=${root} />
+      <span class="note">${plural(blocks_behind, "block")} behind</span>
+    </div>
+    ${
+      keys !== null &&
+      size !== null &&
+      html`<${Meter} label="${plural(keys, "key")}, ${bytes(size)} of ${bytes(max_bytes)}" value=${size} max=${max_bytes} />`
+    }
+    <p class="note">All versions on this node's disk: ${bytes(disk_bytes)}</p>
+  </div></li>`;
+
+/** @param {{ holders: number[], members: Member[] }} props */
+function Copies({ holders, members }) {
+  const others = members.map(({ node }) => node).filter((node) => !holders.includes(node));
+  const wanted = Math.min(MIN_COPIES, members.length);
+  const isScarce = holders.length < wanted;
+  return html`<li>
+    <${Icon} tone=${holders.length === 0 ? "bad" : isScarce ? "warn" : "good"} />
+    <div>
+      <p>${holders.length > 0 ? `Held by ${nodeList(holders)}` : "No member is known to hold it"}</p>
+      ${others.length > 0 && html`<p class="note">Not confirmed by ${nodeList(others)}</p>`}
+      ${isScarce && html`<p class="note warn">At least ${plural(wanted, "member")} should hold it.</p>`}
+    </div>
+  </li>`;
 }
 
 /** @param {Endpoint} endpoint */

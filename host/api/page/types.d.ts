@@ -99,6 +99,17 @@ export interface Endpoint {
   refuses: Record<string, string>;
 }
 
+export interface StateStatus {
+  root: Hex;
+  blocks_behind: number;
+  keys: number | null;
+  bytes: number | null;
+  max_bytes: number;
+  disk_bytes: number;
+  holders: number[];
+  problem: string | null;
+}
+
 export interface Status {
   node: number;
   leader: number | null;
@@ -117,6 +128,7 @@ export interface Status {
   head: { number: number };
   head_age_ms: number;
   endpoints: Endpoint[];
+  state?: StateStatus;
 }
 
 export interface Service {
