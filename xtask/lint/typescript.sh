@@ -42,4 +42,5 @@ npm run check
 npm test
 # The project is in a folder that git ignores, and the linter would skip it.
 git init --quiet
+cp "$root/plugins/points/verify.mjs" "$root/host/state/tests/vectors.mjs" test
 "$lint_js/node_modules/.bin/oxlint" --deny-warnings eigenshift src test
