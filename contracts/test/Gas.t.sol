@@ -2,6 +2,7 @@
 pragma solidity ^0.8.28;
 
 import {Squares as Plain} from "../../plugins/onchain-squares/contracts/Squares.sol";
+import {Scores} from "../../plugins/templates/scores/rust/contracts/Scores.sol";
 import {Squares} from "../../plugins/templates/squares/rust/contracts/Squares.sol";
 import {BN254, OperatorRegistry} from "../OperatorRegistry.sol";
 import {AvsBase, AvsTest} from "../testing/AvsTest.sol";
@@ -78,6 +79,27 @@ contract GasTest is AvsTest {
         for (uint32 i = 0; i < BATCH_SIZE; i++) {
             vm.assertTrue(plain.isAnswered(i) && avs.isAnswered(i));
         }
+    }
+
+    /// @dev Averages, without the first step, which fills empty slots.
+    function test_aStepOfSharedStateCostsAtMost360000Gas() public {
+        Scores scores = new Scores(avs.registry());
+        uint256 askingGas;
+        uint256 answeringGas;
+        for (uint32 i = 0; i <= BATCH_SIZE; i++) {
+            scores.halve();
+            vm.roll(100 + 2 * i);
+            scores.advance();
+            if (i != 0) askingGas += vm.lastCallGas().used;
+            vm.roll(101 + 2 * i);
+            AvsBase.Question memory question = questionOf(scores, i);
+            bytes memory response = abi.encode(keccak256(abi.encode(i)), question.createdBlock, 0);
+            scores.answer(question, response, _sign(scores.digest(question, response)));
+            if (i != 0) answeringGas += vm.lastCallGas().used;
+        }
+        emit log_named_uint("asking", askingGas / BATCH_SIZE);
+        emit log_named_uint("answering", answeringGas / BATCH_SIZE);
+        vm.assertLe((askingGas + answeringGas) / BATCH_SIZE, 360_000);
     }
 
     function _compare(uint256 plainGas, uint256 baseGas) private {
