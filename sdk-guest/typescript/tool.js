@@ -36,6 +36,9 @@ const EXPORTS = {
   operatorDirectory: 'eigenshift:avs/operator-directory@0.1.0',
 };
 
+/** Only the world of a plugin with shared state has these: nodes of release 0.4 refuse them. */
+const STATE = { store: 'eigenshift:state/store@0.1.0', fold: 'eigenshift:state/fold@0.1.0' };
+
 /**
  * Resolves the host's interfaces to the test host.
  * @type {esbuild.Plugin}
@@ -119,13 +122,13 @@ async function test() {
   node('--test', ...(await native(tests)));
 }
 
-/** Loads the plugin, and returns the names of the interfaces that it implements. */
+/** Loads the plugin, and returns the interfaces that it implements, by name. */
 async function implemented() {
   const [path] = await native([ENTRY], []);
   process.setSourceMapsEnabled(true);
   const exports = (await import(pathToFileURL(path).href)).default?.exports;
   if (!exports) exit('src/plugin.ts needs `export default plugin(...)` or `export default onchain(...)`');
-  return Object.keys(EXPORTS).filter((name) => exports[name]);
+  return exports;
 }
 
 /**
@@ -143,15 +146,23 @@ function locations(code) {
 
 /** The component's world has only the imports that remain in the bundle, and the exports that the plugin defines. */
 async function component() {
-  const names = await implemented();
-  const exported = names.map((name) => `export const ${name} = plugin.exports.${name};\n`).join('');
+  const defined = await implemented();
+  const names = Object.keys(EXPORTS).filter((name) => defined[name]);
+  const exports = names.map((name) => EXPORTS[name]);
+  let exported = names.map((name) => `export const ${name} = plugin.exports.${name};\n`).join('');
+  if (defined.fold) {
+    if (!existsSync('wit/deps/state')) exit('shared state needs wit/deps/state: run `eigenshift plugin update`');
+    exports.push(STATE.fold);
+    exported += `import { get, set, scan } from '${STATE.store}';\n`;
+    exported += 'export const fold = plugin.exports.fold({ get, set, scan });\n';
+  }
   const { metafile } = await bundle({
     stdin: { contents: `import plugin from '${ENTRY}';\n${exported}`, resolveDir: resolve() },
     external: ['eigenshift:*', 'wasi:*'],
     outfile: BUNDLE,
   });
   const imports = new Set(metafile.outputs[BUNDLE].imports.map(({ path }) => path));
-  writeWorld([...imports], names.map((name) => EXPORTS[name]));
+  writeWorld([...imports], exports);
   const code = readFileSync(BUNDLE, 'utf8');
   writeFileSync(BUNDLE, `${code}const EIGENSHIFT_LINES = ${JSON.stringify(locations(code))};\n`);
   const disabled = ['fetch-event', ...(/\.fetch\b/.test(code) ? [] : ['http'])];

@@ -90,6 +90,7 @@ impl Plugin {
             ("wit/v0.1", "wit/deps/avs"),
             ("wit/chains-v0.1", "wit/deps/chains"),
             ("wit/observation-v0.1", "wit/deps/observation"),
+            ("wit/state-v0.1", "wit/deps/state"),
         ] {
             collect(&workspace.root.join(from), Path::new(to), &mut files)?;
         }

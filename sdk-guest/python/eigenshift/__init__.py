@@ -6,7 +6,17 @@ here, because a component imports the host interfaces of exactly those modules t
 
 from .avs import Avs, ChainEvents, Observer, OperatorDirectory, Rotation, TaskSource, TaskSubmission
 from .combine import majority, median, observations_hash, within
-from .errors import ChainError, Failure, HostError, InvalidTask, Malformed, NotApplicable, Rejection, RetryAfter
+from .errors import (
+    ChainError,
+    Failure,
+    HostError,
+    InvalidTask,
+    Malformed,
+    NotApplicable,
+    Rejection,
+    RetryAfter,
+    StateFull,
+)
 from .keccak import keccak256
 from .records import (
     BlockId,
@@ -31,6 +41,7 @@ from .records import (
     Transaction,
     Trigger,
 )
+from .state_map import StateMap
 
 __all__ = [
     "Avs",
@@ -63,6 +74,8 @@ __all__ = [
     "RetryAfter",
     "Rotation",
     "Service",
+    "StateFull",
+    "StateMap",
     "Task",
     "TaskSource",
     "TaskSubmission",

@@ -3,7 +3,7 @@
 from importlib import import_module
 from typing import Any, cast
 
-from .avs import Avs, Observer
+from .avs import Avs, Fold, Observer
 
 
 def load() -> tuple[Any, Any]:
@@ -15,5 +15,8 @@ def load() -> tuple[Any, Any]:
         raise SystemExit("src/plugin.py must define a class `Plugin` that inherits `Avs` or the bindings' `Contract`")
     for name in ["name", "schema", "request", "response", *(["observation"] if Observer in bases else [])]:
         if not hasattr(avs, name):
+            raise SystemExit(f"the class `Plugin` in src/plugin.py must set `{name}`")
+    for name in ["key", "value"] if Fold in type(cast(object, plugin)).__mro__ else []:
+        if not hasattr(plugin, name):
             raise SystemExit(f"the class `Plugin` in src/plugin.py must set `{name}`")
     return plugin, avs

@@ -14,7 +14,8 @@ Create codecs and functions at module or class level: that work is done during t
 import dataclasses
 import re
 from collections.abc import Callable, Sequence
-from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin, get_type_hints
+from itertools import accumulate
+from typing import Annotated, Any, Generic, NoReturn, TypeVar, get_args, get_origin, get_type_hints, overload
 
 from . import _eth_abi
 from .codec import Codec
@@ -30,10 +31,23 @@ Uint64 = Annotated[int, "uint64"]
 Uint256 = Annotated[int, "uint256"]
 
 _PLAIN: dict[object, str] = {bool: "bool", str: "string", bytes: "bytes", int: "uint256"}
+_BYTES = (bytes, bytearray)
 
 
 def _identity(value: object) -> object:
     return value
+
+
+@dataclasses.dataclass
+class _Words:
+    """Encodes a value of one word, or a struct of them, without eth-abi, which needs many times the fuel.
+
+    A step of shared state does this thousands of times. `unpack` gets exactly `size` bytes.
+    """
+
+    pack: Callable[[Any], bytes]
+    unpack: Callable[[bytes], Any]
+    size: int = 32
 
 
 @dataclasses.dataclass
@@ -44,6 +58,11 @@ class _Shape:
     wire: str
     lower: Callable[[Any], Any] = _identity
     lift: Callable[[Any], Any] = _identity
+    words: _Words | None = None
+
+
+def _refuse(name: str) -> NoReturn:
+    raise Malformed(f"not decodable: a word is not a valid {name}")
 
 
 def _integer(name: str, bits: int, path: str) -> _Shape:
@@ -55,14 +74,53 @@ def _integer(name: str, bits: int, path: str) -> _Shape:
             raise Malformed(f"{path} is not in the range of {name}")
         return value
 
-    return _Shape(name, name, lower)
+    def unpack(word: bytes) -> int:
+        value = int.from_bytes(word, "big", signed=low < 0)
+        return value if low <= value < end else _refuse(name)
+
+    words = _Words(lambda value: lower(value).to_bytes(32, "big", signed=low < 0), unpack)
+    return _Shape(name, name, lower, words=words)
 
 
 def _sized(value: object, size: int, path: str) -> bytes:
     # eth-abi would pad a short value.
-    if not isinstance(value, bytes | bytearray) or len(value) != size:
+    if not isinstance(value, _BYTES) or len(value) != size:
         raise Malformed(f"{path} must be {size} bytes")
     return bytes(value)
+
+
+def _padded(name: str, start: int, end: int, path: str) -> _Words:
+    """Bytes at `start:end` of a word that is otherwise zero."""
+    before = bytes(start)
+    after = bytes(32 - end)
+    return _Words(
+        lambda value: before + _sized(value, end - start, path) + after,
+        lambda word: bytes(word[start:end]) if word[:start] == before and word[end:] == after else _refuse(name),
+    )
+
+
+def _pack_bool(value: object) -> bytes:
+    if not isinstance(value, bool):
+        raise Malformed("not encodable: expected a bool")
+    return value.to_bytes(32, "big")
+
+
+def _unpack_bool(word: bytes) -> bool:
+    value = int.from_bytes(word, "big")
+    return value == 1 if value <= 1 else _refuse("bool")
+
+
+def _joined(parts: list[_Shape], split: Callable[[Any], Sequence[Any]], join: Callable[[Any], Any]) -> _Words | None:
+    words = [part.words for part in parts if part.words]
+    if not words or len(words) < len(parts):
+        return None
+    ends = list(accumulate(part.size for part in words))
+    spans = [(part.unpack, slice(end - part.size, end)) for part, end in zip(words, ends, strict=True)]
+    return _Words(
+        lambda value: b"".join([part.pack(field) for part, field in zip(words, split(value), strict=True)]),
+        lambda data: join([unpack(data[span]) for unpack, span in spans]),
+        ends[-1],
+    )
 
 
 def _tuple(parts: list[_Shape], split: Callable[[Any], Sequence[Any]], join: Callable[[list[Any]], Any]) -> _Shape:
@@ -71,6 +129,7 @@ def _tuple(parts: list[_Shape], split: Callable[[Any], Sequence[Any]], join: Cal
         f"({','.join(part.wire for part in parts)})",
         lambda value: [part.lower(field) for part, field in zip(parts, split(value), strict=True)],
         lambda fields: join([part.lift(field) for part, field in zip(parts, fields, strict=True)]),
+        _joined(parts, split, join),
     )
 
 
@@ -106,7 +165,9 @@ def _shape(kind: object, path: str = "a value") -> _Shape:
     if kind is int and (bits := re.fullmatch(r"u?int(\d+)", name)):
         return _integer(name, int(bits[1]), path)
     if kind is bytes and (size := re.fullmatch(r"bytes(\d+)", name)):
-        return _Shape(name, name, lambda value: _sized(value, int(size[1]), path))
+        length = int(size[1])
+        words = _padded(name, 0, length, path) if length <= 32 else None
+        return _Shape(name, name, lambda value: _sized(value, length, path), words=words)
     if kind is bytes and name == "address":
         # The same encoding, without eth-abi's detour through hexadecimal text.
         return _Shape(
@@ -114,10 +175,19 @@ def _shape(kind: object, path: str = "a value") -> _Shape:
             "uint160",
             lambda value: int.from_bytes(_sized(value, 20, path), "big"),
             lambda number: number.to_bytes(20, "big"),
+            _padded(name, 12, 32, path),
         )
+    if kind is bool and name == plain:
+        return _Shape(name, name, words=_Words(_pack_bool, _unpack_bool))
     if plain and name == plain:
         return _Shape(name, name)
     raise TypeError(f"{path} has no Solidity type; the documentation of eigenshift.abi lists the annotations")
+
+
+def _prefer(words: _Words | None, general: Codec[T]) -> Codec[T]:
+    if words is None:
+        return general
+    return Codec(words.pack, lambda data: words.unpack(data) if len(data) == words.size else general.decode(data))
 
 
 def parameters(*kinds: object) -> Codec[tuple[Any, ...]]:
@@ -126,13 +196,26 @@ def parameters(*kinds: object) -> Codec[tuple[Any, ...]]:
         return Codec(lambda _: b"", lambda _: ())
     shape = _tuple([_shape(kind) for kind in kinds], tuple, tuple)
     wire = _eth_abi.parameters(shape.wire)
-    return Codec(lambda values: wire.encode(shape.lower(values)), lambda data: shape.lift(wire.decode(data)))
+    return _prefer(
+        shape.words,
+        Codec(lambda values: wire.encode(shape.lower(values)), lambda data: shape.lift(wire.decode(data))),
+    )
 
 
-def codec(kind: type[T]) -> Codec[T]:
+@overload
+def codec(kind: type[T]) -> Codec[T]: ...
+
+
+# For a type checker, an `Annotated` such as `Address` is not a `type`.
+@overload
+def codec(kind: object) -> Codec[Any]: ...
+
+
+def codec(kind: object) -> Codec[Any]:
     """`abi.encode(value)`. A value that does not fit its type raises `Malformed`, and is never truncated."""
     single = parameters(kind)
-    return Codec(lambda value: single.encode((value,)), lambda data: single.decode(data)[0])
+    general: Codec[Any] = Codec(lambda value: single.encode((value,)), lambda data: single.decode(data)[0])
+    return _prefer(_shape(kind).words, general)
 
 
 def signature_hash(name: str, *kinds: object) -> bytes:

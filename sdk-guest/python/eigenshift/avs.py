@@ -21,6 +21,7 @@ from .records import (
     Task,
     Trigger,
 )
+from .state_map import KeyT, StateMap, ValueT
 
 RequestT = TypeVar("RequestT")
 ResponseT = TypeVar("ResponseT")
@@ -106,6 +107,21 @@ class TaskSubmission(Avs[RequestT, ResponseT]):
     @abstractmethod
     def is_answered(self, task: Task[RequestT], block: BlockId) -> bool:
         """Whether the contract already has a result for the task."""
+
+
+class Fold(ABC, Generic[KeyT, ValueT]):
+    """Folds contract events into the map that all operators share. Plugins inherit it from `onchain.SharedState`."""
+
+    key: Codec[KeyT]
+    """Use `abi.codec` for keys and values: contracts and the other SDKs expect `abi.encode`."""
+    value: Codec[ValueT]
+
+    @abstractmethod
+    def step(self, events: list[EventLog], state: StateMap[KeyT, ValueT]) -> None:
+        """Applies the next events, in chain order. After an exception, the host discards the changes.
+
+        Must be deterministic, and must not depend on how the events are split between calls.
+        """
 
 
 class Rotation(ABC):

@@ -51,6 +51,11 @@ EXPORTS: dict[type, str] = {
     avs.Observer: "eigenshift:observation/observer@0.1.0",
 }
 
+# Only the world of a plugin with shared state has these: nodes of release 0.4 refuse them.
+STATE_STORE = "eigenshift:state/store@0.1.0"
+STATE_FOLD = "eigenshift:state/fold@0.1.0"
+STATE_WIT = Path("wit/deps/state")
+
 
 def _imports(modules: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(name for module in IMPORTS if module in modules for name in IMPORTS[module]))
@@ -61,6 +66,8 @@ def world() -> tuple[list[str], list[str]]:
     with _packages.checked(Path(sysconfig.get_path("platlib"))):
         parts = load()
     exports = [name for base, name in EXPORTS.items() if any(isinstance(part, base) for part in parts)]
+    if isinstance(parts[0], avs.Fold):
+        return [*_imports(sys.modules), STATE_STORE], [*exports, STATE_FOLD]
     return _imports(sys.modules), exports
 
 
@@ -87,6 +94,8 @@ def _componentize_py(imports: list[str], exports: Iterable[str], arguments: list
 def _component(output: Path) -> None:
     sys.path.insert(0, "src")
     imports, exports = world()
+    if STATE_FOLD in exports and not STATE_WIT.is_dir():
+        raise SystemExit(f"shared state needs {STATE_WIT}: run `eigenshift plugin update`")
     with TemporaryDirectory() as folder:
         modules = [_names(name)[1] for name in exports]
         lines = [f"from eigenshift._exports.{name} import {name.title().replace('_', '')}\n" for name in modules]
@@ -104,6 +113,7 @@ if __name__ == "__main__":
         case ["component", path]:
             _component(Path(path))
         case ["types", path]:
-            _componentize_py(_imports(IMPORTS), EXPORTS.values(), ["bindings", path])
+            state = [STATE_STORE] if STATE_WIT.is_dir() else []
+            _componentize_py(_imports(IMPORTS) + state, EXPORTS.values(), ["bindings", path])
         case _:
             raise SystemExit(__doc__)

@@ -48,6 +48,10 @@ class HostError(Failure):
     """An HTTP request failed, or an access to configuration, secrets or state."""
 
 
+class StateFull(Failure):
+    """The shared state has no capacity for an entry, and has not changed. Unless `step` catches this, steps stop."""
+
+
 class ChainError(Failure):
     """A chain read failed. `data` is the contract's revert data."""
 

@@ -5,12 +5,12 @@ The generated `bindings.py` specializes `Responder` and `Combiner` as `Contract`
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from typing import Generic
+from typing import Any, Generic
 
 from . import abi, chain
-from .avs import ObservationT, Observer, RequestT, ResponseT, TaskSource, TaskSubmission
+from .avs import Fold, ObservationT, Observer, RequestT, ResponseT, TaskSource, TaskSubmission
 from .codec import RAW, Codec
-from .errors import InvalidTask, Malformed
+from .errors import InvalidTask, Malformed, NotApplicable
 from .keccak import keccak256
 from .records import (
     BlockId,
@@ -31,6 +31,7 @@ from .records import (
     Transaction,
     Trigger,
 )
+from .state_map import KeyT, ValueT
 
 
 @dataclass(frozen=True)
@@ -65,6 +66,8 @@ _DIGEST = abi.parameters(abi.Uint256, abi.Address, abi.Bytes32, abi.Bytes32)
 ASKED = abi.signature_hash("Asked", abi.Uint32, _Question)
 ANSWER = abi.Function("answer", _Question, bytes, bytes, returns=RAW)
 IS_ANSWERED = abi.Function("isAnswered", abi.Uint32, returns=abi.codec(bool))
+IS_STEP_DUE = abi.Function("isStepDue", returns=abi.codec(bool))
+ADVANCE = abi.Function("advance", returns=RAW)
 
 
 class Schema(Generic[RequestT, ResponseT]):
@@ -181,6 +184,20 @@ class Combiner(Logic[RequestT, ResponseT], Generic[RequestT, ResponseT, Observat
 
     def callbacks(self) -> Callbacks[RequestT, ResponseT]:
         return _Combining(self)
+
+
+class SharedState(Responder[Any, Any], Fold[KeyT, ValueT]):
+    """For a contract that also inherits `SharedState`. `avs.toml` needs `[state]`.
+
+    Set `schema` to the bindings' `Contract.schema`, set `key` and `value`, and write `step`.
+    """
+
+    def ask(self, service: Service, trigger: Timer | Manual) -> Transaction | None:
+        is_due = chain.read(service.service_manager, IS_STEP_DUE)
+        return Transaction(service.service_manager, ADVANCE.calldata()) if is_due else None
+
+    def respond(self, request: object, context: Context) -> object:
+        raise NotApplicable("the host responds for a plugin with shared state: add the table [state] to avs.toml")
 
 
 def _context(question: Question[Asked[RequestT]]) -> Context:

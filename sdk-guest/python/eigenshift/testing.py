@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from . import _checks, _host
-from .avs import Avs, RequestT, ResponseT
+from .avs import Avs, Fold, RequestT, ResponseT
 from .errors import ChainError, HostError
 from .http import Request, Response
 from .onchain import Context, Origin
 from .records import BlockId, EventLog, Header, Observed, Peer, Service, Task
+from .state_map import KeyT, StateMap, ValueT, store_error
 
 T = TypeVar("T")
 
@@ -21,6 +22,10 @@ SERVICE = Service("test", 31337, (1).to_bytes(20, "big"))
 BLOCK = BlockId(100, bytes(32))
 TIME = 1_700_000_000
 CONTEXT = Context(Origin(SERVICE.service_manager, 0, BLOCK.number, TIME + 86400, bytes(20), 0), SERVICE, BLOCK, TIME)
+
+MAX_KEY_BYTES = 256
+MAX_VALUE_BYTES = 16_384
+MAX_KEYS = 250_000
 
 Calls = dict[tuple[bytes, bytes, int | None], bytes | ChainError]
 
@@ -45,6 +50,43 @@ def sign(avs: Avs[RequestT, ResponseT], task: Task[RequestT], responses: list[Re
 def process(avs: Avs[RequestT, ResponseT], task: Task[RequestT], payload: bytes, extension: bytes = b"") -> ResponseT:
     """Checks a peer's response as the aggregator does. Raises `Rejection`."""
     return _checks.peer_response(avs, task, Peer(bytes(32), extension), payload)
+
+
+def event_log(topics: list[bytes], data: bytes = b"") -> EventLog:
+    """Returns an event of the service manager. An indexed field's topic is its encoding."""
+    return EventLog(SERVICE.service_manager, topics, data, BLOCK, bytes(32), 0)
+
+
+def memory_state(plugin: Fold[KeyT, ValueT], max_keys: int = MAX_KEYS) -> StateMap[KeyT, ValueT]:
+    """Returns an empty map for `plugin.step`. Unlike the host, it keeps the changes of a failed step."""
+    return StateMap(plugin.key, plugin.value, MemoryStore(max_keys))
+
+
+@dataclass
+class MemoryStore:
+    """The host's side of the shared state. It is full at `max_keys`, whatever the size of the entries."""
+
+    max_keys: int = MAX_KEYS
+    entries: dict[bytes, bytes] = field(default_factory=dict[bytes, bytes])
+
+    def get(self, key: bytes) -> bytes | None:
+        if not 0 < len(key) <= MAX_KEY_BYTES:
+            raise store_error("INVALID")
+        return self.entries.get(key)
+
+    def set(self, key: bytes, value: bytes | None) -> None:
+        is_new = self.get(key) is None
+        if value is None:
+            self.entries.pop(key, None)
+        elif len(value) > MAX_VALUE_BYTES:
+            raise store_error("INVALID")
+        elif is_new and len(self.entries) >= self.max_keys:
+            raise store_error("FULL")
+        else:
+            self.entries[key] = value
+
+    def scan(self, start: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        return sorted(entry for entry in self.entries.items() if entry[0] >= start)[:limit]
 
 
 @dataclass

@@ -2,9 +2,10 @@ import random
 import unittest
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Annotated
+from typing import Annotated, Any
 
 from eigenshift import Malformed, abi, keccak256
+from eigenshift.codec import Codec
 
 
 @dataclass
@@ -63,3 +64,22 @@ class Abi(unittest.TestCase):
             (272, "8e2476e65823b24d96ebe239f2c1534cdf763e689e2410c3b1cb0c74e6177bfc"),
         ]:
             self.assertEqual(keccak256(bytes(i % 251 for i in range(length))).hex(), digest, length)
+
+    def test_values_of_one_word_and_tuples_of_them_agree_with_eth_abi_on_valid_and_invalid_words(self) -> None:
+        nested = tuple[Annotated[int, "int16"], tuple[abi.Address]]
+        integers = [Annotated[int, name] for name in ["uint8", "uint256", "int24", "int256"]]
+        kinds: list[Any] = [*integers, bool, abi.Address, Annotated[bytes, "bytes3"], abi.Bytes32, nested]
+        powers = [1 << bit for bit in [0, 1, 7, 8, 15, 23, 160, 232, 255]]
+        edges = [edge % 2**256 for power in powers for edge in [power - 1, power, -power, -power - 1]]
+        for kind in kinds:
+            direct: Codec[Any] = abi.codec(kind)
+            # Arrays always go through eth-abi, and one of length 1 has the encoding of its item.
+            general: Codec[Any] = abi.codec(Annotated[list[kind], 1])
+            for edge in edges:
+                data = words(edge, edge) if kind is nested else words(edge)
+                try:
+                    (value,) = general.decode(data)
+                except Malformed:
+                    self.assertRaises(Malformed, direct.decode, data)
+                else:
+                    self.assertEqual((direct.decode(data), direct.encode(value)), (value, data))

@@ -2,7 +2,7 @@
 // checks the range of a decoded integer, nor refuses a value of the wrong JavaScript type.
 
 import { decodeAbiParameters, encodeAbiParameters } from 'viem/utils';
-import { type Address, type Hex, keccak256, toBytes, utf8 } from './bytes.js';
+import { type Address, type Hex, keccak256, toBytes, toHex, utf8 } from './bytes.js';
 import type { Codec } from './codec.js';
 import { Malformed } from './errors.js';
 
@@ -20,15 +20,43 @@ interface Mapping<T> {
   lift(value: unknown, path: string): T;
 }
 
+// A step of shared state encodes and decodes thousands of values, and viem needs many times the fuel for one. So the
+// next three functions handle the simple case: values of one word, and structs of them.
+
+/** Returns `NaN` for a type with dynamic parts or arrays. */
+function countWords({ type, components = [] }: Parameter): number {
+  if (type === 'tuple') return components.reduce((sum, part) => sum + countWords(part), 0);
+  return /^(bool|(bytes|u?int)\d+)$/.test(type) ? 1 : NaN;
+}
+
+function writeWords(lowered: unknown): string {
+  if (Array.isArray(lowered)) return lowered.map(writeWords).join('');
+  if (typeof lowered === 'string') return lowered.slice(2).padEnd(64, '0');
+  return BigInt.asUintN(256, BigInt(lowered as bigint | number | boolean)).toString(16).padStart(64, '0');
+}
+
+/** The result is unchecked: `lift` refuses what is out of range. */
+function readWords({ type, components }: Parameter, next: () => Hex): unknown {
+  if (components) return components.map((part) => readWords(part, next));
+  if (type.startsWith('bytes')) return next().slice(0, 2 + 2 * Number(type.slice(5)));
+  const word = BigInt(next());
+  if (type === 'bool') return word > 1n ? undefined : word === 1n;
+  return type.startsWith('int') ? BigInt.asIntN(256, word) : word;
+}
+
 /** A Solidity type whose values are `T`. Its methods throw `Malformed`. */
 export class Type<T> implements Codec<T> {
+  private readonly words: number;
+
   constructor(
     /** As in a function's signature: `(string,uint64)[]`. */
     readonly canonical: string,
     /** @internal */
     readonly mapping: Mapping<T>,
     readonly schema: string = canonical,
-  ) {}
+  ) {
+    this.words = countWords(mapping.parameter);
+  }
 
   /** Checks an untyped value, such as a field of a JSON reply. */
   from(value: unknown): T {
@@ -37,18 +65,27 @@ export class Type<T> implements Codec<T> {
 
   /** `abi.encode(value)`. */
   encode(value: T): Uint8Array {
-    return toBytes(encodeAbiParameters([this.mapping.parameter], [this.mapping.lower(value, 'value')]));
+    const lowered = this.mapping.lower(value, 'value');
+    return toBytes(this.words ? `0x${writeWords(lowered)}` : encodeAbiParameters([this.mapping.parameter], [lowered]));
   }
 
   /** `abi.decode(bytes, (T))`. It ignores trailing bytes and replaces invalid UTF-8; `decodeCanonical` refuses both. */
   decode(bytes: Uint8Array): T {
-    let decoded: readonly unknown[];
-    try {
-      decoded = decodeAbiParameters([this.mapping.parameter], bytes);
-    } catch {
-      throw new Malformed(`expected abi.encode of ${this.canonical}`);
+    if (this.words && bytes.length === 32 * this.words) {
+      const digits = toHex(bytes);
+      let end = 2;
+      const next = (): Hex => `0x${digits.slice(end, (end += 64))}`;
+      return this.mapping.lift(readWords(this.mapping.parameter, next), 'value');
     }
-    return this.mapping.lift(decoded[0], 'value');
+    return this.mapping.lift(decodeParameters([this.mapping.parameter], bytes, this.canonical)[0], 'value');
+  }
+}
+
+function decodeParameters(list: Parameter[], data: Uint8Array, canonical: string): readonly unknown[] {
+  try {
+    return decodeAbiParameters(list, data);
+  } catch {
+    throw new Malformed(`expected abi.encode of ${canonical}`);
   }
 }
 
@@ -136,15 +173,27 @@ export function struct<T extends object>(types: Types<T>): Type<T> {
   return new Type(canonical, mapping, `(${fields.map(([name, type]) => `${type.canonical} ${name}`).join(', ')})`);
 }
 
+/** `abi.encode(a, b, ...)`, such as an event's data. Unlike a struct, it never starts with an offset to itself. */
+export function parameters<T extends object>(types: Types<T>): Codec<T> {
+  const tuple = struct(types);
+  if (countWords(tuple.mapping.parameter)) return tuple;
+  const { parameter: { components = [] }, lower, lift } = tuple.mapping;
+  return {
+    schema: tuple.schema,
+    encode: (value) => toBytes(encodeAbiParameters(components, lower(value, 'value') as unknown[])),
+    decode: (data) => lift(decodeParameters(components, data, tuple.canonical), 'value'),
+  };
+}
+
 /** The first topic of an event: `abi.topic('Deposit(address,uint256)')`. */
 export const topic = (signature: string): Hex => keccak256(utf8(signature));
 
 /** Returns an encoder of a function's calldata: `abi.call('balanceOf', abi.address)(owner)`. */
 export function call<A extends unknown[]>(name: string, ...types: Types<A>): (...values: A) => Uint8Array {
   const selector = topic(`${name}(${types.map((type) => type.canonical).join()})`).slice(2, 10);
-  const parameters = types.map((type) => type.mapping.parameter);
+  const list = types.map((type) => type.mapping.parameter);
   return (...values) => {
     const lowered = types.map((type, i) => type.mapping.lower(values[i], `argument ${i + 1} of ${name}`));
-    return toBytes(`0x${selector}${encodeAbiParameters(parameters, lowered).slice(2)}`);
+    return toBytes(`0x${selector}${encodeAbiParameters(list, lowered).slice(2)}`);
   };
 }

@@ -28,6 +28,13 @@ export class Rejection extends Failure {
 /** Bytes cannot be decoded, or a value does not fit its type. */
 export class Malformed extends Failure {}
 
+/** The shared state has no capacity for an entry, and has not changed. Unless `step` catches this, steps stop. */
+export class StateFull extends Failure {
+  constructor() {
+    super('the shared state is full: raise `bytes` under [state] in avs.toml, or remove entries');
+  }
+}
+
 /** A chain read failed. */
 export class ChainError extends Failure {
   constructor(

@@ -13,6 +13,7 @@ import * as convert from './convert.js';
 import type { Definition, Directory, Observer, Options, Source, Submission } from './definition.js';
 import { Failure, Malformed, NotApplicable, Rejection, messageOf } from './errors.js';
 import { directoryError, guard, rejection, sourceError, submissionError, taskError } from './guard.js';
+import type { FoldExport } from './state.js';
 import type { Task } from './types.js';
 
 /** The build takes these from the project's `package.json`. */
@@ -39,6 +40,7 @@ export interface Plugin<Request, Response> extends Codecs<Request, Response> {
     taskSubmission?: typeof WitSubmission;
     rotation?: typeof WitRotation;
     operatorDirectory?: typeof WitDirectory;
+    fold?: FoldExport;
   };
 }
 

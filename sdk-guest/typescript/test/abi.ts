@@ -59,3 +59,42 @@ test('each value has one encoding', () => {
 test('a call without arguments is its selector', () => {
   assert.equal(toHex(abi.call('totalSupply')()), '0x18160ddd');
 });
+
+test('values of one word and structs of them agree with viem, on valid and invalid words', () => {
+  const nested = abi.struct({ a: abi.int(16), b: abi.struct({ c: abi.address }) });
+  const integers = [abi.uint(8), abi.uint(48), abi.uint(256), abi.int(24), abi.int(256)];
+  const padded = [abi.bool, abi.address, abi.fixedBytes(3), abi.fixedBytes(32)];
+  const types: abi.Type<unknown>[] = [...integers, ...padded, nested];
+  const edges = [0, 1, 7, 8, 15, 23, 48, 160, 232, 255].flatMap((bit) => {
+    const power = 1n << BigInt(bit);
+    return [power - 1n, power, -power, -power - 1n];
+  });
+  const attempt = <T>(decode: () => T) => {
+    try {
+      return decode();
+    } catch (error) {
+      assert.ok(error instanceof Malformed);
+      return undefined;
+    }
+  };
+  for (const type of types) {
+    // Arrays always go through viem, and one of length 1 has the encoding of its item.
+    const general = abi.array(type, 1);
+    for (const edge of edges) {
+      const word = abi.uint(256).encode(BigInt.asUintN(256, edge));
+      const data = type === nested ? Uint8Array.of(...word, ...word) : word;
+      const value = attempt(() => type.decode(data));
+      assert.deepEqual(value, attempt(() => general.decode(data)[0]), `${type.canonical} ${edge}`);
+      if (value !== undefined) assert.deepEqual(type.encode(value), general.encode([value]));
+    }
+  }
+});
+
+test('dynamic parameters lack the offset that starts a struct', () => {
+  const fields = { id: abi.uint(8), note: abi.string };
+  const value = { id: 1, note: 'a' };
+  const data = abi.struct(fields).encode(value).slice(32);
+  assert.deepEqual(abi.parameters(fields).encode(value), data);
+  assert.deepEqual(abi.parameters(fields).decode(data), value);
+  assert.throws(() => abi.parameters(fields).decode(data.slice(0, 40)), Malformed);
+});

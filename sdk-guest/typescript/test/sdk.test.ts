@@ -5,3 +5,4 @@ import './combine.js';
 import './host.js';
 import './onchain.js';
 import './plugin.js';
+import './state.js';

@@ -6,7 +6,7 @@ interface HostError {
 }
 
 /** Calls the host. The bindings attach the error of an import to their exception, as `payload`. */
-export function callHost<T, E extends HostError>(call: () => T, translate: (error: E) => Failure): T {
+export function callHost<T, E>(call: () => T, translate: (error: E) => Failure): T {
   try {
     return call();
   } catch (error) {

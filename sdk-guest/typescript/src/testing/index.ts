@@ -9,10 +9,11 @@ import { type Codec, text } from '../codec.js';
 import type { Observed } from '../combine.js';
 import type { Asked } from '../onchain.js';
 import type { Plugin } from '../plugin.js';
-import type { Service, Task } from '../types.js';
+import type { EventLog, Service, Task } from '../types.js';
 import { witBlock } from './host.js';
 
 export { type Host, type HostOptions, useHost, witEvent } from './host.js';
+export { memoryState, memoryStore } from './state.js';
 
 const word = (value: number) => uint(256).encode(BigInt(value));
 
@@ -89,4 +90,16 @@ export function observed<T>(codec: Codec<T>, values: T[], stakes: bigint[] = [])
     value,
     bytes: codec.encode(value),
   }));
+}
+
+/** An event of the service manager. An indexed field's topic is its encoding. */
+export function eventLog(topics: (Hex | Uint8Array)[], data: Uint8Array = new Uint8Array()): EventLog {
+  return {
+    address: SERVICE.serviceManager,
+    topics: topics.map((topic) => (typeof topic === 'string' ? topic : toHex(topic))),
+    data,
+    block: { number: 100n, hash: toHex(word(100)) },
+    transactionHash: toHex(word(0)),
+    logIndex: 0,
+  };
 }
