@@ -69,6 +69,9 @@ pub struct Options {
     /// Run each scenario about slow calls once
     #[arg(long, conflicts_with_all = OTHER_THAN_SLOW, conflicts_with = "slow")]
     slow_scenarios: bool,
+    /// Play shared state, with faults, changes and an adversary; the seed also chooses the scheme
+    #[arg(long, conflicts_with_all = ["versions", "scenario", "outages", "changes", "slow", "slow_scenarios", "batch", "source_chain", "fees", "nodes"])]
+    state: bool,
     /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -139,7 +142,8 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
         && !options.adversary
         && !options.outages
         && !options.changes
-        && !options.slow;
+        && !options.slow
+        && !options.state;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
     // If there is an adversary, 1 of 5 operators is malicious, or 2 of 7 or 8 in every fifth seed. Each size has learners.
@@ -174,6 +178,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     }
     if options.slow {
         run.arg("--slow");
+    }
+    if options.state {
+        run.arg("--state");
     }
     if options.verbose {
         run.arg("--verbose");
@@ -316,6 +323,8 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         Options { from: 2, seeds: 2, ..Options::unsteady() },
         // These cover both kinds of long call, the adversary and a swap.
         Options { seeds: 3, slow: true, ..Options::ecdsa() },
+        // The first two have the adversary, and the second has a map of several parts.
+        Options { seeds: 3, state: true, ..Options::ecdsa() },
     ];
     check_runs(modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode))), false)
 }
@@ -345,6 +354,7 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
         Options { batch: true, ..Options::ecdsa() },
         Options { slow: true, ..Options::ecdsa() },
         Options::unsteady(),
+        Options { state: true, ..Options::default() },
     ];
     let trial = move |number, _| {
         let (mode, seed) = Search::in_turn(&modes, number)?;

@@ -21,6 +21,7 @@ use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, ResponseKey, Task
 use parking_lot::Mutex;
 
 use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
+use crate::notes::{Folder, Host};
 use crate::observer::ObserverMode;
 use crate::releases::Plugin;
 
@@ -240,6 +241,8 @@ pub struct Versions {
     pub oracle: Oracle,
     /// If set, the bundles stand for its releases. A shadow is still the oracle, so an earlier release always responds.
     pub plugin: Option<Plugin>,
+    /// If set, the bundles stand for the releases of `notes`.
+    pub notes: Option<Arc<Host>>,
 }
 
 /// While this file exists, the operator lacks a secret that all versions but the first one need.
@@ -254,6 +257,12 @@ fn not_now(error: impl std::fmt::Display) -> LoadFailure {
 }
 
 impl Versions {
+    fn folder(&self, digest: B256, is_shadow: bool) -> Option<Arc<Folder>> {
+        let host = self.notes.as_ref()?;
+        let serial = (0..=u8::MAX).find(|serial| version(*serial).digest() == digest)?;
+        Some(Arc::new(Folder::new(host, digest, serial, is_shadow)))
+    }
+
     fn read(&self, digest: B256) -> Option<Bytes> {
         let first = version(0);
         if digest == first.digest() {
@@ -293,6 +302,9 @@ impl BundleStore for Versions {
         if lacks_secret && digest != version(0).digest() {
             return Err(LoadFailure::Waiting("a secret is not set".to_owned()));
         }
+        if let Some(folder) = self.folder(digest, false) {
+            return Ok(folder);
+        }
         if let Some(plugin) = &self.plugin {
             return Ok(Arc::new(plugin.load(digest)));
         }
@@ -300,6 +312,9 @@ impl BundleStore for Versions {
     }
 
     async fn load_shadow(&self, digest: B256, _: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
+        if let Some(folder) = self.folder(digest, true) {
+            return Ok(folder);
+        }
         Ok(Arc::new(Oracle { digest, ..self.oracle.clone() }))
     }
 

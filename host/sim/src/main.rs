@@ -13,6 +13,7 @@
 //! - `changes`: releases, keys, members and settings change while questions are open. `releases`: the logic for that.
 //!   `unsteady`: its web service and its chain reads, when they give operators different results.
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
+//! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
@@ -43,6 +44,7 @@ mod fees;
 mod halts;
 mod logic;
 mod neighbour;
+mod notes;
 mod observations;
 mod observer;
 mod outages;
@@ -63,6 +65,7 @@ mod slow;
 mod slow_service;
 mod source_chain;
 mod source_faults;
+mod state;
 mod statements;
 mod storm;
 mod tables;
@@ -111,6 +114,8 @@ struct Options {
     row: Option<Row>,
     /// The slow calls to play instead of random faults, and the arguments that select them.
     slow: Option<(String, Plan)>,
+    /// If set, the AVS has shared state.
+    state: Option<state::Plan>,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// If set, the run only counts round trips, in this rotation mode.
@@ -169,6 +174,7 @@ fn options() -> Option<Options> {
         outages: false,
         row: None,
         slow: None,
+        state: None,
         script: None,
         rounds: None,
         rotation: None,
@@ -182,6 +188,7 @@ fn options() -> Option<Options> {
     let mut scheme = None;
     let mut has_changes = false;
     let mut has_slow_calls = false;
+    let mut has_state = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -200,6 +207,11 @@ fn options() -> Option<Options> {
                     options.slow = Some((format!("--scenario {name}"), plan));
                     continue;
                 }
+                if name == state::ATTACK_SCENARIO {
+                    has_state = true;
+                    options.adversary = true;
+                    continue;
+                }
                 let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
                 let cases = cases.chain(fee_scenarios::CASES.iter().map(|case| case.name));
                 let cases = cases.chain(changes::CASES.iter().map(|(name, _)| *name)).chain([changes::UNSTEADY]);
@@ -215,6 +227,7 @@ fn options() -> Option<Options> {
             "--adversary" => options.adversary = true,
             "--changes" => has_changes = true,
             "--slow" => has_slow_calls = true,
+            "--state" => has_state = true,
             "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
             "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
@@ -242,6 +255,7 @@ fn options() -> Option<Options> {
     if has_slow_calls {
         options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));
     }
+    options.state = has_state.then(|| state::Plan::draw(options.seed, scheme, options.adversary));
     let max_nodes = if options.traffic { 1024 } else { 9 };
     if !(3..=max_nodes).contains(&options.nodes) {
         return None;
@@ -353,6 +367,24 @@ async fn call_slowly(options: &Options, how: &str, plan: Plan) -> String {
     format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
+/// Simulates one cluster with shared state. Returns what the run prints.
+async fn share_state(options: &Options, plan: state::Plan) -> String {
+    let seed = options.seed;
+    let world = World::rough(seed);
+    let truth = Truth::default();
+    let scheme = if plan.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
+    let adversary = if options.adversary { " --adversary" } else { "" };
+    let name = format!("cargo xtask sim --seed {seed} --state{adversary} --scheme {scheme} --verbose\n  {plan:?}");
+    recorder::start(name, &world, &truth, false, options.verbose);
+    let features = Features { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
+    let kind = Kind::Attacked(plan.cluster());
+    let cluster = Cluster::start(kind, plan.scheme, features, seed, plan.operators, world.clone(), truth).await;
+    let summary = state::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
+    format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+}
+
 /// Simulates one cluster without faults. Returns its traffic.
 async fn count_traffic(options: &Options) -> String {
     let world = World::steady(traffic::ONE_WAY_DELAY);
@@ -370,6 +402,9 @@ async fn count_traffic(options: &Options) -> String {
 async fn simulate(options: &Options) -> String {
     if options.traffic {
         return Box::pin(count_traffic(options)).await;
+    }
+    if let Some(plan) = options.state {
+        return Box::pin(share_state(options, plan)).await;
     }
     if let Some((how, plan)) = &options.slow {
         return Box::pin(call_slowly(options, how, *plan)).await;
@@ -451,7 +486,7 @@ fn main() -> ExitCode {
     }
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow|--state] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

@@ -17,6 +17,15 @@ const EXIT_VIOLATION: i32 = 1;
 /// Exit code of a run that never reached the situation under test.
 const EXIT_UNTESTED: i32 = 3;
 
+/// Log lines that show whether faults have had an effect, each with its name in a run's summary.
+const COUNTED_LINES: [(&str, &str); 3] = [
+    ("shared map downloaded", "downloads"),
+    ("has sent a false shared map", "false downloads"),
+    ("a file of the shared map is damaged", "damaged files"),
+];
+
+static LINE_COUNTS: Mutex<BTreeMap<&str, u64>> = Mutex::new(BTreeMap::new());
+
 struct Run {
     name: String,
     world: World,
@@ -71,9 +80,17 @@ pub fn note(what: fmt::Arguments<'_>) {
     }
 }
 
+/// How often the nodes have logged each of [`COUNTED_LINES`].
+pub fn line_counts() -> BTreeMap<&'static str, u64> {
+    LINE_COUNTS.lock().clone()
+}
+
 /// Keeps an operator's log line for the report of a failure.
 pub fn keep(operator: u64, line: String) {
     let Some(run) = RUN.get() else { return };
+    if let Some((_, name)) = COUNTED_LINES.into_iter().find(|(text, _)| line.contains(text)) {
+        *LINE_COUNTS.lock().entry(name).or_default() += 1;
+    }
     let mut lines = run.lines.lock();
     let kept = lines.entry(operator).or_default();
     kept.push_back(line);

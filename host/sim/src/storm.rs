@@ -77,7 +77,7 @@ pub fn leader(cluster: &Cluster) -> Option<u64> {
 }
 
 /// Injects one fault, waits, and repairs it.
-async fn fault(cluster: &Cluster, dice: &Dice) {
+pub async fn fault(cluster: &Cluster, dice: &Dice) {
     let Some(victim) = any(cluster, dice) else { return };
     let world = &cluster.world;
     let number = victim.number;

@@ -34,7 +34,12 @@ impl Adversary {
         Arc::new(move |from, kind, body| {
             let manner = u64::from(keccak256(format!("{salt} {from} {kind}")).0.first().copied().unwrap_or_default());
             let reply = adversary.reply(&avs, &kind, &body, manner);
+            let adversary = Arc::clone(&adversary);
             async move {
+                if kind == RequestKind::StatePart.name() {
+                    let refusal = Refusal { code: "not-now".to_owned(), message: kind };
+                    return adversary.state_part(&body).await.map(Into::into).ok_or(refusal);
+                }
                 match manner % 8 {
                     0 => sleep(Duration::from_secs(manner / 8)).await,
                     1 => return Err(Refusal { code: "unknown-question".to_owned(), message: kind }),
@@ -94,6 +99,7 @@ impl Adversary {
             | RequestKind::Responses
             | RequestKind::ResponseRecord
             | RequestKind::BundlePart
+            | RequestKind::StatePart
             | RequestKind::Stance
             | RequestKind::Observe
             | RequestKind::PollObservation

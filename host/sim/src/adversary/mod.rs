@@ -8,7 +8,8 @@
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 //! - `ecdsa`: malleated, repeated and reordered signatures. `batches`: forged requests and bad replies.
 //! - `requests`: a forged body for each kind of request. `delegation`: joins that another account signs for an operator.
-//! - `raft`: forged Raft messages, entries and replies. `flood`: invalid certificates at full speed.
+//! - `raft`: forged Raft messages, entries and replies. `flood`: invalid certificates at full speed. `state`: false parts of the
+//!   shared map.
 
 pub mod batches;
 mod commands;
@@ -20,6 +21,7 @@ mod messages;
 mod raft;
 mod requests;
 pub mod scripts;
+pub mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -122,6 +122,7 @@ impl Adversary {
                 "signature": key.sign(hash.as_slice()),
             })),
             RequestKind::BundlePart => refused(json!({ "digest": task.spec.bundle_digest, "offset": u64::MAX })),
+            RequestKind::StatePart => refused(json!({ "digest": hash, "offset": u64::MAX })),
             RequestKind::Stance => {
                 let publishers = vec![operator.keys.wallet.address()];
                 let settings = Settings { publishers, ..avs.read(|state| state.settings.clone())? };

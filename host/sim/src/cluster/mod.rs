@@ -35,6 +35,7 @@ use self::limits::{FeeSettings, Limits};
 use crate::contract::{self, THRESHOLD};
 use crate::cosigners::Cosigners;
 use crate::endpoint::Endpoint;
+use crate::notes::{self, Notebook, Shape};
 use crate::questions::{self, Digests, Style};
 use crate::registry;
 use crate::releases::{Catalogue, Manifest};
@@ -46,7 +47,7 @@ pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 
 pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
-/// The length of an attempt in a run with changes.
+/// The length of an attempt in a run with changes. With shared state, also the response window of a step.
 pub const SHORT_EXPIRY: Duration = Duration::from_secs(30);
 const FINALITY_DEPTH: u64 = 4;
 /// Ethereum's finality depth, in blocks.
@@ -135,6 +136,8 @@ pub struct Attack {
     pub manifest: Option<Manifest>,
     /// If set, that logic calls the slow service.
     pub call_limits: Option<CallLimits>,
+    /// If set, the AVS is that of `notes`.
+    pub state: Option<Shape>,
     /// The limit of open tasks, if tasks are assigned.
     pub capacity: u32,
     /// Otherwise the number of confirmations is drawn from the seed.
@@ -168,6 +171,7 @@ impl Attack {
             deadline: None,
             manifest: None,
             call_limits: None,
+            state: None,
             capacity: 8,
             waits_for_finality: false,
             has_tables: false,
@@ -191,10 +195,10 @@ impl Attack {
             max_open_tasks: if mode == Mode::Assignment { self.capacity } else { 1 },
             max_voters: self.max_voters,
             retention: self.retention,
-            expiry: match self.manifest {
-                Some(_) => Expiry::Ms(SHORT_EXPIRY.as_secs() * 1000),
-                None if dice.once_in(4) && !self.is_honest => Expiry::Blocks(60),
-                None => Expiry::Ms(60_000),
+            expiry: match self.manifest.is_some() || self.state.is_some() {
+                true => Expiry::Ms(SHORT_EXPIRY.as_secs() * 1000),
+                false if dice.once_in(4) && !self.is_honest => Expiry::Blocks(60),
+                false => Expiry::Ms(60_000),
             },
             confirmations: drawn.confirmations.filter(|_| !self.waits_for_finality),
             ..drawn
@@ -232,6 +236,7 @@ pub struct Cluster {
     pub attack: Option<Attack>,
     pub digests: Digests,
     pub catalogue: Arc<Mutex<Catalogue>>,
+    pub notebook: Arc<Mutex<Notebook>>,
     pub certificate_checker: Address,
     pub web_service: Arc<Mutex<questions::Service>>,
     pub slow_service: Arc<Mutex<SlowService>>,
@@ -381,6 +386,9 @@ impl Cluster {
         let service_manager = if has_source_chain {
             truth.expect_attacks();
             set_up("the contract", source_chain::deploy(&by_owner, certificate_checker)).await
+        } else if attack.is_some_and(|attack| attack.state.is_some()) {
+            truth.expect_attacks();
+            set_up("the contract", notes::deploy(&by_owner, certificate_checker, SHORT_EXPIRY)).await
         } else if attack.is_some() {
             truth.expect_attacks();
             set_up("the contract", questions::deploy(&by_owner, certificate_checker)).await
@@ -474,6 +482,7 @@ impl Cluster {
             attack,
             digests: Digests::default(),
             catalogue: Arc::default(),
+            notebook: Arc::default(),
             certificate_checker,
             web_service: Arc::default(),
             slow_service: Arc::default(),

@@ -25,6 +25,7 @@ use tokio::time::sleep;
 
 use super::{Attack, Cluster, DATA, Kind, Operator, Order, Ports, until};
 use crate::logic::{Oracle, Versions, version};
+use crate::notes::{self, Folder, Host};
 use crate::questions::{Answerer, Style};
 use crate::releases::{Plugin, Release};
 use crate::report::{fail, untested};
@@ -77,8 +78,22 @@ impl Cluster {
         let join_mode = self.join_mode(operator, is_bootstrap_node, &self.settings);
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = self.oracle(operator, env, &chain);
-        let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None });
+        let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None, notes: None });
         let logic = match self.attack {
+            Some(Attack { state: Some(shape), .. }) => {
+                let host = Arc::new(Host {
+                    shape,
+                    operator: operator.number,
+                    contract: self.service.service_manager,
+                    chain: Arc::clone(&chain),
+                    disk: operator.disk(),
+                    dice: self.dice.clone(),
+                    store: notes::store(env),
+                    notebook: Arc::clone(&self.notebook),
+                });
+                let first = Arc::new(Folder::new(&host, oracle.digest, 0, false));
+                Logic::NativeVersions { first, others: Arc::new(Versions { oracle, plugin: None, notes: Some(host) }) }
+            }
             Some(Attack { manifest: Some(manifest), call_limits, .. }) => {
                 let plugin = Plugin {
                     digest: oracle.digest,
@@ -96,7 +111,7 @@ impl Cluster {
                         env: env.clone(),
                     }),
                 };
-                let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()) });
+                let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()), notes: None });
                 Logic::NativeVersions { first: Arc::new(plugin), others }
             }
             Some(Attack { style, observes, keys_by_task, reads_state, .. }) => {
