@@ -13,6 +13,7 @@ pub mod keystores;
 pub mod manifests;
 pub mod releases;
 pub mod secrets;
+pub mod state_files;
 
 /// The password of all key files in the corpus.
 pub const PASSWORD: &str = "correct horse";

@@ -39,7 +39,18 @@ macro_rules! targets {
     };
 }
 
-targets!(any_points, bls12381_points, bn254_points, components, evidence, keystores, manifests, releases, secrets);
+targets!(
+    any_points,
+    bls12381_points,
+    bn254_points,
+    components,
+    evidence,
+    keystores,
+    manifests,
+    releases,
+    secrets,
+    state_files
+);
 
 #[test]
 fn every_target_and_every_corpus_is_replayed() -> io::Result<()> {

@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 23] = [
     "types",
     "config",
     "env",
@@ -23,6 +23,7 @@ const ORDER: [&str; 22] = [
     "consensus",
     "devchain",
     "chain",
+    "state",
     "plugin",
     "engine",
     "api",

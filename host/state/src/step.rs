@@ -1,0 +1,115 @@
+//! What `SharedState.sol` asks, and which events answer it.
+
+use std::ops::RangeInclusive;
+
+use alloy_sol_types::SolValue;
+use eigenshift_types::logic::EventFilter;
+use eigenshift_types::{Address, B256, Bytes, EventLog};
+
+/// A page ends with the event that reaches this size.
+pub const MAX_PAGE_BYTES: usize = 4 << 20;
+/// What an event counts besides its topics and data.
+const EVENT_BYTES: usize = 128;
+
+alloy_sol_types::sol! {
+    /// The map has `root` after all events before the log `nextLog` of the block `nextBlock`.
+    #[derive(Copy, Debug, Default, PartialEq, Eq)]
+    struct Checkpoint {
+        bytes32 root;
+        uint64 nextBlock;
+        uint32 nextLog;
+    }
+
+    /// `parentHash` is that of the block before the question. `misses` counts the expired steps since the last answer.
+    #[derive(Copy, Debug, Default, PartialEq, Eq)]
+    struct Step {
+        uint32 number;
+        Checkpoint start;
+        bytes32 parentHash;
+        uint8 misses;
+    }
+
+    function sharedState() external view returns (Checkpoint checkpoint, uint64 askedBlock);
+}
+
+impl Step {
+    /// Returns the step in the request of a task for `AvsBase`, if `contract` has asked for one.
+    #[must_use]
+    pub fn of_request(request: &[u8], contract: Address) -> Option<Self> {
+        type Request = (Address, u32, u32, u64, Address, u32, Step);
+        let decoded = Request::abi_decode_validate(request).ok()?;
+        (decoded.0 == contract && decoded.abi_encoded_size() == request.len()).then_some(decoded.6)
+    }
+}
+
+/// What a plugin's manifest says about its map. It must be equal on all operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Maximum size of the map's file.
+    pub bytes: u64,
+    pub events_per_step: u32,
+    pub blocks_per_step: u64,
+    pub filters: Vec<EventFilter>,
+}
+
+/// The events of one step, while they are being read.
+#[derive(Clone, Debug)]
+pub struct Page {
+    events: Vec<EventLog>,
+    bytes: usize,
+    max_events: usize,
+    /// Block and log index of the first event that the page does not cover.
+    next: (u64, u32),
+    /// The page has nothing more from this block on.
+    end_block: u64,
+}
+
+impl Page {
+    /// Begins the page of a step that was asked in `asked_block`. Each miss halves its limits, so that a step which exceeds
+    /// the plugin's fuel or time shrinks until it fits.
+    #[must_use]
+    pub fn new(step: &Step, asked_block: u64, settings: &Settings) -> Self {
+        let halved = |limit: u64| limit.checked_shr(step.misses.into()).unwrap_or(0).max(1);
+        Self {
+            events: Vec::new(),
+            bytes: 0,
+            max_events: halved(settings.events_per_step.into()) as usize,
+            next: (step.start.nextBlock, step.start.nextLog),
+            end_block: step.start.nextBlock.saturating_add(halved(settings.blocks_per_step)).min(asked_block),
+        }
+    }
+
+    /// The blocks whose events the page may still need. `None` once it is complete.
+    #[must_use]
+    pub fn unread(&self) -> Option<RangeInclusive<u64>> {
+        (self.next.0 < self.end_block).then(|| self.next.0..=self.end_block - 1)
+    }
+
+    /// Adds all matching events from the first [unread](Page::unread) block to `last_block`, in chain order.
+    pub fn add(&mut self, events: impl IntoIterator<Item = EventLog>, last_block: u64) {
+        let Some(unread) = self.unread() else { return };
+        let last_block = last_block.min(*unread.end());
+        let wanted = self.next..=(last_block, u32::MAX);
+        for event in events.into_iter().filter(|event| wanted.contains(&(event.block.number, event.index))) {
+            self.bytes += EVENT_BYTES + 32 * event.topics.len() + event.data.len();
+            self.next = (event.block.number, event.index.saturating_add(1));
+            self.events.push(event);
+            if self.events.len() >= self.max_events || self.bytes >= MAX_PAGE_BYTES {
+                self.end_block = self.next.0;
+                return;
+            }
+        }
+        self.next = self.next.max((last_block + 1, 0));
+    }
+
+    #[must_use]
+    pub fn events(&self) -> &[EventLog] {
+        &self.events
+    }
+
+    /// The response to the step, if the map has `root` after the page's events.
+    #[must_use]
+    pub fn response(&self, root: B256) -> Bytes {
+        Checkpoint { root, nextBlock: self.next.0, nextLog: self.next.1 }.abi_encode().into()
+    }
+}

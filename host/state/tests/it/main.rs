@@ -1,0 +1,5 @@
+//! The rules of shared state.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
+
+mod maps;
+mod pages;
