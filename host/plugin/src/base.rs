@@ -69,7 +69,8 @@ impl Report {
     #[must_use]
     pub fn agrees(&self, manifest: &Manifest) -> bool {
         let may_differ = [Import::Http, Import::Keyvalue].iter().any(|import| manifest.imports.contains(import));
-        manifest.agree.unwrap_or(may_differ && manifest.observe.is_none() && self.agrees_by_default())
+        let calls_respond = manifest.observe.is_none() && manifest.state.is_none();
+        manifest.agree.unwrap_or(may_differ && calls_respond && self.agrees_by_default())
     }
 }
 

@@ -59,6 +59,11 @@ pub enum LoadError {
     /// nodes of release 0.1 refuse the bundle. Otherwise those nodes would call `on-task-request`.
     #[error("the component exports `observer`, but avs.toml has no [observe]: add the line [observe] at its end")]
     ObserverWithoutObserve,
+    /// A plugin with shared state needs both the table `[state]` in `avs.toml`, and the export `eigenshift:state/fold`.
+    #[error(
+        "avs.toml must have [state] if and only if the component exports `fold` (in Rust: `export_state!`): add what is missing, or remove the other"
+    )]
+    StateMismatch,
     /// Operators agree before the task has an index, and on one response. Only the plugins for `AvsBase` are known to allow that.
     #[error(
         "operators can agree only for a plugin with the bindings of AvsBase: set `agree = false`, or write `observe`"
@@ -263,6 +268,7 @@ impl LoadError {
             Self::SourceChainIsOwn { .. } => "source-chain-is-own",
             Self::ObserveWithoutObserver => "observe-without-observer",
             Self::ObserverWithoutObserve => "observer-without-observe",
+            Self::StateMismatch => "state-mismatch",
             Self::AgreeWithoutBase => "agree-without-base",
             Self::TooLarge { .. } => "component-too-large",
             Self::NotWasm => "component-not-wasm",

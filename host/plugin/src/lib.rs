@@ -12,7 +12,7 @@
 //! - `plugin`: [`Plugin`] is a loaded bundle, with one method for each callback.
 //! - `call`: runs one call. It takes a slot, sets fuel and deadline, and reports why a call failed.
 //! - [`capability`]: what a plugin may reach outside its sandbox: chains, log, configuration, key-value store, HTTP,
-//!   secrets.
+//!   secrets, shared state.
 //! - [`compile`]: compiles components in a child process, and caches the machine code.
 //! - `budget`: shares the host's slots, memory and rates among AVSs.
 //! - `sandbox`: the engine's settings, the memory limit, and the threads that run guests.

@@ -293,7 +293,7 @@ pub struct AvsConfig {
     /// Example: `channel-addresses = ["registry.internal=10.1.0.0/16"]`
     #[serde(default, with = "text")]
     pub channel_addresses: Vec<AddressException>,
-    /// Host interfaces that the plugin may use: `chain`, `chains`, `log`, `config`, `keyvalue`, `http`, `secrets`. The node
+    /// Host interfaces that the plugin may use: `chain`, `chains`, `log`, `config`, `keyvalue`, `http`, `secrets`, `state`. The node
     /// refuses a plugin whose manifest requests any other interface.
     /// Required.
     /// Example: `grants = ["chain", "log"]`

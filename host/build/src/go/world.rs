@@ -23,7 +23,7 @@ macro_rules! package {
 }
 
 /// Each package comes after those that it uses.
-const PACKAGES: [&[(&str, &str)]; 13] = [
+const PACKAGES: [&[(&str, &str)]; 14] = [
     package!("deps/io/io.wit"),
     package!("deps/clocks/clocks.wit"),
     package!("deps/random/random.wit"),
@@ -37,6 +37,7 @@ const PACKAGES: [&[(&str, &str)]; 13] = [
     package!("v0.1/imports.wit", "v0.1/lifecycle.wit", "v0.1/optional.wit", "v0.1/types.wit", "v0.1/world.wit"),
     package!("observation-v0.1/observer.wit"),
     package!("chains-v0.1/chains.wit"),
+    package!("state-v0.1/state.wit"),
 ];
 
 /// The functions that a module imports and exports.

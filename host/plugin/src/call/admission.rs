@@ -13,15 +13,15 @@ use crate::budget::{CALLS, CHAIN_READS, Claim, Class};
 use crate::capability::gate::{Gate, HOST_BYTES, MANY_HANDLES_BYTES};
 
 impl Program {
-    /// `is_work` is true for `on-task-request` and `observe`, except in golden tasks.
     fn claim(&self, is_work: bool, has_many_handles: bool) -> Claim {
-        let http_bytes = self.http.as_ref().filter(|_| is_work).map_or(0, |http| http.buffer_bytes());
+        let http_bytes = self.http.as_ref().map_or(0, |http| http.buffer_bytes());
+        let work_bytes = if is_work { http_bytes + self.step_bytes } else { 0 };
         Claim {
             avs: self.code.account.id,
             tenant: self.tenant.id,
             class: if is_work && self.long_calls.is_some() { Class::Long } else { Class::Short },
             guest_bytes: self.limits.memory_bytes,
-            host_bytes: HOST_BYTES + http_bytes + if has_many_handles { MANY_HANDLES_BYTES } else { 0 },
+            host_bytes: HOST_BYTES + work_bytes + if has_many_handles { MANY_HANDLES_BYTES } else { 0 },
             component: self.code.digest,
             code_bytes: self.code.bytes,
         }
@@ -52,7 +52,7 @@ impl Program {
     /// Waits until the budget allows a call. The gate and the permit must outlive the call's instance.
     pub(super) async fn admit(&self, uses: &AllowedImports) -> Result<(Gate, Option<OwnedSemaphorePermit>), CallError> {
         let account = &self.code.account;
-        let is_work = matches!(uses, AllowedImports::All(..));
+        let is_work = uses.is_work();
         let has_many_handles = self.needs_many_handles.load(Ordering::Relaxed);
         let claim = self.claim(is_work, has_many_handles);
         let permits = account.permits().filter(|_| is_work);

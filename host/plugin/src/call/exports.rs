@@ -8,7 +8,8 @@ use crate::capability::bindings::exports::eigenshift::avs::{
 };
 use crate::capability::bindings::exports::eigenshift::chains::events as wit_chain_events;
 use crate::capability::bindings::exports::eigenshift::observation::observer as wit_observer;
-use crate::capability::{AVS_VERSION, CHAINS_VERSION, CallState};
+use crate::capability::bindings::exports::eigenshift::state::fold as wit_fold;
+use crate::capability::{AVS_VERSION, CHAINS_VERSION, CallState, shared_state};
 use crate::error::LoadError;
 use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 
@@ -25,6 +26,7 @@ const ROTATION: Interface = ("rotation", &["next"]);
 const DIRECTORY: Interface = ("operator-directory", &["is-registered-operator", "fetch-operator-url"]);
 const OBSERVER: Interface = ("observer", &["observe", "combine"]);
 const CHAIN_EVENTS: Interface = ("events", &["on-chain-event"]);
+const FOLD: Interface = ("fold", &["step"]);
 
 /// A WIT package and its version.
 type Package = (&'static str, &'static str);
@@ -32,6 +34,7 @@ type Package = (&'static str, &'static str);
 const AVS: Package = (PACKAGE, AVS_VERSION);
 const OBSERVATION: Package = ("eigenshift:observation", "0.1.0");
 const CHAINS: Package = ("eigenshift:chains", CHAINS_VERSION);
+const STATE: Package = ("eigenshift:state", shared_state::VERSION);
 
 /// The interfaces that a component exports. Only `task-lifecycle` is required.
 #[derive(Clone)]
@@ -43,6 +46,7 @@ pub(crate) struct Exports {
     pub directory: Option<wit_directory::GuestIndices>,
     pub observer: Option<wit_observer::GuestIndices>,
     pub chain_events: Option<wit_chain_events::GuestIndices>,
+    pub fold: Option<wit_fold::GuestIndices>,
 }
 
 /// Returns whether a component exports an interface. Fails if the component exports another version of the interface, or lacks one
@@ -94,6 +98,7 @@ impl Exports {
             directory: optional!(AVS, DIRECTORY, wit_directory),
             observer: optional!(OBSERVATION, OBSERVER, wit_observer),
             chain_events: optional!(CHAINS, CHAIN_EVENTS, wit_chain_events),
+            fold: optional!(STATE, FOLD, wit_fold),
         })
     }
 }

@@ -20,6 +20,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use eigenshift_env::Env;
+use eigenshift_state::Draft;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, BlockRef, TaskIndex};
 use futures::future::{BoxFuture, Either, select};
@@ -88,6 +89,8 @@ pub(crate) struct Program {
     pub imports: BTreeSet<Import>,
     /// Ids of the manifest's source chains. A manifest has some only if it lists `chains`.
     pub source_chains: Vec<u64>,
+    /// Host memory that a step reserves. Zero without shared state.
+    pub step_bytes: u64,
     pub config: Config,
     pub keyvalue: keyvalue::Access,
     pub secrets: secrets::Access,
@@ -124,6 +127,15 @@ pub(crate) enum AllowedImports {
     Chain(Arc<dyn ChainReader>, BlockRef),
     /// Every import that the operator grants. Chain reads are limited to blocks up to this one.
     All(Arc<dyn ChainReader>, BlockRef),
+    /// Everything in `ManifestConfig`, plus the shared map.
+    State(Draft),
+}
+
+impl AllowedImports {
+    /// Whether the call does the AVS's work: `on-task-request`, `observe` and `step`, except in golden tasks.
+    const fn is_work(&self) -> bool {
+        matches!(self, Self::All(..) | Self::State(_))
+    }
 }
 
 pub(crate) struct Callback {
@@ -193,7 +205,9 @@ impl Program {
         // Only callbacks that may be non-deterministic get the key-value store, secrets, HTTP and real timers.
         let is_nondeterministic = matches!(uses, AllowedImports::All(..));
         let config = match uses {
-            AllowedImports::ManifestConfig if is_listed(Import::Config) => self.config.defaults.clone(),
+            AllowedImports::ManifestConfig | AllowedImports::State(_) if is_listed(Import::Config) => {
+                self.config.defaults.clone()
+            }
             AllowedImports::OperatorConfig | AllowedImports::Chain(..) | AllowedImports::All(..)
                 if is_listed(Import::Config) =>
             {
@@ -201,6 +215,7 @@ impl Program {
             }
             _ => config::Access::default(),
         };
+        let draft = if let AllowedImports::State(draft) = &uses { Some(draft.clone()) } else { None };
         let chain = match uses {
             AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) => {
                 chain::Access::new(reader, bound, hint.clone(), is_listed(Import::Chain), &self.source_chains)
@@ -229,6 +244,7 @@ impl Program {
             config,
             keyvalue: if is_nondeterministic { self.keyvalue.clone() } else { keyvalue::Access::default() },
             secrets: if is_nondeterministic { self.secrets.clone() } else { secrets::Access::default() },
+            draft,
             wasi: self.code.imports_wasi.then_some((context, http)),
             totals: Arc::clone(&self.usage.totals),
             sources: self.sources.clone(),
@@ -246,7 +262,7 @@ impl Program {
     }
 
     async fn call_erased(&self, callback: Callback, body: Box<dyn ErasedCall>) -> Result<Output, CallError> {
-        let is_work = matches!(callback.uses, AllowedImports::All(..));
+        let is_work = callback.uses.is_work();
         let (gate, permit) =
             self.admit(&callback.uses).await.inspect_err(|error| self.usage.count_failure(error.code()))?;
         let resources = &self.resources;

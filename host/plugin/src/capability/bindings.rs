@@ -5,6 +5,7 @@ wasmtime::component::bindgen!({
         "../../wit/v0.1",
         "../../wit/observation-v0.1",
         "../../wit/chains-v0.1",
+        "../../wit/state-v0.1",
         "../../wit/deps/config",
         "../../wit/deps/keyvalue",
         "../../wit/deps/secrets",
@@ -16,6 +17,7 @@ wasmtime::component::bindgen!({
             import eigenshift:avs/log@0.1.0;
             import eigenshift:chains/reader@0.1.0;
             import eigenshift:secrets/store@0.1.0;
+            import eigenshift:state/store@0.1.0;
             import wasi:config/store@0.2.0-rc.1;
             import wasi:keyvalue/store@0.2.0-draft2;
             import wasi:keyvalue/atomics@0.2.0-draft2;
@@ -26,11 +28,13 @@ wasmtime::component::bindgen!({
             export eigenshift:avs/operator-directory@0.1.0;
             export eigenshift:observation/observer@0.1.0;
             export eigenshift:chains/events@0.1.0;
+            export eigenshift:state/fold@0.1.0;
         }
     ",
     world: "eigenshift:host/host",
     imports: {
         "eigenshift:secrets/store": trappable,
+        "eigenshift:state/store": trappable,
         "wasi:config/store": trappable,
         default: async | trappable,
     },

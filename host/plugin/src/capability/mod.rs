@@ -19,6 +19,7 @@ pub mod http;
 pub mod keyvalue;
 pub(crate) mod log;
 pub mod secrets;
+pub(crate) mod shared_state;
 mod state;
 mod transactions;
 pub(crate) mod wasi;
@@ -160,6 +161,7 @@ fn verdict(Interface { name, functions }: &Interface, manifest: &Manifest, grant
         "eigenshift:chains/reader" => (granted(Import::Chains), CHAINS_VERSION),
         "eigenshift:avs/log" => (granted(Import::Log), AVS_VERSION),
         "eigenshift:secrets/store" => (granted(Import::Secrets), secrets::VERSION),
+        "eigenshift:state/store" => (granted(Import::State), shared_state::VERSION),
         "wasi:config/store" => (granted(Import::Config), config::VERSION),
         "wasi:keyvalue/store" | "wasi:keyvalue/atomics" => (granted(Import::Keyvalue), keyvalue::VERSION),
         _ if wasi::HTTP.contains(&interface) => (granted(Import::Http), wasi::VERSION),
@@ -186,6 +188,12 @@ impl Report {
             (false, true) => Err(LoadError::ObserverWithoutObserve),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a bundle that has the `[state]` table without the `fold` export, or the reverse.
+    pub fn check_fold(&self, manifest: &Manifest) -> Result<(), LoadError> {
+        let is_exported = self.exports.iter().any(|export| export.name.starts_with("eigenshift:state/fold@"));
+        if manifest.state.is_some() == is_exported { Ok(()) } else { Err(LoadError::StateMismatch) }
     }
 
     /// Refuses a bundle that has a trigger on a source chain without the `events` export.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use eigenshift_state::Draft;
 use wasmtime::component::ResourceTable;
 
 use super::gate::Gate;
@@ -33,6 +34,7 @@ pub(crate) struct CallSetup {
     pub config: config::Access,
     pub keyvalue: keyvalue::Access,
     pub secrets: secrets::Access,
+    pub draft: Option<Draft>,
     /// `None` for a component that does not import WASI.
     pub wasi: Option<(CallContext, Option<http::Access>)>,
     pub totals: Arc<Totals>,
@@ -62,6 +64,8 @@ pub(crate) struct CallState {
     pub config: config::Access,
     pub keyvalue: keyvalue::Access,
     pub secrets: secrets::Access,
+    /// The shared map, during a step.
+    pub draft: Option<Draft>,
     /// `None` for a component that does not import WASI.
     pub wasi: Option<Box<WasiState>>,
     /// The resources behind the guest's handles.
@@ -75,14 +79,14 @@ pub(crate) struct CallState {
 
 impl CallState {
     pub(crate) fn new(setup: CallSetup) -> Self {
-        let CallSetup { gate, memory, log, chain, config, keyvalue, secrets, wasi, totals, sources } = setup;
+        let CallSetup { gate, memory, log, chain, config, keyvalue, secrets, draft, wasi, totals, sources } = setup;
         let wasi = wasi.map(|(context, http)| {
             let hooks = http::Hooks::new(http, log.hint.clone());
             Box::new(WasiState::new(context, log.with_own_line_limit(), hooks))
         });
         let mut table = ResourceTable::new();
         table.set_max_capacity(MAX_HANDLES);
-        Self { gate, memory, log, chain, config, keyvalue, secrets, wasi, table, totals, sources, host_calls: 0 }
+        Self { gate, memory, log, chain, config, keyvalue, secrets, draft, wasi, table, totals, sources, host_calls: 0 }
     }
 
     /// Starts another call in the same instance. The guest keeps its memory and its handles.

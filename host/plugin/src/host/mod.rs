@@ -27,6 +27,7 @@ use crate::capability::config::Config;
 use crate::capability::http::{self, Client, HttpPolicy};
 use crate::capability::keyvalue::{self, KeyValueStore};
 use crate::capability::secrets::{self, Secrets};
+use crate::capability::shared_state::step_bytes;
 use crate::capability::{self, ErrorHint, Grants, Transactions};
 use crate::compile::{Cache, CacheLimits, CompileLimits, ComponentLoader, ComponentSource, Components};
 use crate::error::{HostError, LoadError};
@@ -85,6 +86,12 @@ impl Tenant {
     #[must_use]
     pub fn budget_use(&self) -> BudgetUse {
         self.account.usage()
+    }
+
+    /// Counts memory that the node holds for the AVS towards its budget, until the returned value is dropped.
+    #[must_use]
+    pub fn charge_memory(&self, bytes: u64) -> Box<dyn Send + Sync> {
+        Box::new(self.account.cache(bytes))
     }
 
     /// Sets the operator's limits. Those on memory, rates, concurrent calls and daily requests also apply to loaded plugins.
@@ -308,6 +315,7 @@ impl Host {
         let (report, digest) = resources.components.run(move || Ok((inspect(&bytes)?, sha256(&bytes)))).await?;
         capability::check_imports(&report, &manifest, grants)?;
         report.check_observer(&manifest)?;
+        report.check_fold(&manifest)?;
         let bytes = bundle.component().clone();
         let source: ComponentSource = Arc::new(move || Some(bytes.clone()));
         let memory = resources.versions.memory_for_compiler(&tenant.account);
@@ -349,6 +357,7 @@ impl Host {
             limits: manifest.limits,
             imports: manifest.imports.clone(),
             source_chains: manifest.chains.iter().map(|chain| chain.id).collect(),
+            step_bytes: manifest.state.as_ref().map_or(0, |state| step_bytes(state.bytes)),
             config,
             keyvalue,
             secrets,

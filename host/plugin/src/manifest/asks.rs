@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use eigenshift_types::{Address, B256, duration};
+use eigenshift_types::{B256, duration};
 
-use super::{Import, Manifest, SourceChain, TransactionRule, Trigger};
+use super::{Import, Manifest, Receiver, SourceChain, StateEvents, TransactionRule, Trigger};
 
 /// The only limit that is a duration. Its value is in milliseconds.
 const TIME_KEY: &str = "limits.time";
@@ -42,7 +42,7 @@ fn includes_chain(bolder: &SourceChain, other: &SourceChain) -> bool {
     bolder.id == other.id && bolder.lag <= other.lag && (other.finalized || !bolder.finalized)
 }
 
-fn events(address: &Address, topics: &[B256]) -> String {
+fn events(address: &dyn fmt::Display, topics: &[B256]) -> String {
     if topics.is_empty() {
         return format!("every event of {address}");
     }
@@ -61,6 +61,11 @@ fn trigger(trigger: &Trigger) -> Ask {
         }
     };
     Ask { what, max: None }
+}
+
+fn folded(StateEvents { address, topics }: &StateEvents) -> Ask {
+    let emitter = address.map_or(Receiver::ServiceManager, Receiver::Contract);
+    Ask { what: format!("shared state from {}", events(&emitter, topics)), max: None }
 }
 
 fn includes_topics(wider: &[B256], other: &[B256]) -> bool {
@@ -133,6 +138,12 @@ impl Manifest {
             asks.push(limit("keyvalue.bytes", self.keyvalue.bytes));
             asks.push(limit("keyvalue.operations-per-call", self.keyvalue.operations_per_call.into()));
         }
+        if let Some(state) = &self.state {
+            asks.extend(state.events.iter().map(folded));
+            asks.push(limit("state.bytes", state.bytes));
+            asks.push(limit("state.events-per-step", state.events_per_step.into()));
+            asks.push(limit("state.blocks-per-step", state.blocks_per_step));
+        }
         asks
     }
 
@@ -146,6 +157,11 @@ impl Manifest {
         existing_asks.extend(self.triggers.iter().filter(was_covered).map(trigger));
         let was_read = |new: &&SourceChain| before.chains.iter().any(|old| includes_chain(old, new));
         existing_asks.extend(self.chains.iter().filter(was_read).map(chain));
+        let was_folded = |new: &&StateEvents| {
+            let mut old = before.state.iter().flat_map(|state| &state.events);
+            old.any(|old| old.address == new.address && includes_topics(&old.topics, &new.topics))
+        };
+        existing_asks.extend(self.state.iter().flat_map(|state| &state.events).filter(was_folded).map(folded));
         let is_new =
             |ask: &Ask| !existing_asks.iter().any(|existing| existing.what == ask.what && existing.max >= ask.max);
         self.asks().into_iter().filter(is_new).collect()

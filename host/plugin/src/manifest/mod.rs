@@ -13,6 +13,7 @@
 //! - this module: the keys with their limits and descriptions.
 //! - `triggers`: the timers, schedules and events that create tasks.
 //! - `chains`: the source chains.
+//! - `shared_state`: the map that operators share.
 //! - `subscriptions`: the blocks in which a contract's events count.
 //! - `time`: the time limit, and the defaults and ranges that follow it.
 //! - `values`: the kinds of values.
@@ -23,6 +24,7 @@
 mod asks;
 mod chains;
 mod read;
+mod shared_state;
 mod subscriptions;
 mod time;
 mod transactions;
@@ -45,6 +47,7 @@ use crate::egress::Rule;
 pub use asks::Ask;
 pub use chains::SourceChain;
 pub use read::schema;
+pub use shared_state::{StateEvents, StateTable};
 use subscriptions::SubscriptionTable;
 pub use transactions::{Function, Receiver, TransactionRule};
 use transactions::{GasFloor, TransactionTable};
@@ -65,6 +68,7 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * 1024;
 
 /// An interface that a plugin may import when the operator grants it. `Chain` reads the AVS's chain, and `Chains` its source chains.
+/// `Keyvalue` is each operator's own store, and `State` the map that they share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Import {
@@ -75,11 +79,12 @@ pub enum Import {
     Http,
     Secrets,
     Chains,
+    State,
 }
 
 impl Import {
-    pub const ALL: [Self; 7] =
-        [Self::Chain, Self::Log, Self::Config, Self::Keyvalue, Self::Http, Self::Secrets, Self::Chains];
+    pub const ALL: [Self; 8] =
+        [Self::Chain, Self::Log, Self::Config, Self::Keyvalue, Self::Http, Self::Secrets, Self::Chains, Self::State];
 
     /// Returns the name in `avs.toml` and in the operator's grants.
     #[must_use]
@@ -92,6 +97,7 @@ impl Import {
             Self::Http => "http",
             Self::Secrets => "secrets",
             Self::Chains => "chains",
+            Self::State => "state",
         }
     }
 }
@@ -456,12 +462,17 @@ pub struct Manifest {
     #[serde(default)]
     pub limits: Limits,
     /// The interfaces that the plugin uses. The operator has to grant all of them. Calls to any other interface return access-denied.
-    #[serde(default, with = "List::<Import, 7>")]
+    #[serde(default, with = "List::<Import, 8>")]
     pub imports: BTreeSet<Import>,
     #[serde(default)]
     pub http: Http,
     #[serde(default)]
     pub keyvalue: Keyvalue,
+    /// The map that operators share, and whose Merkle root the service manager keeps. Needs `state` in `imports`, and the export `fold`.
+    /// Nodes of release 0.4 refuse this table.
+    #[serde(default)]
+    #[schemars(with = "StateTable", extend("default" = null))]
+    pub state: Option<StateTable>,
     /// Names of the secrets that the operator has to provide, such as API keys. Needs `secrets` in `imports`.
     #[serde(default, with = "List::<Name<64>, 16>")]
     pub secrets: BTreeSet<String>,

@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 use super::transactions::gas_floors;
-use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError, Trigger};
+use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError, StateTable, Trigger};
 
 const MAX_SCHEMA_BYTES: usize = 64 * 1024;
 
@@ -30,6 +30,7 @@ pub(super) fn hint(key: &str, known: &str) -> String {
         ("under [limits]", keys::<Limits>()),
         ("under [http]", keys::<Http>()),
         ("under [keyvalue]", keys::<Keyvalue>()),
+        ("under [state]", keys::<StateTable>()),
     ];
     if let Some((section, _)) = sections.iter().find(|(_, keys)| keys.contains(&name)) {
         return format!("`{name}` belongs {section}: move it there, or write one of {known}");
@@ -86,6 +87,7 @@ impl Manifest {
             ("secrets", Import::Secrets),
             ("config", Import::Config),
             ("chain", Import::Chains),
+            ("state", Import::State),
         ] {
             if !manifest.imports.contains(&import) && line_of(text, key).is_some() {
                 return refuse(
@@ -126,6 +128,14 @@ impl Manifest {
         }
         if manifest.observe.is_some() && manifest.agree == Some(true) {
             return refuse("agree", "with [observe], `combine` decides: remove agree".to_owned());
+        }
+        if let Some(state) = &manifest.state {
+            if state.events.is_empty() {
+                return refuse("state", "no event would reach the map: add [[state.events]]".to_owned());
+            }
+            if manifest.observe.is_some() || manifest.agree == Some(true) {
+                return refuse("state", "`step` gives every response: remove [observe] and agree".to_owned());
+            }
         }
         let value = manifest.keyvalue.value_bytes;
         let total_bytes = manifest.keyvalue.bytes;

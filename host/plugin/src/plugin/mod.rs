@@ -16,6 +16,7 @@ use convert::{
     decision, directory_error, filter, from_candidate, from_certificate, from_observation, from_question, from_service,
     from_trigger, plan, signables, source_error, submission_error, task_error,
 };
+use eigenshift_state::Draft;
 use eigenshift_types::logic::{
     AggregateKey, BudgetUse, CallError, Candidate, Descriptor, EventFilter, Observation, ObserveSettings, PeerResponse,
     ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, TransactionError,
@@ -100,6 +101,7 @@ impl Exports {
         self.directory.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.observer.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         self.chain_events.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
+        self.fold.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
         Ok(lifecycle)
     }
 }
@@ -326,6 +328,22 @@ impl Plugin {
             )));
         }
         responses.into_iter().map(|response| payload("a response", response)).collect()
+    }
+
+    /// Applies the events of a step to the shared map. Deterministic across nodes. The guest learns nothing about the task, so
+    /// that its changes cannot depend on where steps end.
+    #[eigenshift_env::boxed]
+    pub async fn step(&self, service: &Service, events: &[EventLog], draft: Draft) -> Result<Draft, CallError> {
+        let argument: Arc<[_]> = events.iter().map(from_log).collect();
+        let callback = callback("step", Some(service), None, AllowedImports::State(draft));
+        let formatter = self.formatter(&callback);
+        let (folded, draft) = invoke!(self, fold, callback, |guest, store| async {
+            let folded = guest.call_step(&mut *store, &argument).await?;
+            wasmtime::Result::<_>::Ok((folded, store.data_mut().draft.take()))
+        })
+        .await?;
+        folded.map_err(|error| task_error(error, &formatter))?;
+        draft.ok_or_else(|| CallError::Internal("the step has lost its changes".to_owned()))
     }
 
     /// Returns the value that this operator observes for `question`, a request that is not yet a task. The value has at most

@@ -31,6 +31,7 @@ mod observe;
 mod reasons;
 mod reuse;
 mod secrets;
+mod shared_state;
 mod source_chains;
 mod transactions;
 mod wasi;

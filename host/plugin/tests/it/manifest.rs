@@ -20,7 +20,7 @@ first-index = 7
 rollback = false
 agree = false
 handles-node-errors = true
-imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains"]
+imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains", "state"]
 secrets = ["api-key", "other"]
 
 [limits]
@@ -113,6 +113,15 @@ contract = "0x4444444444444444444444444444444444444444"
 functions = ["respond((uint32, bytes) answer, uint)"]
 max-value = "0.5 ether"
 min-gas = 900_000
+
+[state]
+bytes = 4096
+events-per-step = 7
+blocks-per-step = 9
+
+[[state.events]]
+address = "0x5555555555555555555555555555555555555555"
+topics = ["0x6666666666666666666666666666666666666666666666666666666666666666"]
 
 [runtime]
 reuse-calls = 1000
@@ -362,6 +371,7 @@ fn with(path: &str, value: impl Into<toml::Value>) -> String {
     if path.starts_with("observe.") {
         let tables = manifest.as_table_mut().unwrap();
         tables.remove("golden");
+        tables.remove("state");
         tables.insert("observe".to_owned(), toml::from_str(OBSERVE).unwrap());
     }
     let mut entry = &mut manifest;
@@ -413,7 +423,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 24);
+    assert_eq!(count, 27);
 }
 
 #[test]

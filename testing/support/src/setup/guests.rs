@@ -119,6 +119,13 @@ const GUESTS: &[Guest] = &[
         leftover: None,
     },
     Guest {
+        name: "points",
+        imports: &["chain", "log", "state"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "fold"],
+        leftover: None,
+    },
+    Guest {
         name: "price-oracle",
         imports: &["chain", "log"],
         unused: &[],
@@ -130,6 +137,13 @@ const GUESTS: &[Guest] = &[
         imports: &["chain", "config", "http", "log"],
         unused: &[],
         exports: &["task-lifecycle", "task-source", "task-submission", "observer"],
+        leftover: None,
+    },
+    Guest {
+        name: "shared-scores",
+        imports: &["chain", "log", "state"],
+        unused: &[],
+        exports: &["task-lifecycle", "task-source", "task-submission", "fold"],
         leftover: None,
     },
     Guest {
@@ -278,11 +292,13 @@ fn interfaces(name: &str) -> Vec<String> {
         "chains" => vec!["eigenshift:chains/reader@0.1.0".to_owned()],
         "config" => vec!["wasi:config/store@0.2.0-rc.1".to_owned()],
         "events" => vec!["eigenshift:chains/events@0.1.0".to_owned()],
+        "fold" => vec!["eigenshift:state/fold@0.1.0".to_owned()],
         "http" => ["outgoing-handler", "types"].map(|name| format!("wasi:http/{name}@0.2.12")).to_vec(),
         INTERPRETER => Vec::new(),
         "observer" => vec!["eigenshift:observation/observer@0.1.0".to_owned()],
         PREVIEW1 => PREVIEW1_IMPORTS.map(|name| format!("wasi:{name}@0.2.12")).to_vec(),
         "secrets" => vec!["eigenshift:secrets/store@0.1.0".to_owned()],
+        "state" => vec!["eigenshift:state/store@0.1.0".to_owned()],
         name => vec![format!("{PACKAGE}/{name}@0.1.0")],
     }
 }

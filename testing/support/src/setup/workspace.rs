@@ -38,6 +38,7 @@ impl Workspace {
         let folder = match name {
             "flights" => "flights".to_owned(),
             "onchain-weather" => "templates/weather".to_owned(),
+            "shared-scores" => "templates/scores".to_owned(),
             "squares-avs" => "templates/squares".to_owned(),
             _ => format!("templates/{name}"),
         };
