@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use eigenshift_engine::counters::Counter;
-use eigenshift_engine::status::{AvsStatus, Cause, Party};
+use eigenshift_engine::status::{AvsStatus, Cause, Party, StateStatus};
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
 use eigenshift_types::Amount;
@@ -91,6 +91,22 @@ const FLOAT_GAUGES: [Metric<AvsStatus, f64>; 3] = [
     }),
     ("spent_today_ether", "Cost of the AVS's transactions since midnight (UTC)", |avs| ether(avs.spending.today)),
     ("spending_limit_ether", "Daily spending limit for the AVS's transactions", |avs| ether(avs.spending.most_per_day)),
+];
+
+/// Only for AVSs with shared state.
+const STATE_GAUGES: [Metric<StateStatus, u64>; 8] = [
+    ("state_held", "Whether this node has the shared map whose root is on chain", |state| {
+        u64::from(state.keys.is_some())
+    }),
+    ("state_failing", "Whether this node cannot read the checkpoint, or get or store the shared map", |state| {
+        u64::from(state.problem.is_some())
+    }),
+    ("state_copies", "Members that say they have that map, including this node", |state| state.holders.len() as u64),
+    ("state_keys", "Keys in the shared map, or 0 if this node lacks it", |state| state.keys.unwrap_or(0)),
+    ("state_bytes", "Size of the shared map, or 0 if this node lacks it", |state| state.bytes.unwrap_or(0)),
+    ("state_limit_bytes", "Size at which the shared map is full", |state| state.max_bytes),
+    ("state_disk_bytes", "Size of all versions of the shared map on this node", |state| state.disk_bytes),
+    ("state_blocks_behind", "Blocks whose events the shared map does not include yet", |state| state.blocks_behind),
 ];
 
 const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
@@ -188,6 +204,10 @@ impl Collector for NodeMetrics {
         }
         for (name, help, read) in FLOAT_GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
+        }
+        for (name, help, read) in STATE_GAUGES {
+            let samples = statuses.iter().filter_map(|(avs, status)| Some((avs.clone(), read(status.state.as_ref()?))));
+            gauge(encoder, name, help, samples)?;
         }
         let stuck = statuses.iter().flat_map(|([avs], status)| {
             // One series always exists, so that dashboards have a line.

@@ -3,6 +3,7 @@
 mod questions;
 mod rollout;
 pub(crate) mod stakes;
+mod state;
 mod stories;
 
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ pub use questions::{
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
 pub use stakes::NeededOperator;
+pub use state::{StateProof, StateStatus};
 pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Story,
@@ -476,6 +478,9 @@ pub struct AvsStatus {
     /// The other chains that the active bundle reads.
     #[serde(default)]
     pub source_chains: Vec<SourceStatus>,
+    /// Absent if the AVS has no shared state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<StateStatus>,
     /// Offset of this node's clock from the majority's: positive if ahead, negative if behind. None if it is within tolerance.
     #[serde(default)]
     pub clock_error_ms: Option<i64>,

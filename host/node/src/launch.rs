@@ -36,6 +36,7 @@ pub(crate) const PAUSED_FILE: &str = "paused";
 const GENESIS_HASH_FILE: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
+pub(crate) const STATE: &str = "state";
 
 /// A node lets the leader replace a voter that it has not reached for half of its own `replace-after`, or for this long.
 pub(crate) const LONG_ABSENCE: Duration = Duration::from_secs(300);

@@ -127,6 +127,7 @@ pub(crate) fn load_failure(error: &LoadError) -> LoadFailure {
         LoadError::Manifest(_)
         | LoadError::TriggerWithoutSource
         | LoadError::ChainTriggerWithoutEvents
+        | LoadError::StateMismatch
         | LoadError::SourceChainIsOwn { .. }
         | LoadError::ObserveWithoutObserver
         | LoadError::ObserverWithoutObserve

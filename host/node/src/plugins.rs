@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Chain;
+use eigenshift_engine::logic::state::{Meter, Store};
 use eigenshift_engine::logic::versions::LoadFailure;
 use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::{Env, Pool};
@@ -27,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::NodeError;
 use crate::error::{directory_error, transient_disk_error};
-use crate::launch::{BUNDLES, KEYVALUE};
+use crate::launch::{BUNDLES, KEYVALUE, STATE};
 use crate::load_failure::{BundleError, load_failure};
 use crate::node::Inner;
 use crate::quarantine::Quarantine;
@@ -144,6 +145,8 @@ pub enum PluginHost {
 pub(crate) struct Plugins {
     pub host: Host,
     keyvalue_pool: Pool,
+    /// Hashes and writes shared maps.
+    state_pool: Pool,
     loads: Semaphore,
     quarantine: Quarantine,
     pub loaded: Arc<LoadedPlugins>,
@@ -171,6 +174,7 @@ impl Plugins {
         Ok(Self {
             host,
             keyvalue_pool,
+            state_pool: env.threads.pool("state", 1, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?,
             loads: Semaphore::new(MAX_CONCURRENT_LOADS),
             quarantine: Quarantine::new(env, io_pool),
             loaded: Arc::default(),
@@ -229,6 +233,7 @@ pub(crate) struct BundleFiles {
     configured: RwLock<Option<B256>>,
     service: Service,
     chain: Arc<dyn Chain>,
+    state: Arc<Store>,
 }
 
 /// What a version gets when it is loaded.
@@ -238,6 +243,7 @@ struct Provision {
     tenant: Tenant,
     grants: Grants,
     source_chains: SourceChains,
+    is_shadow: bool,
 }
 
 impl Provision {
@@ -304,14 +310,23 @@ impl BundleFiles {
         let http_count = node.directory(&service.avs).join(HTTP_COUNT_FILE);
         tenant.persist_http_count(http_count, node.plugins.keyvalue_pool.clone());
         let source_chains = for_plugin(source_chains);
+        let charged = tenant.clone();
+        let meter: Meter = Box::new(move |bytes| charged.charge_memory(bytes));
+        let state_directory = node.directory(&service.avs).join(STATE);
         Self {
+            state: Store::new(node.env.clone(), node.plugins.state_pool.clone(), state_directory, meter),
             env: node.env.clone(),
             directory: node.directory(&service.avs).join(BUNDLES),
             io_pool: node.io_pool.clone(),
             host: host.clone(),
             quarantine: node.plugins.quarantine.clone(),
             loaded: Arc::clone(&node.plugins.loaded),
-            provision: RwLock::new(Provision { tenant, grants: options.grants.clone(), source_chains }),
+            provision: RwLock::new(Provision {
+                tenant,
+                grants: options.grants.clone(),
+                source_chains,
+                is_shadow: false,
+            }),
             approval: options.approval,
             approved: RwLock::default(),
             configured: RwLock::new(Some(options.bundle.digest())),
@@ -421,7 +436,8 @@ impl BundleFiles {
     pub fn provide(&self, grants: Grants, options: TenantOptions, source_chains: SourceChains) {
         let source_chains = for_plugin(source_chains);
         let mut provision = self.provision.write();
-        *provision = Provision { tenant: provision.tenant.with_options(options), grants, source_chains };
+        *provision =
+            Provision { tenant: provision.tenant.with_options(options), grants, source_chains, is_shadow: false };
     }
 
     /// Replaces the operator's caps, which all versions share.
@@ -540,6 +556,7 @@ impl BundleFiles {
         self.allow_eviction(&plugin);
         provision.warn_of_conflicts(&manifest);
         let logic = WasmCallbacks::new(plugin, self.service.clone(), Arc::clone(&self.chain));
+        let logic = logic.with_state(&self.state, provision.is_shadow);
         Ok(Arc::new(logic.with_source_chains(&provision.source_chains, &self.env.clock)))
     }
 

@@ -13,8 +13,10 @@ use tracing::Instrument;
 use super::AvsHandle;
 use crate::logic::catch_panic;
 use crate::logic::observed::Entry;
+use crate::state::ProofError;
 use crate::status::{
-    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, TaskStatus, archive_advice,
+    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TaskStatus,
+    archive_advice,
 };
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
@@ -73,6 +75,7 @@ impl AvsHandle {
             .chain(revoked)
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
+            .chain(self.state.status().and_then(|state| Some(format!("shared state: {}", state.problem?))))
             .collect()
     }
 
@@ -108,6 +111,11 @@ impl AvsHandle {
         }
         all.extend(source.subscriptions().iter().filter_map(FilterStatus::of_subscription));
         Some(all)
+    }
+
+    /// Returns an entry of the shared map with its proof, as of the last checkpoint that this node has read.
+    pub fn prove_state(&self, key: Bytes) -> Result<StateProof, ProofError> {
+        self.state.prove(key)
     }
 
     /// Returns the task that would be created from `request` now, with the newest block as its reference block.
@@ -157,6 +165,7 @@ impl AvsHandle {
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();
         let source_chains = self.source_chains();
+        let shared_state = self.state.status();
         self.read(|state| AvsStatus {
             service: ctx.service.clone(),
             node: ctx.identity.node,
@@ -187,6 +196,7 @@ impl AvsHandle {
             signers,
             endpoints: ctx.chain.endpoints(),
             source_chains,
+            state: shared_state,
             clock_error_ms: self.health.clocks.error(ctx.env.clock.as_ref()),
         })
     }

@@ -129,6 +129,9 @@ causes! {
         "read `eigenshift plugin list`, and run `eigenshift plugin approve`";
     PrunedState = "pruned-state", Operators, "the chain endpoints have pruned the question's state",
         "add an archive endpoint to `rpc`";
+    StateMissing = "state-missing", Operators, "operators do not have the shared map",
+        "`eigenshift status` names the members that have it: start them, or restore a backup; if no copy is left, the team \
+         resets the state";
     Endpoint = "endpoint", Operators, "a chain endpoint fails or lags",
         "check the endpoints with `eigenshift doctor`, or add another to `rpc`";
     Overloaded = "overloaded", Operators, "nodes lack the capacity or the quota to run the plugin",

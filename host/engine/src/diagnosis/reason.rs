@@ -9,13 +9,14 @@ use super::causes::Cause;
 const DEPARTED_STAKE: &str = "too few operators have joined";
 /// Release 0.4 stores that tag after these words.
 const OLD_PREFIX: &str = "no task can be certified now: ";
-const TAGGED: [Cause; 6] = [
+const TAGGED: [Cause; 7] = [
     Cause::IndexTaken,
     Cause::DepartedStake,
     Cause::SchemaMismatch,
     Cause::ResultsDiffer,
     Cause::Overloaded,
     Cause::MissingConfiguration,
+    Cause::StateMissing,
 ];
 
 const fn tag(cause: Cause) -> &'static str {

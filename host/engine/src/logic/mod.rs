@@ -5,6 +5,7 @@
 //! - [`signer`]: how a callback requests a signature.
 //! - [`versions`]: the loaded versions, and the store that provides others.
 //! - [`observed`]: signed observations and their validation.
+//! - [`state`]: the steps of shared state, and the files of the map.
 //! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
 //! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, and `schema` compares its types with the
@@ -18,6 +19,7 @@ pub(crate) mod refusals;
 #[cfg(feature = "wasm")]
 mod schema;
 pub mod signer;
+pub mod state;
 pub mod versions;
 #[cfg(feature = "wasm")]
 pub mod wasm;
@@ -40,6 +42,7 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Tas
 use futures::FutureExt;
 
 use signer::{DryRunSigner, Signer};
+use state::SharedState;
 
 /// The AVS's logic. The engine may make many calls concurrently.
 #[async_trait]
@@ -176,6 +179,11 @@ pub trait Callbacks: Send + Sync + 'static {
     /// The other chains that the logic reads, or whose events create tasks.
     fn source_chains(&self) -> &[Arc<SourceChain>] {
         &[]
+    }
+
+    /// The map that the operators share, if the AVS has one. [`Callbacks::on_task_request`] must then call [`SharedState::step`].
+    fn shared_state(&self) -> Option<&SharedState> {
+        None
     }
 
     /// The part that chooses the next leader or aggregator, if the AVS has one.

@@ -21,6 +21,7 @@ use tokio::sync::Semaphore;
 
 use super::reader::Reader;
 use super::signer::Signer;
+use super::state::{SharedState, Store};
 use super::versions::ShadowLogic;
 use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
@@ -38,6 +39,7 @@ pub struct WasmCallbacks {
     /// memory allow. Long calls have their own limit.
     observe_permits: Semaphore,
     errors: ContractErrors,
+    state: Option<SharedState>,
 }
 
 impl WasmCallbacks {
@@ -50,7 +52,7 @@ impl WasmCallbacks {
         let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
         let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
         let errors = ContractErrors::parse(plugin.contract_errors());
-        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits, errors }
+        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits, errors, state: None }
     }
 
     /// Connects the source chains of the plugin's manifest to `endpoints`, which are keyed by chain id. Reads of a chain without an
@@ -63,6 +65,14 @@ impl WasmCallbacks {
         };
         let sources: Vec<_> = self.plugin.manifest().chains.iter().filter_map(connect).collect();
         Self { reader: Arc::new(Reader::new(Arc::clone(&self.chain), &sources)), sources, ..self }
+    }
+
+    /// Gives a plugin with shared state its files. A shadow stores nothing in them.
+    #[must_use]
+    pub fn with_state(self, store: &Arc<Store>, is_shadow: bool) -> Self {
+        let settings = self.plugin.manifest().state.as_ref().map(|table| table.settings(self.service.service_manager));
+        let chain = Arc::clone(&self.chain);
+        Self { state: settings.map(|settings| SharedState::new(Arc::clone(store), settings, chain, is_shadow)), ..self }
     }
 
     /// Why the plugin cannot answer this question of `AvsBase`, which is given as contract and index.
@@ -130,7 +140,8 @@ impl Callbacks for WasmCallbacks {
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         self.check_schema(&task.request, task.reference_block).await?;
-        self.plugin.on_task_request(task, Arc::clone(&self.reader)).await
+        let Some(state) = &self.state else { return self.plugin.on_task_request(task, Arc::clone(&self.reader)).await };
+        Ok(vec![state.step(task, async |events, draft| self.plugin.step(&self.service, events, draft).await).await?])
     }
 
     async fn on_submit_task_to_leader(
@@ -196,6 +207,10 @@ impl Callbacks for WasmCallbacks {
 
     fn source_chains(&self) -> &[Arc<SourceChain>] {
         &self.sources
+    }
+
+    fn shared_state(&self) -> Option<&SharedState> {
+        self.state.as_ref()
     }
 
     fn rotation(&self) -> Option<&dyn Rotation> {

@@ -216,7 +216,7 @@ pub(crate) struct PartRequest {
 }
 
 pub(crate) struct Part {
-    /// The length of the whole bundle.
+    /// The length of the whole file.
     pub length: u64,
     pub bytes: Bytes,
 }

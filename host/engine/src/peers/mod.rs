@@ -4,13 +4,14 @@
 //! # Layout
 //! - `request`: what a request declares, and the encodings. `messages`: the requests. `bodies`: what they carry.
 //! - `screen`: who may send each request and command. `charges`: what they cost. `poll`: counts replies.
-//! - `client`: sends a request. `approvals`: collects the voters' signatures. `catch_up`: waits for the leader's log.
+//! - `client`: sends a request. `download`: fetches a file. `approvals`: collects the voters' signatures. `catch_up`: waits for the leader's log.
 
 pub(crate) mod approvals;
 pub(crate) mod bodies;
 mod catch_up;
 pub(crate) mod charges;
 mod client;
+pub(crate) mod download;
 pub(crate) mod messages;
 pub(crate) mod poll;
 pub(crate) mod request;

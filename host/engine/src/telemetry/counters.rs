@@ -77,6 +77,7 @@ counters! {
     ResponseUndelivered = "response-undelivered",
     Rotation = "rotation",
     Shadow = "shadow",
+    StateFetch = "state-fetch",
     Submission = "submission",
     SubmissionFailure = "submission-failure",
     SweepFailure = "sweep-failure",

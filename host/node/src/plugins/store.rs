@@ -121,14 +121,19 @@ impl BundleStore for BundleFiles {
     }
 
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure> {
-        let Provision { tenant, grants, source_chains } = self.provision.read().clone();
+        let Provision { tenant, grants, source_chains, .. } = self.provision.read().clone();
         let mut provided = tenant.options().clone();
         if let Some(store) = &provided.keyvalue {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
             provided.keyvalue = Some(copy.map_err(disk_error)?);
         }
         // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
-        let shadow = Provision { tenant: self.host.shadow_of(&tenant, provided, is_new), grants, source_chains };
+        let shadow = Provision {
+            tenant: self.host.shadow_of(&tenant, provided, is_new),
+            grants,
+            source_chains,
+            is_shadow: true,
+        };
         let loaded = self.callbacks_for(&shadow, self.read(digest).await?).await;
         Ok(loaded.map_err(|error| self.failure(digest, &error))?)
     }

@@ -315,7 +315,9 @@ fn health(lines: &mut Lines) {
 fn bundles(lines: &mut Lines) {
     lines.exchange::<messages::ApproveActivation>(&[DIGEST], &[SIGNATURE]);
     let part = Part { length: (1 << 20) + 4, bytes: data("part") };
-    lines.exchange::<messages::BundlePart>(&[PartRequest { digest: DIGEST, offset: 1 << 20 }], &[part]);
+    let parts = [part];
+    lines.exchange::<messages::BundlePart>(&[PartRequest { digest: DIGEST, offset: 1 << 20 }], &parts);
+    lines.exchange::<messages::StatePart>(&[PartRequest { digest: DIGEST, offset: 1 << 20 }], &parts);
 }
 
 fn settings(registry: Registry, policy: Policy, mode: Mode, order: Order) -> Settings {

@@ -1,0 +1,82 @@
+//! Shared state, as operators and users see it.
+
+use eigenshift_types::{B256, Bytes, NodeId, schemas};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The map that the operators share, as of the contract's checkpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StateStatus {
+    /// Zero for the empty map.
+    #[schema(value_type = schemas::Hex32)]
+    pub root: B256,
+    /// The block of the first event that the map does not include.
+    pub next_block: u64,
+    /// That event's log index.
+    pub next_log: u32,
+    /// The distance from `next_block` to the newest block.
+    pub blocks_behind: u64,
+    /// None if this node does not have the map.
+    pub keys: Option<u64>,
+    /// The size of the map. None if this node does not have it.
+    pub bytes: Option<u64>,
+    /// The active bundle's `state.bytes`.
+    pub max_bytes: u64,
+    /// The size of all versions on this node's disk.
+    pub disk_bytes: u64,
+    /// The members that say they have the map, including this node. A large cluster is polled in turns, so some may be missing.
+    #[schema(value_type = Vec<u64>)]
+    pub holders: Vec<NodeId>,
+    /// Why this node cannot read the checkpoint, or get or store the map.
+    pub problem: Option<String>,
+}
+
+impl StateStatus {
+    /// With fewer copies, one failure and one false claim can lose the map.
+    pub const MIN_COPIES: usize = 3;
+
+    /// Warns if too few copies remain without the member `leaving`.
+    #[must_use]
+    pub fn leave_warning(&self, leaving: NodeId) -> Option<String> {
+        let remaining = self.holders.iter().filter(|node| **node != leaving).count();
+        (!self.root.is_zero() && remaining < Self::MIN_COPIES).then(|| {
+            format!(
+                "without node {leaving}, the number of members known to have the shared map is {remaining}: its operator \
+                 should keep the folder `state` in the AVS's directory until more members have the map"
+            )
+        })
+    }
+}
+
+/// An entry of the shared map, with the proof that the contract's `stateContains` and OpenZeppelin's `MerkleProof` take.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StateProof {
+    /// The contract accepts the proof only while it has this root.
+    #[schema(value_type = schemas::Hex32)]
+    pub root: B256,
+    /// The block of the first event that the map does not include.
+    pub next_block: u64,
+    /// That event's log index.
+    pub next_log: u32,
+    #[schema(value_type = schemas::Hex)]
+    pub key: Bytes,
+    #[schema(value_type = schemas::Hex)]
+    pub value: Bytes,
+    #[schema(value_type = Vec<schemas::Hex32>)]
+    pub proof: Vec<B256>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaving_warns_only_if_fewer_than_three_copies_of_a_nonempty_map_remain() {
+        let warns = |root, holders: u64, leaving| {
+            let holders = (1..=holders).map(NodeId).collect();
+            let status = StateStatus { root: B256::repeat_byte(root), holders, ..StateStatus::default() };
+            status.leave_warning(NodeId(leaving)).is_some()
+        };
+        assert_eq!([warns(1, 4, 1), warns(1, 3, 1), warns(1, 3, 4), warns(0, 1, 1)], [false, true, false, false]);
+    }
+}
