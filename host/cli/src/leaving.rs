@@ -1,4 +1,4 @@
-//! Warns an operator that stops signing, or replaces its key, while open questions count on it.
+//! Warns an operator that stops signing, or replaces its key, while open questions or the shared map count on it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use eigenshift_engine::status::{AvsStatus, NeededOperator};
 use eigenshift_env::Env;
 use eigenshift_service::config::{self, Config};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
-use eigenshift_types::{Address, AvsId};
+use eigenshift_types::{Address, AvsId, NodeId};
 use futures::future::join_all;
 
 use crate::logs;
@@ -53,11 +53,21 @@ pub(crate) async fn warn(config: &Path, avs: &AvsId, account: Option<Address>, s
         if let Some(needed) = own.max_by_key(|needed| needed.indispensable) {
             logs::warn(&warning(needed, step));
         }
+        let member = status.members.iter().find(|member| is_own(member.operator));
+        if let Some(member) = member.filter(|_| matches!(step, Step::Pause | Step::Remove)) {
+            warn_of_few_copies(status, member.node);
+        }
     } else if step != Step::Pause {
         logs::warn("no member replied, so it is unknown whether open questions depend on this operator");
     }
     if step == Step::ReplaceKey {
         logs::warn(&key_advice(status.and_then(|status| status.questions.deadline_ms)));
+    }
+}
+
+pub(crate) fn warn_of_few_copies(status: &AvsStatus, leaving: NodeId) {
+    if let Some(warning) = status.state.as_ref().and_then(|state| state.leave_warning(leaving)) {
+        logs::warn(&warning);
     }
 }
 

@@ -117,6 +117,11 @@ enum Command {
         #[command(subcommand)]
         command: keys::KeysCommand,
     },
+    /// Read the map that an AVS's operators share.
+    State {
+        #[command(subcommand)]
+        command: questions::entry::StateCommand,
+    },
     /// Create tasks, verify their results, and find out why questions have no answer.
     Task {
         #[command(subcommand)]
@@ -184,6 +189,8 @@ pub(crate) enum CliError {
     ChecksFailed { count: usize },
     #[error("no other member can take over: `eigenshift cluster status` shows their health issues")]
     NoHealthyMember,
+    #[error("no member has sent a valid proof: try again, or ask other members")]
+    InvalidProof,
     #[error("there is no previous version to roll back to")]
     NoPreviousVersion,
 }
@@ -254,6 +261,7 @@ async fn command() -> ExitCode {
         Command::Keys { command } => tokio::task::block_in_place(|| keys::run(command)),
         Command::Cluster { command } => members::run(command).await,
         Command::Status(args) => status::status(args).await,
+        Command::State { command } => questions::entry::run(command).await,
         Command::Task { command } => task::run(command).await,
     };
     match result {

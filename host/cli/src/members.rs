@@ -11,7 +11,7 @@ use crate::client::AvsArgs;
 use crate::recover::{self, RecoverArgs};
 use crate::settings::{self, SettingsCommand};
 use crate::status::{self, StatusArgs};
-use crate::{CliError, say};
+use crate::{CliError, leaving, say};
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
@@ -65,6 +65,9 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
         ClusterCommand::Remove(args) => {
             let (node, avs) = args.avs.connect()?;
             let request = RemoveMemberRequest { node: NodeId(args.node) };
+            if let Ok(status) = node.get(&format!("/v1/avs/{avs}/status")).await {
+                leaving::warn_of_few_copies(&status, request.node);
+            }
             let () = node.admin()?.post(&format!("/v1/avs/{avs}/members/remove"), &request).await?;
             say(&format!("node {} is removed", args.node));
             Ok(())

@@ -6,6 +6,7 @@
 //! - `summary`, `story` and `json` format the replies, and `replay` builds the command that reproduces a failure.
 
 mod agreement;
+pub mod entry;
 mod error;
 mod explain;
 mod json;

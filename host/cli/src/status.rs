@@ -6,7 +6,7 @@ use clap::Args;
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::answers::reasons;
 use eigenshift_engine::describe_clock_skew;
-use eigenshift_engine::status::{AvsStatus, Cause, PendingStatus, SpendingStatus, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, Cause, PendingStatus, SpendingStatus, StateStatus, TaskStatus};
 use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
 use crate::CliError;
@@ -54,6 +54,22 @@ fn has_result(task: &TaskStatus) -> bool {
     matches!(task.phase.as_str(), "submitting" | "finalized" | "done")
 }
 
+fn print_state(state: &StateStatus) {
+    if state.root.is_zero() && state.keys.is_none() {
+        println!("the root of the shared map is not known yet");
+    } else {
+        println!("the shared map has the root {}, and is {} blocks behind", state.root, state.blocks_behind);
+    }
+    if let Some((keys, bytes)) = state.keys.zip(state.bytes) {
+        println!("  {keys} keys, {bytes} of {} bytes; {} bytes on disk", state.max_bytes, state.disk_bytes);
+    }
+    let holders: Vec<String> = state.holders.iter().map(|node| format!("node {node}")).collect();
+    println!("  held by {}", if holders.is_empty() { "no member that replies".to_owned() } else { holders.join(", ") });
+    if let Some(why) = &state.problem {
+        println!("  PROBLEM: {why}");
+    }
+}
+
 fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskIndex, BTreeMap<NodeId, Answer>>) {
     crate::questions::print_diagnoses(&status.questions, Cause::is_incident);
     println!(
@@ -76,6 +92,9 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         if let Some(why) = &chain.waiting {
             println!("  WAITING: {why}");
         }
+    }
+    if let Some(state) = &status.state {
+        print_state(state);
     }
     if let Some(error) = status.clock_error_ms {
         println!("WRONG CLOCK: {}", describe_clock_skew(error));
