@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const TEMPLATES: &str = "plugins/templates";
 
 /// Folders that projects vendor, without their tests.
-const VENDORED: [&str; 11] = [
+const VENDORED: [&str; 12] = [
     "contracts/avs",
     "contracts/interfaces",
     "contracts/testing",
@@ -19,6 +19,7 @@ const VENDORED: [&str; 11] = [
     "wit/chains-v0.1",
     "wit/deps",
     "wit/observation-v0.1",
+    "wit/state-v0.1",
     "wit/v0.1",
 ];
 const TESTS: [&str; 4] = ["/test/", "/testdata/", "/tests/", "_test.go"];

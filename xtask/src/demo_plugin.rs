@@ -8,7 +8,7 @@ use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// The plugin's build inputs. They exclude its tests.
-const SOURCES: [&str; 12] = [
+const SOURCES: [&str; 13] = [
     "plugins/price-oracle/Cargo.toml",
     "plugins/price-oracle/avs.toml",
     "plugins/price-oracle/src",
@@ -17,6 +17,7 @@ const SOURCES: [&str; 12] = [
     "plugins/Cargo.lock",
     "sdk-guest/rust/Cargo.toml",
     "sdk-guest/rust/src",
+    "wit/state-v0.1",
     "wit/v0.1",
     "wit/chains-v0.1",
     "wit/observation-v0.1",

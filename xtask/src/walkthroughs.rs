@@ -17,7 +17,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 12] = [
     "plugins/templates/incredible-squaring/rust/README.md",
     "plugins/templates/squares/README.md",
     "plugins/templates/incredible-squaring/typescript/README.md",
@@ -25,6 +25,8 @@ const PAGES: [&str; 10] = [
     "plugins/templates/incredible-squaring/go/README.md",
     "plugins/templates/median-weather/README.md",
     "plugins/templates/weather/README.md",
+    "plugins/templates/scores/README.md",
+    "plugins/points/README.md",
     "docs/teams/write-a-plugin.md",
     "docs/teams/existing-code.md",
     "plugins/classifier/README.md",

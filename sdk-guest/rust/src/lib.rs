@@ -56,6 +56,7 @@
 //! - [`chains`]: reads other chains than the AVS's own.
 //! - [`config`]: reads the values that `avs.toml` declares and operators set.
 //! - [`http`], [`keyvalue`], [`secrets`]: what `on_task_request` and `observe` may use outside the sandbox.
+//! - [`shared_state`]: folds contract events into a map that all operators share.
 //! - `url`: splits and percent-encodes the URLs of requests.
 //! - [`log`]: writes to the operator's log.
 //! - [`testing`] (not in WebAssembly): a fake chain, and fakes of everything else outside, for `cargo test`.
@@ -105,6 +106,7 @@ mod observe;
 pub mod onchain;
 mod optional;
 pub mod secrets;
+pub mod shared_state;
 #[cfg(not(target_arch = "wasm32"))]
 pub mod testing;
 pub mod types;
@@ -122,6 +124,8 @@ pub use error::{ChainError, DirectoryError, OutsideError, Rejection, SourceError
 pub use observe::most;
 pub use observe::{Integer, Observe, Observed, Question, majority, median, observations_hash, within};
 pub use optional::{ChainEvents, OperatorDirectory, Rotation, TaskSource, TaskSubmission};
+#[doc(hidden)]
+pub use shared_state::Fold;
 pub use types::*;
 
 /// The allocator of Rust's standard library, in a newer version. It first uses the heap that the linker reserved

@@ -162,3 +162,16 @@ pub mod outside {
         generate_all,
     });
 }
+
+pub mod shared_state {
+    wit_bindgen::generate!({
+        path: ["../../wit/v0.1", "../../wit/state-v0.1"],
+        world: "eigenshift:state/with-state@0.1.0",
+        export_macro_name: "export_component",
+        pub_export_macro: true,
+        with: {
+            "eigenshift:avs/types@0.1.0": crate::wit::lifecycle::eigenshift::avs::types,
+        },
+        generate_all,
+    });
+}

@@ -5,12 +5,13 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 /// The WIT files in page order, each with the file that declares its package.
-const FILES: [(&str, &str); 10] = [
+const FILES: [(&str, &str); 11] = [
     ("wit/v0.1/lifecycle.wit", "wit/v0.1/lifecycle.wit"),
     ("wit/v0.1/optional.wit", "wit/v0.1/optional.wit"),
     ("wit/observation-v0.1/observer.wit", "wit/observation-v0.1/observer.wit"),
     ("wit/v0.1/imports.wit", "wit/v0.1/imports.wit"),
     ("wit/chains-v0.1/chains.wit", "wit/chains-v0.1/chains.wit"),
+    ("wit/state-v0.1/state.wit", "wit/state-v0.1/state.wit"),
     ("wit/v0.1/types.wit", "wit/v0.1/types.wit"),
     ("wit/deps/config/store.wit", "wit/deps/config/world.wit"),
     ("wit/deps/keyvalue/store.wit", "wit/deps/keyvalue/world.wit"),

@@ -152,6 +152,7 @@ fn check(report: &Report, manifest: &Manifest) -> Result<(), LoadError> {
     }
     report.check_chain_events(manifest)?;
     report.check_observer(manifest)?;
+    report.check_fold(manifest)?;
     for (import, verdict) in report.verdicts(manifest, &Grants::all()) {
         let name = import.name.clone();
         match verdict {

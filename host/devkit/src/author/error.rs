@@ -170,8 +170,10 @@ pub enum AuthorError {
     /// Several versions of the plugin were tested, and their results for the same task differ.
     #[error("{0} tasks have different results in different versions: see the table above")]
     Versions(usize),
-    /// `eigenshift plugin new` was given the template `plain` together with another template.
-    #[error("the template `plain` cannot be combined with another: remove it from --template")]
+    /// `eigenshift plugin new` was given the template `plain` or `state` together with another template, or `state` with `--contract`.
+    #[error(
+        "the templates `plain` and `state` cannot be combined with another, nor `state` with --contract: remove one of them"
+    )]
     PlainWithOthers,
     /// `eigenshift plugin test` was given more plugins than it can compare.
     #[error("there are {count} plugins: give at most {max}")]

@@ -96,6 +96,9 @@ pub fn print_effects(report: &Report, manifest: &Manifest) {
     if let Err(error) = report.check_chain_events(manifest) {
         println!("  source chains: the bundle is refused: {error}");
     }
+    if let Err(error) = report.check_fold(manifest) {
+        println!("  shared state: the bundle is refused: {error}");
+    }
     let submits = report.exports.iter().any(|export| export.name.starts_with(SUBMISSION_INTERFACE));
     match manifest.batch {
         Some(batch) if submits => println!(

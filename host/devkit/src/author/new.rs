@@ -139,7 +139,8 @@ fn for_contract(args: &NewArgs, contract: &Path, folder: &Path, ruint: Ruint) ->
 /// Creates the project, and prints the next steps.
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
-    let recipe = Recipe::of(&args.template).ok_or(AuthorError::PlainWithOthers)?;
+    let recipe = Recipe::of(&args.template).filter(|recipe| args.contract.is_none() || !recipe.has(Template::State));
+    let recipe = recipe.ok_or(AuthorError::PlainWithOthers)?;
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     let is_rust = args.lang == Language::Rust;
     let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
@@ -161,7 +162,7 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         println!("  eigenshift dev                    # run the plugin with three operators");
         return Ok(());
     }
-    if recipe.has(Template::Onchain) {
+    if recipe.has_contract() {
         println!("  forge test                # optional: compile and test the contract");
     }
     if let Some(command) = args.lang.test_command() {

@@ -4,6 +4,7 @@
 //! the plugin reuses them. So a response that depends on other tasks, time or randomness usually differs between the two runs.
 
 mod event;
+mod fold;
 mod question;
 mod results;
 mod retries;
@@ -115,7 +116,10 @@ impl Runner<'_> {
     async fn respond_once(&mut self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Signable>, ProcessError> {
         let plugin = self.plugin;
         let Some(settings) = plugin.observe_settings() else {
-            let answers = self.call(plugin.on_task_request(task, chain)).await?;
+            let answers = match &plugin.manifest().state {
+                Some(table) => vec![self.fold(task, table, &*chain).await?],
+                None => self.call(plugin.on_task_request(task, chain)).await?,
+            };
             return self.signable_responses(task, &answers).await;
         };
         let max_bytes = settings.max_bytes as usize;
@@ -327,7 +331,10 @@ impl LoadedVersion {
 
     #[eigenshift_env::boxed]
     async fn run_question(&self, recorded: &RecordedTask, call: &QuestionCall, contract: &Contract) -> Run {
-        let (test, mined) = match TestChain::ask(&self.env, contract, call, recorded.task.reference_time).await {
+        let has_steps = self.plugin.manifest().state.is_some();
+        let (test, mined) = match TestChain::ask(&self.env, contract, call, recorded.task.reference_time, has_steps)
+            .await
+        {
             Ok(asked) => asked,
             Err(error) => {
                 let (runner, chain) = self.begin(recorded);
@@ -340,7 +347,11 @@ impl LoadedVersion {
         let chain = Arc::new(chain.with_test_chain(Arc::new(test.chain.clone())));
         let reader = Arc::clone(&chain) as Arc<dyn ChainReader>;
         let asked = Asked { test: &test, abi: contract.abi(), mined: &mined, reader };
-        let responses = runner.answer_question(&asked).await;
+        let mut responses = runner.answer_question(&asked).await;
+        // A step's digest covers a block hash, which changes whenever the contract is compiled differently.
+        for item in responses.iter_mut().flatten().filter(|_| has_steps) {
+            item.digest = B256::ZERO;
+        }
         let mut run = self.finish(runner, &chain, responses);
         for entry in &mut run.missed {
             *entry = entry.replacen("[[task.call]]", "[[task.read]]", 1).replacen("[[task.", "[[question.", 1);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_chain::TransactionRequest;
 use eigenshift_env::files::file_error;
@@ -14,9 +15,11 @@ use super::requests::Requests;
 use super::stage::Stage;
 use super::{DevArgs, awaited_task, awaits_batch};
 use crate::author::AuthorError;
-use crate::author::contract::{Contract, sender};
+use crate::author::contract::{Contract, advance, sender};
 use crate::author::tasks::{TaskResult, Tasks, TasksFileError};
 use crate::{Error, note};
+
+const STEP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the transactions that ask the questions in the file `path`, or `None` if it has none. `--payload` and
 /// `--stdin` give other arguments for the first question's function.
@@ -69,7 +72,18 @@ async fn ask(stage: &Stage, question: &TransactionRequest) -> Result<(), Error> 
     let node = stage.node()?;
     let known: Vec<TaskIndex> = node.read(|state| state.tasks.keys().copied().collect());
     let wallet = sender()?;
-    let tx = setup(cluster.chain.as_ref(), &cluster.env, &wallet).run(question).await?.tx;
+    let author = setup(cluster.chain.as_ref(), &cluster.env, &wallet);
+    let tx = author.run(question).await?.tx;
+    if node.status().state.is_some() {
+        // The call has only emitted events, and the plugin's timer may be slow. Asking fails until a step is due.
+        let has_new_task = || node.read(|state| state.tasks.keys().any(|index| !known.contains(index)));
+        if !has_new_task() && author.run(&advance()).await.is_err() {
+            note("waiting until the contract's next step is due");
+            while !has_new_task() && author.run(&advance()).await.is_err() {
+                cluster.env.clock.sleep(STEP_POLL_INTERVAL).await;
+            }
+        }
+    }
     let is_closed = |state: &State| state.queue.closed.iter().any(|closed| closed.id.tx == tx);
     let subject = |state: &State| {
         let waiting = state.queue.waiting.iter().find(|(id, _)| id.tx == tx);

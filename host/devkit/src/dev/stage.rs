@@ -222,7 +222,12 @@ impl Stage {
             node: shared_plugins(&self.host),
         };
         self.cluster.deadline = deadline(args, window_seconds);
-        self.cluster.start(operators, &spec).await
+        self.cluster.start(operators, &spec).await?;
+        let status = self.node()?.status();
+        if let Some(member) = status.state.and(status.members.first()) {
+            note(&format!("entries and proofs at {}/v1/avs/{AVS}/state/KEY", member.http_url));
+        }
+        Ok(())
     }
 
     /// Loads a plugin as the operators will. An error means that they would refuse it.

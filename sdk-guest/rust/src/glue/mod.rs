@@ -5,6 +5,8 @@ pub(crate) mod chain;
 mod convert;
 #[cfg(target_arch = "wasm32")]
 pub(crate) mod outside;
+#[cfg(target_arch = "wasm32")]
+pub(crate) mod shared_state;
 
 use std::marker::PhantomData;
 

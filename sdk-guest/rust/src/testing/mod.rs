@@ -2,6 +2,7 @@
 //! without a host.
 
 mod outside;
+mod shared_state;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,8 @@ use crate::onchain::{Context, Origin};
 use crate::{Address, B256, BlockId, Chain, ChainError, EventLog, Header, Observed, Service, U256, chain::Reads};
 pub use outside::Outside;
 pub(crate) use outside::{outside, source_chain};
+pub(crate) use shared_state::MemoryStore;
+pub use shared_state::{event, shared_map};
 
 /// Returns observations for [`Observe::combine`](crate::Observe::combine): one operator for each value, with equal stakes.
 pub fn observed<T>(values: impl IntoIterator<Item = T>) -> Vec<Observed<T>> {

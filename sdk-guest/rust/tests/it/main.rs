@@ -9,3 +9,4 @@ mod lifecycle;
 mod observe;
 mod onchain;
 mod optional;
+mod shared_state;

@@ -73,6 +73,8 @@ fn checked_in_bindings_are_those_that_the_generator_writes() {
     for (plugin, rust_folder, languages) in [
         ("templates/squares", "rust", &LANGUAGES[..]),
         ("templates/weather", "rust", &LANGUAGES[..]),
+        ("templates/scores", "rust", &LANGUAGES[..]),
+        ("points", "", &[(Language::Rust, "")][..]),
         ("flights", "rust", &LANGUAGES[..]),
         ("classifier", "", &[(Language::Rust, "")][..]),
     ] {

@@ -42,6 +42,11 @@ pub fn sender() -> Result<Wallet, eigenshift_chain::Error> {
     Wallet::from_bytes(&keccak256(b"eigenshift dev"))
 }
 
+/// Returns the transaction that asks for the next step of shared state.
+pub fn advance() -> TransactionRequest {
+    TransactionRequest::call(CONTRACT_ADDRESS, keccak256("advance()").into_iter().take(4).collect::<Bytes>())
+}
+
 /// Why a call of the contract cannot be encoded.
 #[derive(Debug, thiserror::Error)]
 pub enum CallDataError {

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::diagnosis::Simulator;
-use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, SENDER, sender};
+use super::{CHECKER_ADDRESS, CONTRACT_ADDRESS, CallDataError, Contract, SENDER, advance, sender};
 use crate::author::error::AuthorError;
 use crate::author::tasks::{QuestionCall, RecordedTask};
 
@@ -49,6 +49,8 @@ pub enum AskError {
     Deploy(ChainError),
     #[error("the question failed: {0}; check `args` and `value`")]
     Question(ChainError),
+    #[error("`advance()` failed: {0}; the contract needs that function, and its first step must be due at once")]
+    Advance(ChainError),
     #[error("the test chain: {0}")]
     Chain(#[from] ChainError),
     #[error("the test operator's key: {0}")]
@@ -102,12 +104,14 @@ pub struct TestChain {
 }
 
 impl TestChain {
-    /// Starts a chain whose blocks all have the timestamp `time`, deploys the contract, and asks the question.
+    /// Starts a chain whose blocks all have the timestamp `time`, deploys the contract, and asks the question. If the contract
+    /// `has_steps`, the call only emits events, and the step that follows is the question.
     pub async fn ask(
         env: &Env,
         contract: &Contract,
         call: &QuestionCall,
         time: u64,
+        has_steps: bool,
     ) -> Result<(Self, Mined), AskError> {
         let request = contract.ask(call)?;
         let deployment = contract.deployment().map_err(|error| AskError::Contract(Box::new(error)))?;
@@ -125,7 +129,10 @@ impl TestChain {
         while chain.head().await?.block.number + 1 < QUESTION_BLOCK {
             chain.mine_now().await?;
         }
-        let asked = test.send(&wallet, &request, 0).await.map_err(AskError::Question)?;
+        let mut asked = test.send(&wallet, &request, 0).await.map_err(AskError::Question)?;
+        if has_steps && request.data != advance().data {
+            asked = test.send(&wallet, &advance(), 0).await.map_err(AskError::Advance)?;
+        }
         // A certificate's reference block must be in the past.
         chain.mine_now().await?;
         Ok((test, asked))

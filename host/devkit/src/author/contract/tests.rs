@@ -83,7 +83,7 @@ fn a_question_takes_structs_by_name_or_position_and_names_what_is_wrong() {
 #[tokio::test]
 async fn the_base_accepts_the_operators_proof_and_a_swap_of_equal_types_is_found() {
     let contract = Contract::read(&root().join(SQUARES)).unwrap();
-    let (chain, asked) = TestChain::ask(&Env::real(), &contract, &question("args = [12]"), 5).await.unwrap();
+    let (chain, asked) = TestChain::ask(&Env::real(), &contract, &question("args = [12]"), 5, false).await.unwrap();
     let event = &asked.receipt.logs[0];
     assert_eq!((event.address, event.block.number), (CONTRACT_ADDRESS, 100));
     let response = Bytes::from(U256::from(144).abi_encode());

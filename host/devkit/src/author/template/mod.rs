@@ -39,6 +39,8 @@ pub enum Template {
     Onchain,
     /// Operators that see different values: each asks a service, and all sign the median.
     Observe,
+    /// A map that operators share from task to task, and a contract that keeps its Merkle root.
+    State,
 }
 
 /// The project for one combination of templates.
@@ -62,7 +64,7 @@ macro_rules! repository_file {
     };
 }
 
-static RECIPES: [Recipe; 4] = [
+static RECIPES: [Recipe; 5] = [
     Recipe {
         templates: &[Template::Plain],
         folder: "incredible-squaring",
@@ -91,16 +93,27 @@ static RECIPES: [Recipe; 4] = [
         rust_type: None,
         summary: "a contract that asks for temperatures, and the plugin that answers with the operators' median",
     },
+    Recipe {
+        templates: &[Template::State],
+        folder: "scores",
+        plugin: "shared-scores",
+        rust_type: None,
+        summary: "a contract that awards points, and the plugin that keeps everybody's score in a shared map",
+    },
 ];
 
 impl Recipe {
-    /// Returns the recipe with exactly these templates, in any order. There is none for `plain` with another template.
+    /// Returns the recipe with exactly these templates, in any order. There is none for `plain` or `state` with another template.
     pub fn of(templates: &[Template]) -> Option<&'static Self> {
         RECIPES.iter().find(|recipe| recipe.is_within(templates) && templates.iter().all(|given| recipe.has(*given)))
     }
 
     pub fn has(&self, template: Template) -> bool {
         self.templates.contains(&template)
+    }
+
+    pub fn has_contract(&self) -> bool {
+        self.has(Template::Onchain) || self.has(Template::State)
     }
 
     fn is_within(&self, templates: &[Template]) -> bool {
@@ -267,11 +280,14 @@ fn add_wit(files: &mut Files) {
     files.vendor("wit/v0.1", "wit/deps/avs");
     files.vendor("wit/chains-v0.1", "wit/deps/chains");
     files.vendor("wit/observation-v0.1", "wit/deps/observation");
+    files.vendor("wit/state-v0.1", "wit/deps/state");
 }
 
 fn add_rust_sdk(files: &mut Files, recipe: &Recipe, name: &str, ruint: Ruint) {
     // The same folders as in this repository: the SDK finds the WIT files by a relative path.
-    for folder in ["sdk-guest/rust/src", "wit/v0.1", "wit/chains-v0.1", "wit/observation-v0.1", "wit/deps"] {
+    for folder in
+        ["sdk-guest/rust/src", "wit/v0.1", "wit/chains-v0.1", "wit/observation-v0.1", "wit/state-v0.1", "wit/deps"]
+    {
         files.vendor(folder, &format!("{SDK_FOLDER}/{folder}"));
     }
     files.add(&format!("{SDK_FOLDER}/sdk-guest/rust/Cargo.toml"), repository_file!("sdk-guest/rust/Cargo.toml"));

@@ -30,7 +30,7 @@ impl Starter<'_> {
     ) -> Result<Vec<(String, String)>, BindingsError> {
         let generated = bindings::generate(self.artifact, language)?;
         let sources = bindings::starter(self.artifact, language, name, self.observes)?;
-        let [_, squares, _, weather] = &RECIPES;
+        let [_, squares, _, weather, ..] = &RECIPES;
         let recipe = if self.observes { weather } else { squares };
         let mut files = assemble(language, recipe, recipe.tool_files(language), name, ruint);
         let readme = include_str!("starter.md").replace("BINDINGS", generated.0).replace("my-avs", name);

@@ -89,15 +89,16 @@ fn templates_decide_on_the_contract_and_on_observations() {
         let case = format!("{language:?} {}", recipe.plugin);
         let manifest = Manifest::parse(&files["avs.toml"]).unwrap();
         assert_eq!(manifest.observe.is_some(), recipe.has(Template::Observe), "{case}");
+        assert_eq!(manifest.state.is_some(), recipe.has(Template::State), "{case}");
         for path in ["contract.toml", "foundry.toml", "lib/eigenshift/avs/AvsBase.sol"] {
-            assert_eq!(files.contains_key(path), recipe.has(Template::Onchain), "{case}: {path}");
+            assert_eq!(files.contains_key(path), recipe.has_contract(), "{case}: {path}");
         }
     }
 }
 
 #[test]
 fn a_template_s_first_build_finds_a_fresh_artifact_and_current_bindings() {
-    for (language, recipe, files) in all("a").into_iter().filter(|(_, recipe, _)| recipe.has(Template::Onchain)) {
+    for (language, recipe, files) in all("a").into_iter().filter(|(_, recipe, _)| recipe.has_contract()) {
         let temp = tempfile::tempdir().unwrap();
         let folder = temp.path().join("a");
         let own = files.into_iter().filter(|(path, _)| !path.starts_with(SDK_FOLDER));
