@@ -12,8 +12,9 @@ use crate::suite::{Group, Options, Suite};
 use crate::{geth, mcl, node, peers, sim};
 
 /// For each benchmark: its package, the example that prints the figures, and the names of its groups.
-const BENCHES: [(&str, &str, &[&str]); 7] = [
+const BENCHES: [(&str, &str, &[&str]); 8] = [
     ("eigenshift-aggregation", "signatures", &["bls", "aggregation"]),
+    ("eigenshift-state", "maps", &["state"]),
     ("eigenshift-plugin", "figures", &["plugin"]),
     ("eigenshift-plugin", "attacks", &["attacks"]),
     ("eigenshift-devkit", "bench", &["cluster", "scale"]),

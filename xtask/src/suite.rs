@@ -81,7 +81,7 @@ impl Group {
             Some(Self::Mixed)
         } else if test.starts_with("go::") || function.starts_with("go_") {
             Some(Self::Go)
-        } else if test.starts_with("languages::")
+        } else if test.contains("languages::")
             || test.starts_with("libraries::")
             || test.starts_with("author::the_template_that_observes")
         {

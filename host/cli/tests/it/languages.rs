@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(2400);
 /// The number of tasks in `tasks.toml`.
 const TASKS: usize = 4;
 
-fn plugin(folder: &Path, words: &[&str]) -> Finished {
+pub fn plugin(folder: &Path, words: &[&str]) -> Finished {
     finish(eigenshift(folder, ["plugin"]).args(words), TIMEOUT)
 }
 

@@ -46,6 +46,7 @@ mod recording;
 mod requests;
 mod rescue;
 mod service;
+mod shared_state;
 mod shipping;
 mod slow_services;
 mod source_chains;

@@ -1,0 +1,170 @@
+//! Shared state with four node processes, judged by a script that replays the token's logs; and the template in each language.
+
+mod points;
+mod templates;
+mod timing;
+
+use std::path::Path;
+
+use eigenshift_engine::status::{Cause, StateProof};
+use eigenshift_testing::process::alone;
+use serde_json::json;
+
+use self::points::{AVS, Points, holderCall};
+use crate::nodes::OPERATORS;
+
+/// Kills two nodes while a step is open, so that no threshold is left. One finds its files truncated, the other altered.
+async fn crash_and_damage(points: &mut Points) {
+    points.scatter(&[200]).await;
+    let damages: [fn(&mut Vec<u8>); 2] = [|file| file.truncate(file.len() / 2), |file| file[100] ^= 1];
+    for (number, damage) in (1..).zip(damages) {
+        points.cluster.operators.remove(&number).unwrap().kill();
+        for path in points.files(number) {
+            let mut file = std::fs::read(&path).unwrap();
+            damage(&mut file);
+            std::fs::write(path, file).unwrap();
+        }
+    }
+    points.scatter(&[50]).await;
+    for number in [1, 2] {
+        points.cluster.restart(number).await;
+    }
+    points.settle().await;
+    for number in [1, 2] {
+        let log = points.workspace().node(number).logged();
+        assert!(log.contains("shared map downloaded"), "{log}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test features`"]
+async fn feature_the_root_equals_a_replay_after_a_block_of_6000_transfers_and_a_crash_with_damaged_files() {
+    let _alone = alone();
+    let mut points = Points::start(300, 2_500).await;
+    points.scatter(&[2_000; 3]).await;
+    points.settle().await;
+    assert!(
+        points.checkpoints().await.iter().any(|checkpoint| checkpoint.nextLog > 0),
+        "no step ended inside the block"
+    );
+    crash_and_damage(&mut points).await;
+
+    let workspace = points.workspace();
+    let holder = points.read(points.token, holderCall { number: 7.try_into().unwrap() }).await;
+    let printed = workspace.command(3, &["state", "get", &holder.to_string(), "--json"]).success();
+    let entry: StateProof = serde_json::from_str(&printed).unwrap();
+    assert!(!points.claim(holder, &entry).await.is_zero());
+    let absent = workspace.command(3, &["state", "get", "1"]);
+    assert!(absent.code == Some(1) && absent.err.contains("unknown-state-key"), "{absent:#?}");
+    let status = workspace.command(3, &["status"]).success();
+    assert!(status.contains(&format!("the shared map has the root {}", entry.root)), "{status}");
+    let metrics = workspace.page(3, "/metrics").unwrap();
+    assert!(metrics.contains(&format!("eigenshift_state_held{{avs=\"{AVS}\"}} 1")), "{metrics}");
+}
+
+/// Replaces transfers that an answered step has covered with others.
+async fn reorg(points: &mut Points) {
+    points.workspace().set_mining(false);
+    let snapshot = points.workspace().chain_node.rpc("evm_snapshot", json!([])).unwrap();
+    let transfers = points.transfers;
+    points.scatter_and_pause(&[100]).await;
+    let orphaned = points.mine_until_covered().await.root;
+    points.workspace().drop_transactions().await;
+    assert_eq!(points.workspace().chain_node.rpc("evm_revert", json!([snapshot])).unwrap(), true);
+    points.transfers = transfers;
+    points.scatter(&[70]).await;
+    points.settle().await;
+    assert_ne!(points.checkpoint().await.root, orphaned);
+}
+
+/// Lets a step expire while two operators have no endpoint.
+async fn expire(points: &mut Points) {
+    points.set_window(2).await;
+    (1..=2).for_each(|number| points.workspace().set_chain(number, false));
+    points.scatter(&[100]).await;
+    points.until_asked(|step| step.misses > 0).await;
+    points.set_window(Points::WINDOW_SECONDS).await;
+    (1..=2).for_each(|number| points.workspace().set_chain(number, true));
+    points.settle().await;
+}
+
+/// Deploys a version with smaller steps, while transfers wait.
+async fn swap(points: &mut Points) {
+    let folder = points.workspace().folder.path().join("next");
+    std::fs::create_dir(&folder).unwrap();
+    points.write_bundle(&folder, "0.2.0", 333);
+    points.scatter(&[1_000]).await;
+    let workspace = points.workspace();
+    workspace.command(2, &["plugin", "deploy", "next/plugin.wasm", "--publisher-key", "publisher.key"]).success();
+    let is_active = async || workspace.status(2).await.filter(|status| status.bundles.activations == 1);
+    workspace.until("the new version is active", is_active).await;
+    let before = points.checkpoints().await.len();
+    points.scatter(&[1_000]).await;
+    points.settle().await;
+    assert!(
+        points.checkpoints().await[before..]
+            .iter()
+            .any(|checkpoint| checkpoint.nextLog % 333 == 0 && checkpoint.nextLog > 0)
+    );
+}
+
+fn copy_files(files: &[impl AsRef<Path>], to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for file in files.iter().map(AsRef::as_ref) {
+        std::fs::copy(file, to.join(file.file_name().unwrap())).unwrap();
+    }
+}
+
+/// All copies are lost. The nodes abstain and say why, until one of them gets a backup.
+async fn restore(points: &mut Points) {
+    let backup = tempfile::tempdir().unwrap();
+    std::mem::take(&mut points.cluster.operators).into_values().for_each(|mut node| node.kill());
+    copy_files(&points.files(1), backup.path());
+    for number in 1..=OPERATORS {
+        std::fs::remove_dir_all(points.folder(number)).unwrap();
+        let node = points.workspace().start(number);
+        points.cluster.operators.insert(number, node);
+    }
+    points.scatter(&[100]).await;
+    let workspace = points.workspace();
+    let is_diagnosed = async || {
+        let status = workspace.status(2).await?;
+        status
+            .questions
+            .groups
+            .iter()
+            .any(|group| group.diagnosis.cause == Cause::StateMissing)
+            .then_some(status.state?)
+    };
+    let state = workspace.until("the missing map is diagnosed", is_diagnosed).await;
+    assert!(state.holders.is_empty() && state.keys.is_none(), "{state:?}");
+    assert!(workspace.command(2, &["state", "get", "1"]).err.contains("state-missing"));
+    let node = workspace.status(3).await.unwrap().node.to_string();
+    for words in [["cluster", "remove", &node], ["avs", "pause", AVS]] {
+        assert!(workspace.command(2, &words).err.contains("should keep the folder `state`"));
+    }
+    workspace.command(2, &["avs", "resume", AVS]).success();
+    copy_files(&eigenshift_testing::nodes::files(backup.path()), &points.folder(4));
+    points.settle().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_the_root_equals_a_replay_after_a_crash_a_reorg_an_expiry_a_swap_a_restore_and_new_operators() {
+    let _alone = alone();
+    let mut points = Points::start(300, 2_500).await;
+    points.scatter(&[500]).await;
+    points.settle().await;
+    crash_and_damage(&mut points).await;
+    reorg(&mut points).await;
+    expire(&mut points).await;
+    swap(&mut points).await;
+    restore(&mut points).await;
+    for number in 1..=OPERATORS {
+        points.replace_operator(number).await;
+        points.scatter(&[100]).await;
+        points.settle().await;
+    }
+    let has_one_version = async || (1..=OPERATORS).all(|number| points.files(number).len() == 1).then_some(());
+    points.workspace().until("the old versions are deleted", has_one_version).await;
+}

@@ -1,0 +1,92 @@
+//! The template `state`. All languages share its `tasks.toml`, so passing it means giving the same roots.
+
+use std::path::Path;
+
+use eigenshift_plugin::inspect::inspect;
+use eigenshift_testing::process::{Finished, alone, finish};
+use eigenshift_testing::wait::STEP_TIMEOUT;
+use eigenshift_testing::{components, root};
+
+use crate::author::{failed, plugin};
+use crate::program::eigenshift;
+
+type Runner = fn(&Path, &[&str]) -> Finished;
+
+fn assert_recorded_roots(project: &Path, run: Runner) {
+    let out = run(project, &["test"]).success();
+    assert_eq!(out.matches("as recorded").count(), 2, "{out}");
+    assert!(
+        out.contains("events: 3, keys: 1") && out.contains("0x1111111111111111111111111111111111111111 = 12"),
+        "{out}"
+    );
+}
+
+fn gives_the_recorded_roots(language: &str, run: Runner) {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, template) in [("scores", "state"), ("squares", "onchain")] {
+        run(folder.path(), &["new", name, "--lang", language, "--template", template]).success();
+        let project = folder.path().join(name);
+        run(&project, &["build"]).success();
+        // Nodes of release 0.4 refuse a component with an interface that they do not know.
+        let report = inspect(&std::fs::read(project.join("plugin.wasm")).unwrap()).unwrap();
+        let count =
+            report.imports.iter().chain(&report.exports).filter(|interface| interface.name.contains(":state/")).count();
+        assert_eq!(count, if template == "state" { 2 } else { 0 });
+    }
+    assert_recorded_roots(&folder.path().join("scores"), run);
+}
+
+#[test]
+fn the_rust_template_gives_the_recorded_roots_and_runs_in_dev() {
+    let folder = tempfile::tempdir().unwrap();
+    let combined = plugin(folder.path(), &["new", "scores", "--lang", "rust", "--template", "state,observe"]);
+    assert!(combined.code == Some(1) && combined.err.contains("cannot be combined"), "{combined:#?}");
+    plugin(folder.path(), &["new", "scores", "--lang", "rust", "--template", "state"]).success();
+    let project = folder.path().join("scores");
+    std::fs::copy(components().join("squares-avs.wasm"), project.join("plugin.wasm")).unwrap();
+    failed(&plugin(&project, &["test"]), "state-mismatch");
+    std::fs::copy(components().join("shared-scores.wasm"), project.join("plugin.wasm")).unwrap();
+    assert_recorded_roots(&project, plugin);
+
+    let tasks: toml::Table = std::fs::read_to_string(project.join("tasks.toml")).unwrap().parse().unwrap();
+    let first_root = &tasks["question"][0]["response"][0]["payload"].as_str().unwrap()[..66];
+    let _alone = alone();
+    let out = finish(&mut eigenshift(&project, ["dev", "--tasks", "2", "--every", "100ms"]), STEP_TIMEOUT).success();
+    assert!(out.contains(&first_root[..10]), "{out}");
+}
+
+#[test]
+fn the_example_gives_its_recorded_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let example = root().join("plugins/points");
+    for file in ["avs.toml", "tasks.toml", "contract.toml"] {
+        std::fs::copy(example.join(file), folder.path().join(file)).unwrap();
+    }
+    std::os::unix::fs::symlink(example.join("contracts"), folder.path().join("contracts")).unwrap();
+    std::fs::copy(components().join("points.wasm"), folder.path().join("plugin.wasm")).unwrap();
+    let out = plugin(folder.path(), &["test"]).success();
+    assert!(out.contains("as recorded") && out.contains("= 500, 0, 100"), "{out}");
+}
+
+#[test]
+#[ignore = "needs Go: run `cargo xtask test go`"]
+fn go_gives_the_recorded_roots() {
+    gives_the_recorded_roots("go", crate::go::plugin);
+}
+
+mod languages {
+    use super::gives_the_recorded_roots;
+    use crate::languages::plugin;
+
+    #[test]
+    #[ignore = "needs packages from npm: run `cargo xtask test languages`"]
+    fn typescript_gives_the_recorded_roots() {
+        gives_the_recorded_roots("js", plugin);
+    }
+
+    #[test]
+    #[ignore = "needs packages from PyPI: run `cargo xtask test languages`"]
+    fn python_gives_the_recorded_roots() {
+        gives_the_recorded_roots("python", plugin);
+    }
+}
