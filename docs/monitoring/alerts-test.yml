@@ -416,7 +416,7 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "a has lacked the shared map of x for 10 minutes"
+              summary: "a has been unable to get or store the shared map of x for 10 minutes"
               description: "This node abstains until it has the map. `eigenshift status` shows the error, and the members that have it. Check `rpc`, the disk and the connections to those members. If no member has the map, restore a backup."
   - interval: 1m
     input_series:

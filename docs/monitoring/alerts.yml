@@ -124,10 +124,10 @@ groups:
           summary: "Questions and reads of chain {{ $labels.chain }} wait in {{ $labels.avs }} on {{ $labels.instance }}"
           description: "`eigenshift status` shows why. Check the endpoint in `[[avs.chain]]`, and add a fallback endpoint. If the chain itself has halted, the questions continue when it does."
       - alert: EigenShiftStateMissing
-        expr: eigenshift_state_held == 0
+        expr: eigenshift_state_held == 0 or eigenshift_state_failing == 1
         for: 10m
         annotations:
-          summary: "{{ $labels.instance }} has lacked the shared map of {{ $labels.avs }} for 10 minutes"
+          summary: "{{ $labels.instance }} has been unable to get or store the shared map of {{ $labels.avs }} for 10 minutes"
           description: "This node abstains until it has the map. `eigenshift status` shows the error, and the members that have it. Check `rpc`, the disk and the connections to those members. If no member has the map, restore a backup."
       - alert: EigenShiftStateFewCopies
         expr: max by (avs) (eigenshift_state_copies) < clamp_max(max by (avs) (eigenshift_ledger_members), 3)

@@ -21,7 +21,7 @@ use crate::peers::{ask_within, sample::sample};
 use crate::status::StateStatus;
 use crate::telemetry::counters::Counter;
 
-/// How often the checkpoint is read while the cluster has no tasks, which are what moves it. Also how often finality is checked.
+/// How often the checkpoint is read while the cluster has no tasks, which are what moves it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long one member may take to deliver the whole map.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(60);
