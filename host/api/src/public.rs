@@ -1,5 +1,7 @@
 //! The public listener: joining, responses, status, tasks, certificates, evidence and metrics.
 
+mod state;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -18,11 +20,11 @@ use eigenshift_engine::counters::Counter;
 use eigenshift_engine::evidence::Evidence;
 use eigenshift_engine::status::{
     AvsStatus, Explanation, FilterStatus, History, ObservationStatus, QuestionPage, QuestionSearch, Questions, Range,
-    StateProof, TaskStatus,
+    TaskStatus,
 };
-use eigenshift_engine::{Ack, ProofError, Rejection};
+use eigenshift_engine::{Ack, Rejection};
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::{B256, Bytes, Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
+use eigenshift_types::{B256, Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
 use http::header;
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -72,12 +74,6 @@ impl From<Rejection> for ApiError {
     }
 }
 
-impl From<ProofError> for ApiError {
-    fn from(error: ProofError) -> Self {
-        Self::new(error.status(), error.code(), error.to_string())
-    }
-}
-
 /// The listener's routes, grouped by the middleware that they need.
 struct Routes {
     health: OpenApiRouter<HealthChecker>,
@@ -104,7 +100,7 @@ fn all_routes() -> Routes {
             .routes(routes!(observations))
             .routes(routes!(history))
             .routes(routes!(event_filters))
-            .routes(routes!(state_entry))
+            .routes(routes!(state::state_entry))
             .routes(routes!(certificates))
             .routes(routes!(evidence)),
         others: page::routes::<Public>()
@@ -334,30 +330,6 @@ async fn event_filters(
     let Path((avs, bundle)) = path?;
     let avs = public.avss.get(&avs)?;
     Ok(Json(avs.event_filters(bundle).await))
-}
-
-/// Returns an entry of the shared map, with its Merkle proof.
-#[utoipa::path(
-    get,
-    path = "/v1/avs/{avs}/state/{key}",
-    operation_id = "getStateEntry",
-    params(("key" = String, Path, description = "The key's ABI encoding.", pattern = "^0x([0-9a-fA-F]{2}){1,256}$")),
-    responses(
-        (status = 200, description = "The entry. A new root takes a few seconds to appear here.", body = StateProof),
-        (
-            status = 404,
-            description = "`unknown-state-key`, `no-shared-state`, `unknown-avs` or `unknown-path`.",
-            body = ErrorBody
-        ),
-        (status = 503, description = "`state-missing`: this node does not have the current map.", body = ErrorBody),
-    )
-)]
-async fn state_entry(
-    State(public): State<Public>,
-    path: Result<Path<(String, Bytes)>, PathRejection>,
-) -> ApiResult<StateProof> {
-    let Path((avs, key)) = path?;
-    Ok(Json(public.avss.get(&avs)?.prove_state(key)?))
 }
 
 /// Pagination: selects up to `limit` tasks with an index below `before`, newest first.
