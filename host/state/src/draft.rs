@@ -72,7 +72,7 @@ impl Draft {
         self.merged(start).map(|(entry, _)| entry)
     }
 
-    /// Returns the changed map. Rebuilds the tree, so it blocks for up to a second.
+    /// Returns the changed map. Rebuilds the tree, so it must not run on an async thread.
     #[must_use]
     pub fn commit(self) -> Arc<Map> {
         if self.changes.is_empty() {

@@ -57,7 +57,7 @@ impl Default for Map {
 }
 
 impl Map {
-    /// Reads an untrusted file, which must have this root. Hashes every entry, so it blocks for up to a second.
+    /// Reads an untrusted file, which must have this root. Hashes every entry, so it must not run on an async thread.
     pub fn verify(file: Bytes, root: B256) -> Result<Self, FileError> {
         if file.first() != Some(&FORMAT) {
             return Err(FileError::Format);
