@@ -1,10 +1,11 @@
 //! The checks that are single commands of cargo: formatting, lints, licences, advisories, and the tests outside the suite.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use eigenshift_testing::setup::packages;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
@@ -31,7 +32,28 @@ pub fn formatting(workspace: &Workspace) -> Result<()> {
 }
 
 pub fn lints(workspace: &Workspace) -> Result<()> {
-    clippy(workspace, &workspace.root).and(clippy(workspace, &workspace.plugins()))
+    let host = if workspace::lints_in_build() { lint_build(workspace) } else { clippy(workspace, &workspace.root) };
+    host.and(clippy(workspace, &workspace.plugins()))
+}
+
+/// Builds all targets, and fails on any warning. Cargo repeats the warnings of a target that is already built.
+fn lint_build(workspace: &Workspace) -> Result<()> {
+    let mut build = workspace.cargo(&workspace.root);
+    build.args(["build", "--workspace", "--all-targets", "--locked", "--keep-going", "--message-format", "json"]);
+    let output = build.stderr(Stdio::inherit()).output().with_context(|| workspace::cannot_start(&build, "linting"))?;
+    let diagnostics = diagnostics(&String::from_utf8_lossy(&output.stdout));
+    diagnostics.iter().for_each(|text| eprintln!("{text}"));
+    ensure!(output.status.success() && diagnostics.is_empty(), "the build with clippy has errors or warnings");
+    Ok(())
+}
+
+/// The distinct warnings and errors in cargo's JSON messages.
+fn diagnostics(messages: &str) -> BTreeSet<String> {
+    let rendered = |line: &str| {
+        let message: serde_json::Value = serde_json::from_str(line).ok()?;
+        Some(message.pointer("/message/rendered")?.as_str()?.to_owned())
+    };
+    messages.lines().filter_map(rendered).collect()
 }
 
 /// Lints all targets of the workspace in `folder`. Clippy keeps its results apart from those of builds, so neither invalidates the other.
@@ -123,6 +145,14 @@ pub fn advisories(workspace: &Workspace) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_is_reported_once_for_a_library_and_its_tests() {
+        let warning = r#"{"reason":"compiler-message","message":{"level":"warning","rendered":"warning: unused"}}"#;
+        let finished = r#"{"reason":"build-finished","success":true}"#;
+        assert!(diagnostics(finished).is_empty());
+        assert_eq!(Vec::from_iter(diagnostics(&[warning, warning, finished].join("\n"))), ["warning: unused"]);
+    }
 
     #[test]
     fn only_a_database_with_a_recent_commit_counts() {

@@ -8,6 +8,12 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result};
 
+/// Whether clippy compiles the host's crates, so that one pass lints and builds them. CI sets the variable: in a fresh clone, a
+/// separate pass would analyse every library twice.
+pub fn lints_in_build() -> bool {
+    std::env::var_os("EIGENSHIFT_LINT_IN_BUILD").is_some()
+}
+
 /// The folders of the repository and of the user's cache.
 pub struct Workspace {
     pub root: PathBuf,
@@ -53,7 +59,11 @@ impl Workspace {
 
     /// Returns a cargo command that runs in `folder`.
     pub fn cargo(&self, folder: &Path) -> Command {
-        self.child(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), folder)
+        let mut cargo = self.child(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), folder);
+        if folder == self.root && lints_in_build() {
+            cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        }
+        cargo
     }
 
     /// Returns a cargo command for a copy of the workspace with another version. It reuses the workspace's compiled dependencies, and
