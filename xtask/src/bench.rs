@@ -25,7 +25,7 @@ const BENCHES: [(&str, &str, &[&str]); 8] = [
 
 type Bench = fn(&Workspace) -> Result<()>;
 /// Benchmark groups that are not measured by an example, but by other programs.
-const OTHER_BENCHES: [(&str, Bench); 11] = [
+const OTHER_BENCHES: [(&str, Bench); 13] = [
     ("node", node::bench),
     ("rounds", sim::rounds),
     ("mcl", mcl::bench),
@@ -36,6 +36,8 @@ const OTHER_BENCHES: [(&str, Bench); 11] = [
     ("rpc-questions", |workspace| geth::bench(workspace, "requests_per_question")),
     ("rpc-backlog", |workspace| geth::bench(workspace, "backlog_throughput")),
     ("answers-per-block", |workspace| geth::bench_release(workspace, "answers_per_block")),
+    ("next-block", |workspace| geth::bench_release(workspace, "answers_in_the_next_block")),
+    ("question-cost", |workspace| geth::bench_release(workspace, "cost_of_a_question")),
     ("timing", timing),
 ];
 

@@ -1,7 +1,7 @@
 //! The stage `geth` and the `rpc-` benchmarks: real nodes on a production client without archive state.
 //!
 //! Both run the debug build, or the program in `EIGENSHIFT_PROGRAM`. `EIGENSHIFT_GETH` names an existing geth.
-//! The benchmark `answers-per-block` depends on speed, so it runs the release build.
+//! The benchmarks that depend on speed run the release build.
 
 use std::path::{Path, PathBuf};
 

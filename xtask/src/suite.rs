@@ -90,7 +90,7 @@ impl Group {
             Some(Self::OpenApi)
         } else if test.starts_with("shipping::") || test.starts_with("launch::") {
             Some(Self::Shipping)
-        } else if test.starts_with("geth::bench::") {
+        } else if test.starts_with("geth::bench::") || test.starts_with("geth::next_block::") {
             Some(Self::GethBench)
         } else if test.starts_with("geth::") {
             Some(Self::Geth)

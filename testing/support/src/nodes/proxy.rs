@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -21,6 +21,8 @@ struct State {
     adapter: Option<Adapter>,
     counts: BTreeMap<String, u32>,
     delay: Duration,
+    lacks_pending_state: bool,
+    broadcasts: Vec<(Instant, String)>,
 }
 
 /// Listens on a loopback port until the process exits.
@@ -56,6 +58,16 @@ impl Proxy {
         self.state.lock().unwrap().delay = delay;
     }
 
+    /// Without a pending state, calls and estimates take `pending` for `latest`.
+    pub fn set_pending_state(&self, has_pending_state: bool) {
+        self.state.lock().unwrap().lacks_pending_state = !has_pending_state;
+    }
+
+    /// Returns the raw transactions since the last call, each with the time at which it was forwarded.
+    pub fn take_broadcasts(&self) -> Vec<(Instant, String)> {
+        std::mem::take(&mut self.state.lock().unwrap().broadcasts)
+    }
+
     /// Returns the number of requests by method since the last call. Each request in a JSON-RPC batch counts.
     pub fn take_counts(&self) -> BTreeMap<String, u32> {
         std::mem::take(&mut self.state.lock().unwrap().counts)
@@ -67,15 +79,24 @@ fn serve(mut client: &TcpStream, upstream: &str, state: &Mutex<State>) -> Result
     client.set_nodelay(true)?;
     let mut reader = BufReader::new(client);
     loop {
-        let body = read_body(&mut reader)?;
+        let mut body = read_body(&mut reader)?;
         let requests = match serde_json::from_str::<Value>(&body)? {
             Value::Array(batch) => batch,
             single => vec![single],
         };
         let delay = {
             let mut state = state.lock().unwrap();
-            for method in requests.iter().filter_map(|request| request["method"].as_str()) {
+            let forwarded_at = Instant::now() + state.delay;
+            for request in &requests {
+                let Some(method) = request["method"].as_str() else { continue };
                 *state.counts.entry(method.to_owned()).or_default() += 1;
+                match (method, request["params"][0].as_str()) {
+                    ("eth_sendRawTransaction", Some(raw)) => state.broadcasts.push((forwarded_at, raw.to_owned())),
+                    ("eth_call" | "eth_estimateGas", _) if state.lacks_pending_state => {
+                        body = body.replace(r#""pending""#, r#""latest""#);
+                    }
+                    _ => {}
+                }
             }
             state.delay
         };

@@ -1,5 +1,6 @@
 //! A geth whose blocks the test mines, with other users' traffic that sets the base fee.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -30,6 +31,8 @@ pub struct Chain {
     pub block_time: Duration,
     /// The receipts of all mined transactions, in order.
     pub receipts: Vec<Value>,
+    /// When each block with transactions was complete, by its number.
+    pub completed: BTreeMap<u128, Instant>,
     mined_at: Instant,
 }
 
@@ -39,7 +42,14 @@ impl Chain {
         // This waits for geth's own first block, whose receipts nobody would read.
         geth.mine();
         let block_time = Duration::from_secs(1);
-        Self { geth, traffic: Traffic::Idle, block_time, receipts: Vec::new(), mined_at: Instant::now() }
+        Self {
+            geth,
+            traffic: Traffic::Idle,
+            block_time,
+            receipts: Vec::new(),
+            completed: BTreeMap::new(),
+            mined_at: Instant::now(),
+        }
     }
 
     pub fn rpc(&self, method: &str, parameters: Value) -> Value {
@@ -69,7 +79,9 @@ impl Chain {
             Traffic::Congested(target) if base_fee < target => self.mine_with_traffic(4),
             Traffic::Congested(_) => Geth::mine_empty(self.geth.address()).unwrap(),
         }
+        let completed = Instant::now();
         let receipts = self.rpc("eth_getBlockReceipts", json!(["latest"]));
+        self.completed.extend(receipts.get(0).map(|receipt| (quantity(&receipt["blockNumber"]), completed)));
         self.receipts.extend_from_slice(receipts.as_array().unwrap());
     }
 

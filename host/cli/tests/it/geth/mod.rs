@@ -5,6 +5,7 @@
 mod bench;
 mod chain;
 mod launch;
+mod next_block;
 mod refunds;
 mod rig;
 

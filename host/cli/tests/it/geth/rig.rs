@@ -1,4 +1,4 @@
-//! Node processes that run `onchain-squares` with default timing. The chain advances only while the test waits.
+//! Node processes that square numbers, with default timing. The chain advances only while the test waits.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -38,6 +38,25 @@ pub const SINGLE: &str = "";
 pub const BATCHES_OF_4: &str = "[batch]\nsize = 4\nwait = \"2s\"\n";
 pub const BATCHES_OF_16: &str = "[batch]\nsize = 16\nwait = \"10s\"\n";
 
+/// A plugin, and its contract's artifact in the repository.
+pub struct Squares {
+    pub component: PathBuf,
+    pub manifest: PathBuf,
+    pub artifact: &'static str,
+}
+
+impl Squares {
+    fn built(name: &str, artifact: &'static str) -> Self {
+        let [component, manifest] = ["wasm", "avs.toml"].map(|ending| components().join(format!("{name}.{ending}")));
+        Self { component, manifest, artifact }
+    }
+
+    /// The template `onchain` in Rust, whose contract uses `AvsBase`.
+    pub fn template() -> Self {
+        Self::built("squares-avs", "plugins/templates/squares/rust/contracts/out/Squares.json")
+    }
+}
+
 pub struct Operator {
     pub node: Node,
     /// The account's secret key, in hexadecimal.
@@ -46,6 +65,8 @@ pub struct Operator {
     /// The initial balance, in wei.
     pub balance: u128,
     pub rpc: String,
+    /// Further lines of `[node]`.
+    pub node_settings: String,
     /// Further lines of each `[[avs]]`.
     pub settings: &'static str,
 }
@@ -71,9 +92,10 @@ struct Avs {
 pub struct Rig {
     pub operators: Vec<Operator>,
     pub chain: Chain,
+    pub squares: Squares,
     avss: Vec<Avs>,
     /// The correct answer to each question.
-    squares: Vec<u128>,
+    correct: Vec<u128>,
     /// How many of the chain's receipts precede the start of the nodes.
     setup_receipts: usize,
     folder: TempDir,
@@ -92,10 +114,21 @@ impl Rig {
             share_compiled(&node.data);
             let key = hex::encode(keccak256(format!("operator {number}")));
             let account = Wallet::from_hex(&key).unwrap().address();
-            Operator { node, key, account, balance: 100 * ETHER, rpc: chain.geth.url().to_owned(), settings: "" }
+            let rpc = chain.geth.url().to_owned();
+            Operator { node, key, account, balance: 100 * ETHER, rpc, node_settings: String::new(), settings: "" }
         };
         let operators = (1..=operators).map(operator).collect();
-        Self { operators, chain, avss: Vec::new(), squares: Vec::new(), setup_receipts: 0, folder, _alone: slot }
+        let squares = Squares::built("onchain-squares", "plugins/onchain-squares/contracts/out/Squares.json");
+        Self {
+            operators,
+            chain,
+            squares,
+            avss: Vec::new(),
+            correct: Vec::new(),
+            setup_receipts: 0,
+            folder,
+            _alone: slot,
+        }
     }
 
     /// Deploys so many AVSs, and registers all operators with equal stakes.
@@ -107,8 +140,7 @@ impl Rig {
         for index in 0..avss {
             let registry = self.chain.deploy("contracts/out/OperatorRegistry.json", &[]);
             self.chain.send_call(registry, &allowCall { operators: accounts.clone() });
-            let artifact = "plugins/onchain-squares/contracts/out/Squares.json";
-            let contract = self.chain.deploy(artifact, registry.into_word().as_slice());
+            let contract = self.chain.deploy(self.squares.artifact, registry.into_word().as_slice());
             self.avss.push(Avs { id: format!("squares-{index}"), registry, contract });
         }
         self.configure(batch);
@@ -133,17 +165,16 @@ impl Rig {
 
     fn configure(&self, batch: &str) {
         let write = |name: &str, text: &str| std::fs::write(self.folder.path().join(name), text).unwrap();
-        let mut manifest: toml::Table =
-            std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
+        let mut manifest: toml::Table = std::fs::read_to_string(&self.squares.manifest).unwrap().parse().unwrap();
         // Only the test asks.
         manifest.remove("trigger");
         write("avs.toml", &format!("{manifest}\n{batch}"));
-        let component = components().join("onchain-squares.wasm");
-        for (number, Operator { node, key, rpc, settings, .. }) in self.operators.iter().enumerate() {
+        let component = &self.squares.component;
+        for (number, Operator { node, key, rpc, node_settings, settings, .. }) in self.operators.iter().enumerate() {
             write(&format!("{number}.key"), key);
             let urls = self.operators.iter().map(|other| other.node.url());
             let join: Vec<String> = urls.filter(|url| *url != node.url()).collect();
-            let mut text = String::new();
+            let mut text = node_settings.clone();
             for (index, Avs { id, registry, contract }) in self.avss.iter().enumerate() {
                 write(&format!("{id}-{number}.bls"), &format!("01{index:030x}{number:032x}"));
                 text += &format!(
@@ -228,7 +259,7 @@ join = {join:?}
                 format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
             let receipt = self.chain.transact(json!({ "data": data, "gas": format!("{ASK_GAS:#x}") }));
             assert_eq!(receipt["logs"].as_array().unwrap().len(), many, "a call of `ask` has failed");
-            self.squares.extend((1..=many as u128).rev().map(|number| number * number));
+            self.correct.extend((1..=many as u128).rev().map(|number| number * number));
         }
     }
 
@@ -247,13 +278,13 @@ join = {join:?}
     }
 
     /// Returns the events of the answers that the contract has accepted.
-    fn answers(&self) -> impl Iterator<Item = &Value> {
+    pub fn answers(&self) -> impl Iterator<Item = &Value> {
         let logs = self.receipts().flat_map(|receipt| receipt["logs"].as_array().unwrap());
         logs.filter(|log| is_answer(log))
     }
 
     pub fn unanswered(&self) -> usize {
-        self.squares.len().saturating_sub(self.answers().count())
+        self.correct.len().saturating_sub(self.answers().count())
     }
 
     /// Waits until each question has an answer. It fails only if no further answer comes for a long time.
@@ -272,9 +303,9 @@ join = {join:?}
             rig.operators.iter().all(|operator| operator.status()["live_tasks"] == 0) && rig.pending() == 0
         });
         let mut answers: Vec<(u128, u128)> =
-            self.answers().map(|log| (quantity(&log["topics"][1]), quantity(&log["data"]))).collect();
+            self.answers().map(|log| (quantity(&log["topics"][1]), last_word(&log["data"]))).collect();
         answers.sort_unstable();
-        let expected: Vec<(u128, u128)> = (0..).zip(self.squares.iter().copied()).collect();
+        let expected: Vec<(u128, u128)> = (0..).zip(self.correct.iter().copied()).collect();
         assert_eq!(answers, expected);
         assert_eq!(self.reverts(), 0, "transactions have reverted");
         // A batch succeeds even if the contract refuses its answers.
@@ -284,8 +315,14 @@ join = {join:?}
 }
 
 fn is_answer(log: &Value) -> bool {
-    static TOPIC: LazyLock<Value> = LazyLock::new(|| json!(keccak256("Answered(uint32,uint256)")));
-    log["topics"][0] == *TOPIC
+    static TOPICS: LazyLock<[Value; 2]> =
+        LazyLock::new(|| ["Answered(uint32,uint256)", "Answered(uint32,bytes)"].map(|event| json!(keccak256(event))));
+    TOPICS.contains(&log["topics"][0])
+}
+
+fn last_word(data: &Value) -> u128 {
+    let data = data.as_str().unwrap();
+    u128::from_str_radix(&data[data.len() - 64..], 16).unwrap()
 }
 
 fn has_answer(receipt: &Value) -> bool {
