@@ -213,6 +213,8 @@ impl Failover {
                 (_, Some(why)) if error_of(&reply).is_some_and(|error| OVERLOADED.contains(&error.code)) => {
                     overloaded.push((target, why));
                 }
+                // An endpoint without block overrides serves the method all the same.
+                (_, Some(_)) if has_block_override(packet) => {}
                 (_, Some(why)) => target.record_rejection(method, now, &why),
                 _ => {}
             }
@@ -372,6 +374,12 @@ const INDIVISIBLE_SIZE_FACTOR: usize = 8;
 fn is_indivisible(packet: &RequestPacket) -> bool {
     packet.method_names().any(|method| matches!(method, "eth_getTransactionReceipt" | "eth_getBlockReceipts"))
         || log_range(packet).is_some_and(|(from, to)| from == to)
+}
+
+/// Of the methods that a node uses, only calls and estimates have a fourth parameter.
+fn has_block_override(packet: &RequestPacket) -> bool {
+    let params = packet.as_single().and_then(|request| request.params());
+    params.is_some_and(|params| serde_json::from_str::<[Value; 4]>(params.get()).is_ok())
 }
 
 /// The first and last block of an `eth_getLogs`.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use alloy::eips::BlockId;
 use alloy::providers::Provider;
+use alloy::rpc::types::{BlockOverrides, TransactionRequest as RpcRequest};
 use alloy_primitives::{Address, B256, U256};
 use futures::FutureExt;
 use serde_json::Value;
@@ -35,8 +36,7 @@ impl EthereumChain {
         simulation.from = Some(from);
         // A new transaction runs after the pending ones, so simulate it on the pending state. Simulate a replacement on the latest block,
         // because the pending state already includes the transaction that it replaces.
-        let estimate_at =
-            async |state| self.provider.estimate_gas(simulation.clone()).block(state).await.map_err(simulation_error);
+        let estimate_at = |state| self.estimate(&simulation, state).boxed();
         let estimating = async {
             match if bump == 0 { estimate_at(BlockId::pending()).await } else { estimate_at(BlockId::latest()).await } {
                 // Some rollups and providers have no pending state.
@@ -55,6 +55,24 @@ impl EthereumChain {
         let gas = request.gas.unwrap_or(gas_limit(estimate?));
         let balance = balance?.saturating_sub(Network::of(self.chain_id()).data_fee_reserve(request.data.len()));
         Ok((Payment { account: from, balance, gas, value: request.value }, price?))
+    }
+
+    /// Estimates a transaction on `state`, with the number of the block that could include it.
+    ///
+    /// Many endpoints take `pending` for `latest`, and registries refuse a reference block that is not in the past. An answer would then
+    /// revert, and lose a block. The override comes second because some endpoints refuse it.
+    async fn estimate(&self, simulation: &RpcRequest, state: BlockId) -> Result<u64, Error> {
+        let request = || self.provider.estimate_gas(simulation.clone()).block(state);
+        let plain = request().await.map_err(simulation_error);
+        if !matches!(plain, Err(Error::Reverted(_))) {
+            return plain;
+        }
+        let number = self.current_head().await?.header.block.number.saturating_add(1);
+        let next_block = BlockOverrides { number: Some(U256::from(number)), ..BlockOverrides::default() };
+        match request().with_block_overrides(next_block).await.map_err(simulation_error) {
+            overridden @ (Ok(_) | Err(Error::Reverted(_))) => overridden,
+            Err(_) => plain,
+        }
     }
 
     pub(super) async fn price(&self) -> Result<GasPrice, Error> {

@@ -634,6 +634,26 @@ async fn a_transaction_is_estimated_without_a_pending_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_needs_the_next_block_is_estimated_with_its_number_if_the_endpoint_allows() {
+    for accepts_overrides in [true, false] {
+        // The endpoint's head is block 100, and it takes `pending` for `latest`.
+        let chain = chain(idle(), move |method, params| match (method, params[3]["number"].as_str()) {
+            ("eth_estimateGas", Some("0x65")) if accepts_overrides => Some(Reply::Result(json!("0x5208"))),
+            ("eth_estimateGas", Some(_)) => {
+                Some(Reply::Error(json!({"code": -32602, "message": "too many arguments"})))
+            }
+            ("eth_estimateGas", None) => Some(Reply::Error(json!({"code": 3, "message": "m", "data": "0x01"}))),
+            ("eth_maxPriorityFeePerGas", _) => Some(Reply::Result(json!("0x1"))),
+            _ => None,
+        })
+        .await;
+        let prepared = chain.prepare(&wallet(1), &price(Address::repeat_byte(4), 1), 0, 0).await.map(drop);
+        assert_eq!(prepared, if accepts_overrides { Ok(()) } else { Err(Error::Reverted(Bytes::from_static(&[1]))) });
+        assert!(chain.endpoints()[0].refuses.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn contracts_that_see_other_block_numbers_are_noticed() {
     for (seen, is_same) in [(100, true), (21_000_000, false)] {
         let chain = chain(idle(), move |method, _| {
