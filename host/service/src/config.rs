@@ -182,8 +182,8 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `chain-id = 1`
     pub chain_id: u64,
-    /// How often the node polls the endpoint, and that of each `[[avs.chain]]`, while a new block is due. The node
-    /// learns the chain's block time, and polls less often between blocks.
+    /// How often the node polls the endpoint, and that of each `[[avs.chain]]`, for a new block. If blocks come at a steady,
+    /// longer interval, the node waits until the next one is due, and then briefly polls five times as often.
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,

@@ -82,8 +82,8 @@ pub struct EthereumOptions {
     pub chain_id: Option<u64>,
     /// Further endpoints of the same chain. If one does not reply, rejects a request or lacks a block, the next one is tried.
     pub fallbacks: Vec<RpcUrl>,
-    /// How often the latest block is polled while a new one may arrive. On a regular chain, polling pauses until the
-    /// next block is due.
+    /// How often the latest block is polled. On a regular chain, polling pauses until the next block is due, and is then
+    /// briefly more frequent.
     pub poll_interval: Duration,
     /// Timeout of one request. If there are n endpoints, the request is also sent to the next one after 1/n of the timeout (hedging).
     /// Before it is sent, a request may wait up to the same timeout for a permit, see `max_in_flight`.

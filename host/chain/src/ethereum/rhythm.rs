@@ -9,17 +9,21 @@ use std::time::Duration;
 const PERIODS: RangeInclusive<u64> = 2..=20;
 const MIN_SAMPLES: usize = 3;
 const MAX_SAMPLES: usize = 8;
+/// While a block is due, polls are this many times as frequent as on an irregular chain.
+const DUE_FACTOR: u32 = 5;
 
 /// Times are monotonic. Only differences of timestamps are used, so the node's clock may be wrong.
 #[derive(Default)]
 pub(super) struct Rhythm {
-    /// The shortest time between two polls.
+    /// The time between two polls on an irregular chain.
     interval: Duration,
     newest: Option<Seen>,
     /// Recent block times in seconds. A block that comes too early clears them.
     samples: VecDeque<u64>,
     /// Number of consecutive blocks that the first poll found.
     hits: u32,
+    /// Number of blocks that the first poll has missed, since the chain became regular.
+    misses: u32,
     /// Whether a poll since the newest block has found nothing new.
     has_missed: bool,
 }
@@ -80,20 +84,31 @@ impl Rhythm {
         }
         self.samples.push_back(sample);
         self.hits = if self.has_missed || period.is_none() { 0 } else { self.hits.saturating_add(1) };
+        self.misses = if period.is_none() { 0 } else { self.misses.saturating_add(self.has_missed.into()) };
         let expected = last.phase.saturating_add(gap);
         match self.hits {
-            _ if period.is_none() => seen.polled_at,
-            // One late block must not delay the polls for all later ones.
-            0 => expected.saturating_add(self.interval / 2),
+            // The block may have arrived right after the previous poll.
+            _ if period.is_none() => seen.polled_at.saturating_sub(self.interval),
+            // Once the phase is found, one late block must not delay the polls for all later ones.
+            0 => expected.saturating_add((self.interval / self.misses.max(1)).max(self.due_interval() / 2)),
             // A hit does not show how long the block had been there. Poll ever earlier: about one in six then misses.
-            hits => expected.saturating_sub((self.interval / 32).saturating_mul(hits)),
+            hits => expected.saturating_sub((self.due_interval() / 32).saturating_mul(hits)),
         }
+    }
+
+    fn due_interval(&self) -> Duration {
+        self.interval / DUE_FACTOR
     }
 
     /// The time until the next poll.
     pub fn delay(&self, now: Duration) -> Duration {
-        let due = self.newest.zip(self.period()).map(|(newest, period)| newest.phase.saturating_add(period));
-        due.unwrap_or_default().saturating_sub(now).max(self.interval)
+        // An operator who polls less often than blocks come wants to save requests.
+        let period = self.period().filter(|period| *period > self.interval);
+        let Some((newest, period)) = self.newest.zip(period) else { return self.interval };
+        let due = newest.phase.saturating_add(period);
+        // The later a block is, the likelier it is that its slot was missed.
+        let backoff = (now.saturating_sub(due) / 2).min(self.interval);
+        due.saturating_sub(now).max(backoff).max(self.due_interval())
     }
 }
 
@@ -129,7 +144,19 @@ mod tests {
             let (polls, delays) = follow(|number| (slot(number), slot(number) + 700));
             assert!(polls < 1_400, "{polls} polls");
             assert!(delays.iter().all(|delay| *delay <= 1_100), "{delays:?}");
+            assert!(delays.iter().sum::<u64>() < 1_000 * 150, "{delays:?}");
         }
+    }
+
+    #[test]
+    fn an_interval_above_the_block_time_is_kept() {
+        let interval = Duration::from_secs(10);
+        let mut rhythm = Rhythm::new(interval);
+        for poll in 0..8 {
+            rhythm.record(5 * poll, 10 * poll, Duration::from_secs(10 * poll));
+            assert_eq!(rhythm.delay(Duration::from_secs(10 * poll)), interval);
+        }
+        assert_eq!(rhythm.period(), Some(Duration::from_secs(2)));
     }
 
     #[test]
