@@ -8,10 +8,12 @@
 //! - [`state`]: the steps of shared state, and the files of the map.
 //! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
-//! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, and `schema` compares its types with the
-//!   contract's. These need the feature `wasm`.
+//! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, `memo` saves repeated calls, and `schema`
+//!   compares its types with the contract's. These need the feature `wasm`.
 
 pub(crate) mod long_calls;
+#[cfg(feature = "wasm")]
+mod memo;
 pub mod observed;
 #[cfg(feature = "wasm")]
 mod reader;

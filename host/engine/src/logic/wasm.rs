@@ -1,7 +1,7 @@
 //! Implements the callbacks with a WebAssembly plugin.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,8 +17,10 @@ use eigenshift_types::logic::{
     Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, TaskIndex, U256};
+use serde::Serialize;
 use tokio::sync::Semaphore;
 
+use super::memo::{Key, Memo};
 use super::reader::Reader;
 use super::signer::Signer;
 use super::state::{SharedState, Store};
@@ -27,6 +29,9 @@ use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
     Timer, dry_run, is_slow, question_of, schema,
 };
+
+/// A task with a larger request is derived again, so that the remembered ones take little memory.
+const MAX_REMEMBERED_REQUEST_BYTES: usize = 2048;
 
 /// A plugin, the AVS it works for, and the chain it reads.
 pub struct WasmCallbacks {
@@ -40,6 +45,10 @@ pub struct WasmCallbacks {
     observe_permits: Semaphore,
     errors: ContractErrors,
     state: Option<SharedState>,
+    filters: OnceLock<Vec<EventFilter>>,
+    plans: Memo<TriggerPlan>,
+    answered: Memo<bool>,
+    digests: Memo<AggregateKey>,
 }
 
 impl WasmCallbacks {
@@ -52,7 +61,20 @@ impl WasmCallbacks {
         let observe_permits = Semaphore::new(usize::try_from(slots / 2).unwrap_or_default().max(1));
         let reader = Arc::new(Reader::new(Arc::clone(&chain), &[]));
         let errors = ContractErrors::parse(plugin.contract_errors());
-        Self { plugin, service, chain, sources: Vec::new(), reader, observe_permits, errors, state: None }
+        Self {
+            plugin,
+            service,
+            chain,
+            sources: Vec::new(),
+            reader,
+            observe_permits,
+            errors,
+            state: None,
+            filters: OnceLock::new(),
+            plans: Memo::new(),
+            answered: Memo::new(),
+            digests: Memo::new(),
+        }
     }
 
     /// Connects the source chains of the plugin's manifest to `endpoints`, which are keyed by chain id. Reads of a chain without an
@@ -73,6 +95,17 @@ impl WasmCallbacks {
         let settings = self.plugin.manifest().state.as_ref().map(|table| table.settings(self.service.service_manager));
         let chain = Arc::clone(&self.chain);
         Self { state: settings.map(|settings| SharedState::new(Arc::clone(store), settings, chain, is_shadow)), ..self }
+    }
+
+    /// None if instances are reused, because a result may then depend on earlier calls.
+    fn memo_key(&self, input: &impl Serialize) -> Option<Key> {
+        let head = self.chain.heads().borrow().block.hash;
+        (self.plugin.manifest().reuse_calls == 0).then(|| Key::new(head, input))
+    }
+
+    fn task_key(&self, task: &Task, more: &impl Serialize) -> Option<Key> {
+        let Task { index, request, service: _, reference_block, reference_time } = task;
+        self.memo_key(&(index, request, reference_block, reference_time, more))
     }
 
     /// Why the plugin cannot answer this question of `AvsBase`, which is given as contract and index.
@@ -97,6 +130,10 @@ impl WasmCallbacks {
         let task = Task { index, request, service, reference_block, reference_time };
         Ok(self.plugin.on_task_request(&task, Arc::clone(&self.reader)).await?.pop().unwrap_or_default())
     }
+}
+
+fn is_small_task(plan: &TriggerPlan) -> bool {
+    matches!(plan, TriggerPlan::Create(task) if task.request.len() <= MAX_REMEMBERED_REQUEST_BYTES)
 }
 
 #[async_trait]
@@ -158,7 +195,9 @@ impl Callbacks for WasmCallbacks {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        self.plugin.on_leader_process_task_response(task, response).await
+        let PeerResponse { operator_id, payload, extension } = response;
+        let key = self.task_key(task, &(operator_id, payload, extension));
+        self.digests.get_or_call(key, |_| true, self.plugin.on_leader_process_task_response(task, response)).await
     }
 
     fn check_transaction(&self, transaction: &Transaction) -> Result<(), TransactionError> {
@@ -314,6 +353,9 @@ impl TaskSource for WasmCallbacks {
 
     /// Returns the event filters in the manifest, followed by those that the plugin adds.
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
+        if let Some(filters) = self.filters.get() {
+            return Ok(filters.clone());
+        }
         let event = |trigger: &manifest::Trigger| match trigger {
             manifest::Trigger::Event { address, topics } => {
                 Some(EventFilter { address: *address, topics0: topics.clone() })
@@ -326,7 +368,7 @@ impl TaskSource for WasmCallbacks {
                 filters.push(filter);
             }
         }
-        Ok(filters)
+        Ok(self.filters.get_or_init(|| filters).clone())
     }
 
     fn subscriptions(&self) -> Vec<Subscription> {
@@ -334,7 +376,9 @@ impl TaskSource for WasmCallbacks {
     }
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
-        let plan = self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader)).await;
+        let key = if let Trigger::Event(log) = trigger { self.memo_key(&(block, log)) } else { None };
+        let call = self.plugin.on_trigger(&self.service, block, trigger, Arc::clone(&self.reader));
+        let plan = self.plans.get_or_call(key, is_small_task, call).await;
         // Other types are the likeliest reason why a request cannot be decoded.
         if let (Err(CallError::InvalidTrigger(_)), Trigger::Event(asked)) = (&plan, trigger) {
             let question =
@@ -357,7 +401,8 @@ impl TaskSource for WasmCallbacks {
     }
 
     async fn on_chain_event(&self, block: BlockRef, chain_id: u64, event: &EventLog) -> Result<TriggerPlan, CallError> {
-        self.plugin.on_chain_event(&self.service, block, chain_id, event, Arc::clone(&self.reader)).await
+        let call = self.plugin.on_chain_event(&self.service, block, chain_id, event, Arc::clone(&self.reader));
+        self.plans.get_or_call(self.memo_key(&(block, chain_id, event)), is_small_task, call).await
     }
 }
 
@@ -374,7 +419,8 @@ impl TaskSubmission for WasmCallbacks {
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
-        self.plugin.is_answered(task, block, Arc::clone(&self.reader)).await
+        let call = self.plugin.is_answered(task, block, Arc::clone(&self.reader));
+        self.answered.get_or_call(self.task_key(task, &block), |_| true, call).await
     }
 }
 
