@@ -8,6 +8,8 @@ use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{Blame, CallError, PeerResponse, ProcessError, Signable};
 use eigenshift_types::{B256, BlockRef, NodeId, SigningDomain, TaskIndex, TaskSpec};
+use futures::FutureExt;
+use futures::future::{OptionFuture, try_join};
 
 use super::Responder;
 use super::long_call::terms_digest;
@@ -217,12 +219,14 @@ impl Responder {
         if is_new {
             self.origins.check_cron_block(task, logic.as_ref()).await?;
         }
-        // An operator table may expire during a long call.
-        if is_new || task.spec.table_time.is_some() {
-            check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account).await?;
-        }
+        let stakes = Box::pin(check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account));
+        let origin = Box::pin(self.origins.check(task, logic.as_ref(), attempt.creator));
         if is_new {
-            self.origins.check(task, logic.as_ref(), attempt.creator).await?;
+            let ((), origin) = try_join(stakes, origin.map(Ok)).await?;
+            origin?;
+        } else if task.spec.table_time.is_some() {
+            // An operator table may expire during a long call.
+            stakes.await?;
         }
         if let Some(terms) = terms {
             self.checked_terms.put(terms, ());
@@ -273,15 +277,15 @@ impl Responder {
             attempt.has_lost_guard && attempt.stored.index.is_none() && !attempt.stored.permit.accepts_lost_guard;
         let certified = is_restricted.then(|| self.certified_digests(task)).transpose()?;
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
-        let mut signer = self.checked_signer(attempt, &logic).await?;
+        let question = QuestionId::of_task(task);
+        // The checks read the chain concurrently. Their errors rank in the order in which they are examined.
+        let is_open = OptionFuture::from(question.map(|id| Box::pin(self.check_question(id, task, logic.as_ref()))));
+        let (mut signer, is_open) = try_join(Box::pin(self.checked_signer(attempt, &logic)), is_open.map(Ok)).await?;
         signer.certified = certified;
         if let Some(observer) = logic.observer() {
             self.observing.check(task, observer, arrived).await?;
         }
-        let question = QuestionId::of_task(task);
-        if let Some(id) = question {
-            self.check_question(id, task, logic.as_ref()).await?;
-        }
+        is_open.transpose()?;
         ctx.findings.succeeded(&task.trigger, Step::Check);
         let input = ctx.task(&task.spec);
         let is_long = self.needs_long_call(logic.as_ref());
