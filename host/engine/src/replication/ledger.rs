@@ -16,7 +16,7 @@ use futures::FutureExt;
 use tokio::sync::watch;
 
 use crate::replication::replica::Replica;
-use crate::util::coalescer::{Coalescer, linger};
+use crate::util::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS, linger};
 
 /// Identifies this node in one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub enum CommandError {
     Stopped,
 }
 
-type Proposed = Result<Option<Accepted>, CommandError>;
+pub(crate) type Proposed = Result<Option<Accepted>, CommandError>;
 
 fn outcome(reply: &[u8]) -> Proposed {
     match Reply::decode(reply) {
@@ -51,6 +51,17 @@ fn outcome(reply: &[u8]) -> Proposed {
         Ok(Reply::Refused { code, message }) => Err(CommandError::Refused { code, message }),
         Err(_) => Err(CommandError::Stopped),
     }
+}
+
+/// The first commands that fit into one group.
+fn leading_group(commands: &[&Command]) -> CommandGroup {
+    let groupable = commands.iter().take(MAX_GROUP_ITEMS).take_while(|command| command.is_groupable());
+    let mut bytes = 0;
+    let bodies = groupable.map(|command| frame::canonical(*command)).take_while(|body| {
+        bytes += body.len();
+        bytes <= MAX_GROUP_BYTES
+    });
+    CommandGroup(bodies.map(Into::into).collect())
 }
 
 /// Reads the ledger on this node, and proposes commands to the leader as one member. Cheap to clone.
@@ -151,6 +162,26 @@ impl LedgerClient {
         let client = self.clone();
         let send = |bodies| client.propose_group(CommandGroup(bodies)).boxed();
         self.groups.add((), body.into(), bytes, linger, send).await.unwrap_or(Ok(None))
+    }
+
+    /// Proposes commands in order, in as few log entries as possible. Returns one result for each. Several commands need a
+    /// ledger version with groups.
+    pub(crate) async fn propose_all(&self, commands: &[&Command]) -> Vec<Proposed> {
+        let mut results: Vec<Proposed> = Vec::new();
+        while let Some(rest @ [first, ..]) = commands.get(results.len()..) {
+            let group = leading_group(rest);
+            let end = results.len() + group.0.len();
+            match results.last() {
+                // Each further entry would wait as long.
+                Some(Err(error @ CommandError::NoLeader(_))) => results.push(Err(error.clone())),
+                _ if group.0.len() < 2 => results.push(self.propose(first).await),
+                _ => {
+                    results.extend(self.clone().propose_group(group).await);
+                    results.resize(end, Ok(None));
+                }
+            }
+        }
+        results
     }
 
     async fn propose_group(self, group: CommandGroup) -> Vec<Proposed> {

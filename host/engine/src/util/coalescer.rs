@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub(crate) const MAX_GROUP_ITEMS: usize = eigenshift_ledger::group::MAX_GROUP_COMMANDS;
 /// Only a group of one item can be larger.
-const MAX_GROUP_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_GROUP_BYTES: usize = 64 * 1024;
 
 /// With fewer uncertified tasks, nothing waits.
 const MIN_LOAD_TASKS: usize = 8;

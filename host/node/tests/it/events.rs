@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use eigenshift_chain::TransactionRequest;
 use eigenshift_ledger::command::CreateTask;
-use eigenshift_ledger::{Command, Settings, State, TriggerId};
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::settings::Mode;
+use eigenshift_ledger::{Command, Settings, State, Task, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within, within_long};
-use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
+use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
 
 use crate::health::take_turns;
@@ -88,6 +90,49 @@ async fn excess_events_are_read_once_per_block_and_handled_in_chain_order() {
     assert!(scans <= 2 * (blocks + 3), "{scans} requests for two contracts in {blocks} blocks");
     cluster.release_answers();
     assert_eq!(tasks(&cluster, txs.len()).await, txs);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_events_of_a_block_share_log_entries_and_a_slow_or_invalid_one_holds_up_no_other() {
+    const EVENTS: u8 = 24;
+    const INVALID: u32 = 3;
+    const SLOW: u32 = 7;
+    let settings =
+        |settings: &mut Settings| (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 256);
+    let alone = Alone::prepare(Plan { settings, ..Plan::of(1) }).await;
+    // Each `5f5fa0` emits an event.
+    let code = [&[0x60, 3 * EVENTS, 0x80, 0x60, 9, 0x5f, 0x39, 0x5f, 0xf3], &*[0x5f, 0x5f, 0xa0].repeat(EVENTS.into())];
+    let creation = TransactionRequest { data: code.concat().into(), ..TransactionRequest::default() };
+    let Cluster { chain, env, owner, .. } = &alone.cluster;
+    let contract = setup(chain.as_ref(), env, owner).run(&creation).await.unwrap().contract.unwrap();
+    alone.probe.hear(contract);
+    alone.probe.stall_log(Some(SLOW));
+    alone.probe.on_triggers(|trigger| {
+        let Trigger::Event(event) = trigger else { return None };
+        // The ledger refuses a task that expects no key.
+        let keys_expected = u32::from(event.index != INVALID);
+        Some(Ok(TriggerPlan::Create(NewTask { index: None, request: Bytes::new(), keys_expected })))
+    });
+    let Alone { cluster, probe, .. } = alone.start().await;
+    cluster.hold_answers();
+    emit(&cluster, &[contract]).await;
+
+    let created = |count: u8| {
+        move |state: &State| {
+            let log_and_entry = |task: &Task| Some((QuestionId::of_task(task)?.position.log_index, task.created_at));
+            let tasks: Vec<(u32, u64)> = state.tasks.values().filter_map(log_and_entry).collect();
+            (tasks.len() == usize::from(count)).then_some(tasks)
+        }
+    };
+    let tasks = wait(cluster.handle(0), "the other events' tasks", created(EVENTS - 2)).await;
+    let entries: Vec<_> = tasks.chunk_by(|first, second| first.1 == second.1).collect();
+    assert!(entries.len() < tasks.len() && entries.iter().all(|entry| entry.is_sorted()), "{tasks:?}");
+    probe.stall_log(None);
+    let tasks = wait(cluster.handle(0), "the slow event's task", created(EVENTS - 1)).await;
+    let logs = BTreeSet::from_iter(tasks.iter().map(|(log, _)| *log));
+    assert_eq!(logs, (0..EVENTS.into()).filter(|log| *log != INVALID).collect());
+    cluster.release_answers();
     cluster.end().await;
 }
 

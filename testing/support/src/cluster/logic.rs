@@ -64,6 +64,8 @@ pub struct Probe {
     triggers: Arc<Mutex<Vec<Trigger>>>,
     /// While this is false, the callbacks for triggers and rotation block.
     may_decide: watch::Sender<bool>,
+    /// `on_trigger` blocks for the events with this log index.
+    stalled_log: watch::Sender<Option<u32>>,
     /// Whether the logic panics when the node asks for its timers.
     panics: watch::Sender<bool>,
     timer_looks: watch::Sender<u32>,
@@ -90,6 +92,7 @@ impl Probe {
             script: Arc::new(Mutex::new(Box::new(|_| None))),
             triggers: Arc::default(),
             may_decide: watch::Sender::new(true),
+            stalled_log: watch::Sender::new(None),
             panics: watch::Sender::new(false),
             timer_looks: watch::Sender::new(0),
             task_error: watch::Sender::new(None),
@@ -132,6 +135,10 @@ impl Probe {
 
     pub fn set_deciding(&self, may_decide: bool) {
         self.may_decide.send_replace(may_decide);
+    }
+
+    pub fn stall_log(&self, index: Option<u32>) {
+        self.stalled_log.send_replace(index);
     }
 
     pub fn submitting(self) -> Self {
@@ -312,6 +319,9 @@ impl TaskSource for Probe {
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         self.triggers.lock().push(trigger.clone());
         self.may_decide.subscribe().wait_for(|may| *may).await.unwrap();
+        if let Trigger::Event(event) = trigger {
+            self.stalled_log.subscribe().wait_for(|stalled| *stalled != Some(event.index)).await.unwrap();
+        }
         if let Some(plan) = self.script.lock()(trigger) {
             return plan;
         }

@@ -1,6 +1,8 @@
 //! Scans one chain for events and creates their tasks. Runs on the leader. Block numbers are always those of the AVS's chain: the events
 //! of a source chain have a [position](crate::chain::source_events) there.
 
+mod groups;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +20,13 @@ use crate::context::blocks::{final_number, polled_confirmed_number};
 use crate::health::{ChainRead, Health};
 use crate::questions::backlog::Backlog;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
-use crate::questions::intake::{MAX_RETRY_DELAY, retry_delay};
+use crate::questions::intake::retry_delay;
 use crate::questions::legacy::{self, PrunedWait, window_floor};
 use crate::questions::state::Report;
 use crate::questions::{Queue, cursor};
 use crate::tasks::create::read_ahead::ReadAhead;
 use crate::tasks::create::slow_gathers::MAX_GATHERS;
-use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
+use crate::tasks::create::{Firing, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::ALREADY_ANSWERED;
 use crate::tasks::sources::feeds::feed_of;
@@ -37,9 +39,6 @@ const PRUNED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const CURSOR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a failing event is retried in memory before it is deferred.
 const LOCAL_RETRY_PERIOD: Duration = Duration::from_secs(5);
-
-/// Maximum number of events handled before the loop checks the timers again.
-const MAX_BATCH: usize = 256;
 
 /// Maximum number of events that may wait for their tasks while later events overtake them.
 const MAX_WAITING: usize = 64;
@@ -69,7 +68,7 @@ enum NextStep {
     Done,
     /// Retry after this delay. Later events may overtake this one.
     Later(Duration, TriggerError),
-    /// The leader is gathering observations. Events in the next blocks may overtake this one.
+    /// The leader is gathering observations, or waits for slow reads. Events in the next blocks may overtake this one.
     Gathering,
     /// No event can get a task now, so suspend the scan for this long.
     Blocked(Duration),
@@ -212,7 +211,11 @@ impl Events {
         if let Some(delay) = self.retry_waiting(ctx, creator).await {
             return Ok(Some(delay));
         }
-        let has_more = !self.unread.is_empty() || self.read(ctx, &feed).await?;
+        let is_new_page = self.unread.is_empty();
+        let has_more = !is_new_page || self.read(ctx, &feed).await?;
+        if is_new_page && ctx.rules().allows_groups() {
+            self.read_ahead(ctx, creator, 0);
+        }
         let delay = self.create_tasks(ctx, creator).await;
         let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), |event| event.id.position);
         self.queue.report(Report::Read(
@@ -274,59 +277,8 @@ impl Events {
         self.ignored.retain(|id| id.position >= from);
         self.cursor = self.cursor.max(next);
         self.unread = page.events.into();
-        self.ahead = ReadAhead::new();
+        self.ahead.retain(|id| self.waiting.contains_key(id));
         Ok(page.last_block < newest)
-    }
-
-    /// Processes the current page. Returns a delay if events remain.
-    async fn create_tasks(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
-        let mut handled = 0;
-        while let Some(event) = self.unread.front().cloned() {
-            let id = event.id;
-            let now = ctx.now();
-            if !self.waiting.contains_key(&id) && self.is_new(ctx, &id) {
-                if handled >= MAX_BATCH {
-                    return Some(Duration::ZERO);
-                }
-                if self.queue.summary.borrow().is_busy || !self.may_overtake(ctx, id.position.block) {
-                    self.establish_cursor(ctx).await;
-                    return Some(
-                        self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)),
-                    );
-                }
-                handled += 1;
-                let backoff = Backoff::new(ctx.timeouts.retry_first, MAX_RETRY_DELAY);
-                let mut waiting =
-                    WaitingEvent { event, since: now, next_try: now, why: None, is_gathering: false, backoff };
-                match self.create_task(ctx, creator, &mut waiting).await {
-                    NextStep::Done => self.read_ahead(ctx, &creator.creator),
-                    NextStep::Blocked(delay) => {
-                        self.waiting_for_capacity = Some(id.position);
-                        return Some(delay);
-                    }
-                    NextStep::Gathering => {
-                        drop(self.waiting.insert(id, WaitingEvent { next_try: now + RESULT_POLL_INTERVAL, ..waiting }))
-                    }
-                    NextStep::Later(delay, why) => {
-                        tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
-                        self.waiting.insert(id, WaitingEvent { next_try: now + delay, why: Some(why), ..waiting });
-                    }
-                }
-            }
-            self.unread.pop_front();
-        }
-        None
-    }
-
-    /// Starts the reads for the events after the current one. Only progress calls this, so a blocked scan sends no
-    /// requests. Results end with their page, which a reorg discards.
-    fn read_ahead(&mut self, ctx: &AvsContext, creator: &TaskCreator) {
-        let following = self.unread.iter().skip(1).take(MAX_BATCH);
-        let next: Vec<&Event> = following
-            .filter(|event| !self.waiting.contains_key(&event.id) && self.is_new(ctx, &event.id))
-            .take(ReadAhead::capacity(ctx))
-            .collect();
-        self.ahead.fill(creator, &next);
     }
 
     fn is_new(&self, ctx: &AvsContext, id: &QuestionId) -> bool {
@@ -381,8 +333,16 @@ impl Events {
         let now = ctx.now();
         for (_, id) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
             let mut waiting = self.waiting.remove(&id)?;
-            let next =
-                if self.is_new(ctx, &id) { self.create_task(ctx, creator, &mut waiting).await } else { NextStep::Done };
+            let next = if !self.is_new(ctx, &id) {
+                NextStep::Done
+            } else if self.ahead.is_running(&id) {
+                NextStep::Gathering
+            } else {
+                self.queue.report(Report::Arriving);
+                let firing = Firing::of_event(ctx, waiting.event.clone(), self.ahead.take(id).await.flatten());
+                let created = creator.create(ctx, firing).await;
+                self.next_step(ctx, creator, &mut waiting, created).await
+            };
             waiting.is_gathering = matches!(next, NextStep::Gathering);
             match next {
                 NextStep::Done => continue,
@@ -448,18 +408,17 @@ impl Events {
         Ok(())
     }
 
-    async fn create_task(
+    /// Handles the result of an attempt to create an event's task. There is none while the attempt goes on in the background.
+    async fn next_step(
         &mut self,
         ctx: &AvsContext,
         creator: &ConcurrentCreator,
         waiting: &mut WaitingEvent,
+        created: Option<Result<Triggered, TriggerError>>,
     ) -> NextStep {
         let id = waiting.event.id;
         let block = id.block();
         let trigger = id.trigger(ctx.service.chain_id);
-        self.queue.report(Report::Arriving);
-        let prepared = self.ahead.take(id).await.flatten();
-        let created = creator.create(ctx, Firing::of_event(ctx, waiting.event.clone(), prepared)).await;
         let error = match created {
             None => return NextStep::Gathering,
             Some(Ok(Triggered::Ignored { reason })) => {

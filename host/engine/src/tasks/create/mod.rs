@@ -2,6 +2,7 @@
 //!
 //! # Layout
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
+//! - [`draft`]: builds the command for one task.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
 //! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
 //! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`slow_gathers`]
@@ -12,6 +13,7 @@
 
 pub(crate) mod admission;
 mod attempt;
+pub(crate) mod draft;
 mod error;
 pub(crate) mod gather;
 pub(crate) mod planned;
@@ -26,33 +28,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Error;
-use eigenshift_ledger::command::{Cause, Command, CreateTask};
+use eigenshift_ledger::command::Cause;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_ledger::state::MAX_BATCH_SIZE;
-use eigenshift_ledger::{Accepted, Settings, State, TriggerId};
+use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::logic::{Blame, CallError, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskIndex, TaskSpec};
+use eigenshift_types::{BlockRef, Bytes, TaskIndex};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::chain::feed::Event;
-use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::diagnosis::{causes, reason};
 use crate::health::{ChainRead, Health};
-use crate::logic::Callbacks;
 use crate::outbox::{IntentError, Outbox};
 pub use crate::peers::bodies::Triggered;
-use crate::replication::ledger::CommandError;
-use crate::tasks::create::admission::{Capacity, Demand, Work, admits, is_previous, lacks_funds, lacks_stake};
-use crate::tasks::create::error::LedgerRefusal;
-use crate::tasks::create::gather::GatherError;
+use crate::tasks::create::admission::{Capacity, Demand, Work, admits, lacks_funds, lacks_stake};
+use crate::tasks::create::draft::Drafted;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
 use crate::tasks::create::slow_gathers::SlowGathers;
 use crate::tasks::sources::assess::block_time;
-use crate::tasks::sources::numbering::{check_plugin_index, cluster_flag};
-use crate::tasks::submit::batch;
+use crate::tasks::sources::numbering::check_plugin_index;
 use crate::tasks::validate::check::task_of_event;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::{OriginChecker, RecentTriggers};
@@ -75,11 +71,6 @@ const MAX_ATTEMPT_CHECKS: usize = 32;
 
 const INDEX_TAKEN: &str = "index-taken: another task has the plugin's index; let the cluster number the tasks";
 const INDEX_RESERVED: &str = "index-taken: the plugin's index contradicts `numbering` or `first-index` in avs.toml";
-
-fn batch_size(logic: &dyn Callbacks, settings: &Settings) -> u32 {
-    let batch = logic.batch().filter(|_| logic.submission().is_some() && batch::blocker(settings).is_none());
-    batch.map_or(0, |batch| batch.size.min(MAX_BATCH_SIZE))
-}
 
 /// A trigger that has fired.
 pub(crate) struct Firing {
@@ -242,32 +233,45 @@ impl TaskCreator {
 
     /// Creates a task for a trigger, waiting up to `timeout` for capacity.
     pub async fn create(&self, firing: Firing, timeout: Duration) -> Result<Triggered, TriggerError> {
-        let block = firing.block;
-        // Only an event stays open if it gets no task.
-        let event = matches!(firing.id, TriggerId::Event { .. }).then(|| firing.id.clone());
         let _request = matches!(firing.id, TriggerId::Request { .. }).then(|| self.requests.subscribe());
-        let created = self.try_create(firing, timeout).await;
-        if let Some(id) = event {
-            TriggerError::record(
-                created.as_ref().err(),
-                &self.ctx.findings,
-                &id,
-                self.ctx.ledger.read(|state| state.bundle),
-            );
+        match self.draft(firing, timeout).await? {
+            Drafted::Ended(triggered) => Ok(triggered),
+            Drafted::Task(draft) => {
+                let proposed = self.ctx.ledger.propose_grouped(&draft.command, self.linger(&draft.id)).await;
+                self.conclude(&draft, proposed)
+            }
+        }
+    }
+
+    /// Like [`Self::create`], but the caller proposes a new task, and passes the reply to [`Self::conclude`].
+    pub async fn draft(&self, firing: Firing, timeout: Duration) -> Result<Drafted, TriggerError> {
+        let id = firing.id.clone();
+        let block = firing.block;
+        let drafted = self.try_draft(firing, timeout).await;
+        if !matches!(drafted, Ok(Drafted::Task(_))) {
+            self.record(&id, block, drafted.as_ref().err());
+        }
+        drafted
+    }
+
+    /// Records how a trigger has ended, for the diagnosis and this node's health.
+    fn record(&self, id: &TriggerId, block: Option<BlockRef>, error: Option<&TriggerError>) {
+        // Only an event stays open if it gets no task.
+        if matches!(id, TriggerId::Event { .. }) {
+            TriggerError::record(error, &self.ctx.findings, id, self.ctx.ledger.read(|state| state.bundle));
         }
         // A non-archive endpoint has no state for older blocks.
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
         if block.is_none_or(|block| block.number >= oldest) {
-            match &created {
-                Err(TriggerError::Chain(why)) => self.health.record_read(ChainRead::Operators, Some(why)),
-                Ok(_) | Err(TriggerError::NotLeader) => self.health.record_read(ChainRead::Operators, None),
-                Err(_) => {}
+            match error {
+                Some(TriggerError::Chain(why)) => self.health.record_read(ChainRead::Operators, Some(why)),
+                None | Some(TriggerError::NotLeader) => self.health.record_read(ChainRead::Operators, None),
+                Some(_) => {}
             }
         }
-        created
     }
 
-    async fn try_create(&self, firing: Firing, timeout: Duration) -> Result<Triggered, TriggerError> {
+    async fn try_draft(&self, firing: Firing, timeout: Duration) -> Result<Drafted, TriggerError> {
         let Firing { ref id, ref trigger, chain_id, block, prepared } = firing;
         let number = block.map_or(0, |block| block.number);
         if self.gathers.is_pending(id) {
@@ -275,7 +279,7 @@ impl TaskCreator {
         }
         self.wait_for_capacity(id, number, timeout).await?;
         if self.ctx.ledger.read(|state| state.is_used_at(id, number)) {
-            return Ok(Triggered::Used);
+            return Ok(Drafted::Ended(Triggered::Used));
         }
         let gathered_at = match self.gathers.block_of(id) {
             Some(old) if !matches!(id, TriggerId::Event { .. }) && self.observing.is_reorged(old).await => None,
@@ -323,10 +327,11 @@ impl TaskCreator {
                 if self.ctx.ledger.read(|state| {
                     state.former_attempt(id, block.number).is_some() && !state.is_used_at(id, block.number)
                 }) {
-                    return Ok(Triggered::Task { index: self.next_attempt(id, block).await? });
+                    return Ok(Drafted::Ended(Triggered::Task { index: self.next_attempt(id, block).await? }));
                 }
                 self.check_not_displacing(&task).await?;
-                self.propose_task(id, trigger, task, block, logic.as_ref(), operators).await
+                let draft = self.draft_task(id, trigger, task, block, logic.as_ref(), operators).await?;
+                Ok(Drafted::Task(Box::new(draft)))
             }
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
                 Err(TriggerError::Invalid("a transaction that creates a task must not transfer value"))
@@ -335,14 +340,14 @@ impl TaskCreator {
                 let cause = Cause { id: id.clone(), trigger: trigger.clone(), block };
                 let call = self.outbox.allow(logic.as_ref(), transaction)?;
                 match planned::record_and_send(&self.outbox, cause, call, None).await {
-                    Ok(tx) => Ok(Triggered::Planned { tx }),
+                    Ok(tx) => Ok(Drafted::Ended(Triggered::Planned { tx })),
                     Err(IntentError::Chain(Error::Reverted(data))) => {
                         Err(TriggerError::Reverted(logic.explain_revert(&data)))
                     }
                     Err(error) => Err(TriggerError::not_now(error)),
                 }
             }
-            TriggerPlan::Ignore(reason) => Ok(Triggered::Ignored { reason }),
+            TriggerPlan::Ignore(reason) => Ok(Drafted::Ended(Triggered::Ignored { reason })),
         }
     }
 
@@ -363,19 +368,11 @@ impl TaskCreator {
         Ok(())
     }
 
-    /// How long a new task waits to share its log entry. Only concurrent requests wait: the next event, or a single
-    /// client's next request, does not come until this task exists.
+    /// How long a new task waits to share its log entry. Only concurrent requests wait: a single client's next
+    /// request does not come until this task exists, and the scan forms its own groups.
     fn linger(&self, id: &TriggerId) -> Option<Duration> {
         let requests = self.requests.receiver_count();
         self.ctx.ledger.linger(requests).filter(|_| requests > 1 && matches!(id, TriggerId::Request { .. }))
-    }
-
-    async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
-        let flag = cluster_flag(&self.ctx, logic, id).await.map_err(TriggerError::Plugin)?;
-        let mut next = self.next_index.lock();
-        let index = self.ctx.ledger.read(|state| state.free_index(*next));
-        *next = index.saturating_add(1);
-        Ok(index | flag)
     }
 
     async fn wait_for_capacity(&self, id: &TriggerId, block: u64, timeout: Duration) -> Result<(), TriggerError> {
@@ -425,172 +422,5 @@ impl TaskCreator {
         }
         let header = chain.header_by_number(number).await.map_err(TriggerError::chain)?;
         header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
-    }
-
-    /// Proposes an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one of the
-    /// concurrent calls proposes the new set.
-    async fn propose_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
-        let ledger = &self.ctx.ledger;
-        let is_known = || ledger.read(|state| state.sets.contains_key(&set.digest));
-        if is_known() {
-            return Ok(());
-        }
-        let _guard = self.set_proposal_lock.lock().await;
-        if is_known() {
-            return Ok(());
-        }
-        let proposed = ledger.propose(&Command::OperatorSet(Box::new(set.clone()))).await;
-        proposed.map(drop).map_err(|error| match error {
-            CommandError::Refused { code, message }
-                if LedgerRefusal::of(&code) == LedgerRefusal::InvalidOperatorSet =>
-            {
-                tracing::warn!(%block, "no task can be created: {message}");
-                TriggerError::Invalid("the registry has no valid operator set at this block")
-            }
-            error => TriggerError::not_now(error),
-        })
-    }
-
-    /// Proposes a new task, and its operator set if the ledger does not have it yet.
-    async fn propose_task(
-        &self,
-        id: &TriggerId,
-        trigger: &Trigger,
-        task: NewTask,
-        block: BlockRef,
-        logic: &dyn Callbacks,
-        mut operators: Option<TaskOperators>,
-    ) -> Result<Triggered, TriggerError> {
-        let ctx = &self.ctx;
-        let header = ctx.chain.header_by_hash(block.hash).await.map_err(TriggerError::chain)?;
-        let header = header.ok_or_else(|| TriggerError::NotNow(format!("block {block} is not known")))?;
-        let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(TriggerError::NotLeader)?;
-        if matches!(id, TriggerId::Event { .. })
-            && ctx.ledger.read(|state| state.tasks.values().any(|task| task.trigger == *id))
-        {
-            // The voters may have rejected the earlier task because of its operator set.
-            ctx.operator_sets.forget(block.hash);
-            operators = None;
-        }
-        let operators = match operators {
-            Some(operators) => Ok(operators),
-            None => ctx.operator_sets.for_attempt(&settings, &header).await,
-        };
-        let regular = operators.map_err(|error| match error {
-            Error::NoTable => TriggerError::NoOperators(error.to_string()),
-            // Endpoints have no common error code for pruned state.
-            Error::UnknownBlock(_) | Error::Refused { .. }
-                if block.number.saturating_add(RECENT_STATE_BLOCKS) < ctx.chain.heads().borrow().block.number =>
-            {
-                TriggerError::Chain(format!(
-                    "its endpoints have neither the state of block {} nor the registry's history since then: {error}",
-                    block.number
-                ))
-            }
-            error => TriggerError::chain(error),
-        })?;
-        let unlocked = terms::unlocked_operators(ctx, &settings, &header, id, &regular).await;
-        let TaskOperators { set, table_time } = unlocked.unwrap_or(regular);
-        let up = ctx.reachable_operators();
-        if let Some(missing) = ctx.ledger.read(|state| lacks_stake(state, &set, &up)) {
-            return Err(TriggerError::NoOperators(missing));
-        }
-        self.propose_set(&set, block).await?;
-        let former = ctx.ledger.read(|state| {
-            // Only an event can have had a task before a reorg.
-            let TriggerId::Event { .. } = id else { return None };
-            let former = state
-                .tasks
-                .values()
-                .filter(|task| is_previous(task, id))
-                .find(|former| ctx.task(&former.spec).request == task.request);
-            former.map(|former| former.spec.index)
-        });
-        let task = NewTask { index: task.index.or(former), ..task };
-        let mut spec = TaskSpec {
-            index: task.index.unwrap_or_else(|| ctx.ledger.read(|state| state.next_index)),
-            request: task.request,
-            keys_expected: task.keys_expected,
-            quorums: settings.quorums.clone(),
-            set_digest: set.digest,
-            reference_block: block,
-            reference_time: header.timestamp,
-            table_time,
-            bundle_digest: logic.bundle_digest(),
-        };
-        if let Some(observer) = logic.observer() {
-            let gather_job = self.gathers.observed_request(observer, id, Some(trigger), &spec, &set);
-            let to_trigger_error = |error: GatherError| match trigger {
-                _ if !ctx.leads() => TriggerError::NotLeader,
-                Trigger::Event(_) if error.is_invalid() => {
-                    TriggerError::Plugin(CallError::InvalidTask(error.to_string()))
-                }
-                _ => TriggerError::from(error),
-            };
-            spec.request = gather_job.await.map_err(to_trigger_error)?;
-            // While the observations were gathered, the operator sets of other tasks may have replaced this one in the ledger.
-            self.propose_set(&set, block).await?;
-        }
-        // Take the index last, so that a failure leaves no gap in the task indexes.
-        let index = match task.index {
-            Some(index) => index,
-            None => self.take_index(logic, id).await?,
-        };
-        spec.index = index;
-        if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
-            self.causes.note(id, trigger, &spec);
-        }
-        let batch_size = batch_size(logic, &settings);
-        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
-        let command =
-            replacement::creating(ctx, &self.origins, create, batch_size).await.map_err(TriggerError::not_now)?;
-        let proposed = ctx.ledger.propose_grouped(&command, self.linger(id)).await;
-        if let Ok(Some(Accepted::Task { index, .. })) = proposed {
-            self.update_demand(|demand| demand.last_was_request = matches!(trigger, Trigger::Request(_)));
-            return Ok(Triggered::Task { index });
-        }
-        // The reply to this proposal may have been lost, or a duplicate request may have won. If the ledger has released the trigger
-        // (allowed it to get a new task), its former task does not count.
-        let existing_index = |state: &State| {
-            state
-                .tasks
-                .values()
-                .rfind(|task| task.trigger == *id)
-                .filter(|_| state.is_used_at(id, block.number))
-                .map(|task| task.spec.index)
-        };
-        if let Some(index) = ctx.ledger.read(existing_index) {
-            return Ok(Triggered::Task { index });
-        }
-        let Err(error) = proposed else {
-            return Err(TriggerError::not_now("whether the task was created is not known yet"));
-        };
-        let CommandError::Refused { code, message } = &error else { return Err(TriggerError::not_now(error)) };
-        if ctx.setting(|now| *now != settings) {
-            // The settings changed while the task was being built, so its trigger is retried.
-            return Err(TriggerError::NoRoom(CAPACITY_TIMEOUT));
-        }
-        Err(match LedgerRefusal::of(code) {
-            // A malicious leader may have used the event's index for another task. The index becomes free when that task ends.
-            LedgerRefusal::IndexUsed
-                if matches!(trigger, Trigger::Event(_))
-                    && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
-            {
-                TriggerError::NotNow(reason::encode(causes::Cause::IndexTaken, message))
-            }
-            // The cluster assigned the index, so the next attempt takes another one.
-            LedgerRefusal::IndexUsed if task.index.is_none() => TriggerError::not_now(&error),
-            LedgerRefusal::IndexUsed if matches!(trigger, Trigger::Event(_)) => {
-                tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                TriggerError::Invalid(INDEX_TAKEN)
-            }
-            LedgerRefusal::IndexUsed | LedgerRefusal::InvalidTask => {
-                tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log")
-            }
-            LedgerRefusal::Contention => TriggerError::NoRoom(CAPACITY_TIMEOUT),
-            LedgerRefusal::NotLeader => TriggerError::NotLeader,
-            LedgerRefusal::InvalidOperatorSet | LedgerRefusal::Other => TriggerError::not_now(&error),
-        })
     }
 }

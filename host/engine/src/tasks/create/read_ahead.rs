@@ -1,8 +1,8 @@
-//! Reads what the next events' tasks need while the leader creates the current one, so that the endpoint's latency does
+//! Reads what the next events' tasks need while the leader drafts the current one, so that the endpoint's latency does
 //! not limit how fast a backlog drains.
 //!
-//! Reading ahead decides nothing. Tasks are still created one by one, in chain order, against the current ledger. If a
-//! result is missing or outdated, the creator reads for itself.
+//! Reading ahead decides nothing: tasks are still drafted one by one, against the current ledger. If a result is missing or
+//! outdated, the creator reads for itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef};
+use futures::FutureExt;
+use futures::future::try_join;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -73,16 +75,18 @@ async fn prepare(ctx: Arc<AvsContext>, event: Event) -> Option<Box<Prepared>> {
     let source = logic.source()?;
     let block = event.id.block();
     let trigger = Trigger::Event(event.log);
-    let plan = plan_unanswered(&ctx, logic.as_ref(), source, block, &trigger, event.chain_id).await;
-    let operators = match &plan {
-        // Reading ahead may itself have used up the plugin's call slots.
-        Err(CallError::Busy) => return None,
-        Ok(TriggerPlan::Create(_)) => {
-            let header = ctx.chain.header_by_hash(block.hash).await.ok()??;
-            ctx.operator_sets.for_attempt(&settings, &header).await.ok()
-        }
-        _ => None,
+    let planning = plan_unanswered(&ctx, logic.as_ref(), source, block, &trigger, event.chain_id)
+        .map(|plan| if matches!(plan, Ok(TriggerPlan::Create(_))) { Ok(plan) } else { Err(plan) });
+    let reading = async {
+        let header = ctx.chain.header_by_hash(block.hash).await.ok()??;
+        ctx.operator_sets.for_attempt(&settings, &header).await.ok()
     };
+    // Any plan but a new task cancels the read.
+    let (plan, operators) = try_join(planning, reading.map(Ok)).await.unwrap_or_else(|plan| (plan, None));
+    // Reading ahead may itself have used up the plugin's call slots.
+    if matches!(plan, Err(CallError::Busy)) {
+        return None;
+    }
     Some(Box::new(Prepared { bundle: logic.bundle_digest(), settings, at: ctx.now(), plan, operators }))
 }
 
@@ -103,18 +107,33 @@ impl<K: Ord, T> Window<K, T> {
         }
     }
 
-    /// Waits for the job of `key`, and cancels those of earlier items. Each result is returned only once.
+    /// Waits for the job of `key`. Each result is returned only once. If the wait is cancelled, the job goes on.
     pub async fn take(&mut self, key: K) -> Option<T> {
-        self.0 = self.0.split_off(&key);
-        let job = self.0.remove(&key)?;
-        job.await.ok()?
+        let result = self.0.get_mut(&key)?.await;
+        self.0.remove(&key);
+        result.ok()?
+    }
+
+    /// Cancels the jobs of all other items.
+    pub fn retain(&mut self, is_wanted: impl Fn(&K) -> bool) {
+        self.0.retain(|key, _| is_wanted(key));
+    }
+
+    pub fn is_running(&self, key: &K) -> bool {
+        self.0.get(key).is_some_and(|job| !job.is_finished())
+    }
+
+    /// Whether the job of a later item has ended.
+    pub fn has_result_after(&self, key: &K) -> bool {
+        self.0.iter().any(|(other, job)| other > key && job.is_finished())
     }
 }
 
 impl ReadAhead {
-    /// How many events to read ahead. Results for events that must wait for task capacity would expire unused.
-    pub fn capacity(ctx: &AvsContext) -> usize {
-        ctx.ledger.read(Capacity::of).free().min(MAX_EVENTS)
+    /// How many events to read ahead, if `drafts` are about to become tasks. Results for events that must wait for task capacity
+    /// would expire unused.
+    pub fn capacity(ctx: &AvsContext, drafts: usize) -> usize {
+        ctx.ledger.read(Capacity::of).free().saturating_sub(drafts).min(MAX_EVENTS)
     }
 
     pub fn fill(&mut self, creator: &TaskCreator, next: &[&Event]) {
@@ -151,11 +170,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_result_is_used_at_most_once_and_never_after_its_turn() {
+    async fn a_result_is_used_at_most_once_and_only_while_it_is_wanted() {
         let mut window = Window::new();
         for item in 0..3_u32 {
             window.start(item, || tokio::spawn(std::future::ready(Some(item))));
         }
+        window.retain(|item| *item > 0);
         for (item, expected) in [(1, Some(1)), (1, None), (0, None), (2, Some(2))] {
             assert_eq!(window.take(item).await, expected);
         }

@@ -17,9 +17,10 @@ use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
+use super::TaskCreator;
 use super::admission::lacks_stake;
+use super::draft::batch_size;
 use super::standing::Poll;
-use super::{TaskCreator, batch_size};
 use crate::chain::operator_sets::TaskOperators;
 use crate::context::AvsContext;
 use crate::logic::Callbacks;

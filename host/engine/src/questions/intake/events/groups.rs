@@ -1,0 +1,171 @@
+//! Turns a page of events into tasks. Those of one block share a log entry, so that no event waits for its predecessor's commit.
+
+use std::time::Duration;
+
+use eigenshift_env::Backoff;
+use eigenshift_ledger::group::MAX_GROUP_COMMANDS;
+use eigenshift_ledger::queue::QuestionId;
+
+use super::{Events, NextStep, WaitingEvent};
+use crate::chain::feed::Event;
+use crate::context::AvsContext;
+use crate::questions::intake::MAX_RETRY_DELAY;
+use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::questions::state::Report;
+use crate::tasks::create::admission::Capacity;
+use crate::tasks::create::draft::{Draft, Drafted};
+use crate::tasks::create::read_ahead::ReadAhead;
+use crate::tasks::create::{Firing, TriggerError};
+
+/// Maximum number of events handled before the loop checks the timers again.
+const MAX_BATCH: usize = 256;
+/// How long the other events wait for one whose reads are slow, and how long a group stays open.
+const MAX_DELAY: Duration = Duration::from_millis(250);
+/// Admission does not see drafts, so a group leaves the capacity that it may reserve: for a retry and for a slot.
+const RESERVED_TASKS: usize = 2;
+
+/// Tasks that are about to be proposed together, in chain order.
+struct Group {
+    drafts: Vec<(WaitingEvent, Box<Draft>)>,
+    max_drafts: usize,
+    /// The events handled in this scan, including those of earlier groups.
+    handled: usize,
+}
+
+impl Group {
+    fn new(ctx: &AvsContext, handled: usize) -> Self {
+        let unreserved = ctx.ledger.read(Capacity::of).available().saturating_sub(RESERVED_TASKS);
+        let max_drafts = if ctx.rules().allows_groups() { unreserved.min(MAX_GROUP_COMMANDS) } else { 1 };
+        Self { drafts: Vec::new(), max_drafts, handled }
+    }
+
+    /// Whether the event may join. Another block may have another operator set, and the ledger drops one that no task uses yet.
+    fn takes(&self, id: &QuestionId, now: Duration) -> bool {
+        self.drafts.first().is_none_or(|(first, _)| {
+            self.drafts.len() < self.max_drafts && first.event.id.block() == id.block() && now < first.since + MAX_DELAY
+        })
+    }
+}
+
+impl WaitingEvent {
+    fn new(ctx: &AvsContext, event: Event) -> Self {
+        let now = ctx.now();
+        let backoff = Backoff::new(ctx.timeouts.retry_first, MAX_RETRY_DELAY);
+        Self { event, since: now, next_try: now, why: None, is_gathering: false, backoff }
+    }
+}
+
+impl Events {
+    /// Processes the current page. Returns a delay if events remain.
+    pub(super) async fn create_tasks(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
+        let mut handled = 0;
+        while !self.unread.is_empty() {
+            let mut group = Group::new(ctx, handled);
+            let delay = self.fill(ctx, creator, &mut group).await;
+            handled = group.handled;
+            if let Some(delay) = self.commit(ctx, creator, group).await.or(delay) {
+                return Some(delay);
+            }
+        }
+        None
+    }
+
+    /// Drafts tasks until the group or the page ends. Returns a delay if the scan must pause.
+    async fn fill(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, group: &mut Group) -> Option<Duration> {
+        while let Some(id) = self.unread.front().map(|event| event.id) {
+            if self.waiting.contains_key(&id) || !self.is_new(ctx, &id) {
+                self.unread.pop_front();
+                continue;
+            }
+            if !group.takes(&id, ctx.now()) {
+                return None;
+            }
+            if group.handled >= MAX_BATCH {
+                return Some(Duration::ZERO);
+            }
+            if self.queue.summary.borrow().is_busy || !self.may_overtake(ctx, id.position.block) {
+                self.establish_cursor(ctx).await;
+                let next_try = self.until_next_try(ctx.now());
+                return Some(next_try.map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)));
+            }
+            self.queue.report(Report::Arriving);
+            let prepared = ctx.env.timeout(MAX_DELAY, self.ahead.take(id)).await;
+            // If all reads are slow, overtaking gains nothing.
+            if prepared.is_none() && !(ctx.rules().allows_groups() && self.ahead.has_result_after(&id)) {
+                continue;
+            }
+            group.handled += 1;
+            let mut waiting = WaitingEvent::new(ctx, self.unread.pop_front()?);
+            let observes = ctx.active_logic().is_some_and(|logic| logic.observer().is_some());
+            let created =
+                match prepared.map(|prepared| Firing::of_event(ctx, waiting.event.clone(), prepared.flatten())) {
+                    None => None,
+                    Some(firing) if observes => creator.create(ctx, firing).await,
+                    Some(firing) => match creator.creator.draft(firing, Duration::ZERO).await {
+                        Ok(Drafted::Task(draft)) => {
+                            group.drafts.push((waiting, draft));
+                            self.read_ahead(ctx, creator, group.drafts.len());
+                            continue;
+                        }
+                        Ok(Drafted::Ended(triggered)) => Some(Ok(triggered)),
+                        Err(TriggerError::Observing) => None,
+                        Err(error) => Some(Err(error)),
+                    },
+                };
+            let next = self.next_step(ctx, creator, &mut waiting, created).await;
+            if matches!(next, NextStep::Done) {
+                self.read_ahead(ctx, creator, group.drafts.len());
+            }
+            if let Some(delay) = self.follow(ctx, waiting, next) {
+                return Some(delay);
+            }
+        }
+        None
+    }
+
+    /// Proposes a group. The ledger accepts or refuses each task on its own. Returns a delay if the scan must pause.
+    async fn commit(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, group: Group) -> Option<Duration> {
+        let commands: Vec<_> = group.drafts.iter().map(|(_, draft)| &draft.command).collect();
+        let replies = Box::pin(ctx.ledger.propose_all(&commands)).await;
+        let mut delay = None;
+        // Backwards, so that events without capacity return to the page in order.
+        for ((mut waiting, draft), reply) in group.drafts.into_iter().zip(replies).rev() {
+            let created = creator.creator.conclude(&draft, reply);
+            let next = self.next_step(ctx, creator, &mut waiting, Some(created)).await;
+            delay = self.follow(ctx, waiting, next).or(delay);
+        }
+        delay
+    }
+
+    /// Follows the step after an event's first attempt. Returns a delay if no event can get a task now.
+    fn follow(&mut self, ctx: &AvsContext, waiting: WaitingEvent, next: NextStep) -> Option<Duration> {
+        let id = waiting.event.id;
+        let (delay, why) = match next {
+            NextStep::Done => return None,
+            NextStep::Blocked(delay) => {
+                self.waiting_for_capacity = Some(id.position);
+                self.unread.push_front(waiting.event);
+                return Some(delay);
+            }
+            NextStep::Gathering => (RESULT_POLL_INTERVAL, None),
+            NextStep::Later(delay, why) => {
+                tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
+                (delay, Some(why))
+            }
+        };
+        self.waiting.insert(id, WaitingEvent { next_try: ctx.now() + delay, why, ..waiting });
+        None
+    }
+
+    /// Starts the reads for the page's next events. Only progress calls this, so a blocked scan sends no requests. Results end with
+    /// their page, which a reorg discards, unless their event waits for them.
+    pub(super) fn read_ahead(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, drafts: usize) {
+        let first = self.unread.front().map(|event| event.id);
+        self.ahead.retain(|id| self.waiting.contains_key(id) || first.is_some_and(|first| *id >= first));
+        // A page begins with the blocks that it repeats, whose events have their tasks.
+        let is_open = |event: &&Event| !self.waiting.contains_key(&event.id) && self.is_new(ctx, &event.id);
+        let following = self.unread.iter().skip_while(|event| !is_open(event)).take(MAX_BATCH);
+        let next: Vec<&Event> = following.filter(is_open).take(ReadAhead::capacity(ctx, drafts)).collect();
+        self.ahead.fill(&creator.creator, &next);
+    }
+}
