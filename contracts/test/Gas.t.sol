@@ -83,7 +83,7 @@ contract GasTest is AvsTest {
 
     /// @dev Averages, without the first step, which fills empty slots.
     function test_aStepOfSharedStateCostsAtMost360000Gas() public {
-        Scores scores = new Scores(avs.registry());
+        Scores scores = new Scores(avs.registry(), address(this));
         uint256 askingGas;
         uint256 answeringGas;
         for (uint32 i = 0; i <= BATCH_SIZE; i++) {

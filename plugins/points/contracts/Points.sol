@@ -40,7 +40,11 @@ contract Points is AvsBase, SharedState, Owned {
     uint64 private _window = 15 minutes;
 
     /// @param firstBlock at most the block of the token's first transfer, or balances will be wrong
-    constructor(ICertificateChecker checker, uint64 firstBlock) AvsBase(checker) {
+    constructor(ICertificateChecker checker, address owner_, uint64 firstBlock) AvsBase(checker) {
+        if (owner_ == address(0)) revert ZeroOwner();
+        // `team launch` deploys through a factory, which must not stay the owner.
+        owner = owner_;
+        emit OwnershipTransferred(msg.sender, owner_);
         _resetState(firstBlock);
     }
 
@@ -73,11 +77,8 @@ contract Points is AvsBase, SharedState, Owned {
     /// @notice An open step keeps its deadline.
     /// @param interval the seconds between steps
     /// @param window for how many seconds a step can be answered. Give the cluster the same `deadline`.
-    function setTiming(uint64 interval, uint64 window) public onlyOwner {
-        if (window == 0) revert InvalidWindow();
-        _interval = interval;
-        _window = window;
-        emit TimingSet(interval, window);
+    function setTiming(uint64 interval, uint64 window) external onlyOwner {
+        _setTiming(interval, window);
     }
 
     /// @notice Has the operators rebuild a wrong or lost map from the logs. Claims remain.
@@ -101,6 +102,13 @@ contract Points is AvsBase, SharedState, Owned {
     /// @dev More than two thirds of the stake, like a cluster's default threshold.
     function thresholdPercentage() public pure override returns (uint8) {
         return 67;
+    }
+
+    function _setTiming(uint64 interval, uint64 window) internal {
+        if (window == 0) revert InvalidWindow();
+        _interval = interval;
+        _window = window;
+        emit TimingSet(interval, window);
     }
 
     function _onAnswer(Question calldata question, bytes calldata response) internal override {

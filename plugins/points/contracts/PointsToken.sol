@@ -6,14 +6,14 @@ import {ICertificateChecker} from "eigenshift/interfaces/ICertificateChecker.sol
 import {Points} from "./Points.sol";
 
 /// @title A token that is its own service manager
-/// @notice For `eigenshift plugin test` and `eigenshift dev`, which deploy one contract. The deployer gets all tokens.
+/// @notice For `eigenshift plugin test` and `eigenshift dev`, which deploy one contract. The owner gets all tokens.
 contract PointsToken is ERC20, Points {
     /// @dev See `setTiming` for `interval` and `window`.
-    constructor(ICertificateChecker checker, uint64 interval, uint64 window)
+    constructor(ICertificateChecker checker, address owner_, uint64 interval, uint64 window)
         ERC20("Points Example", "PTS")
-        Points(checker, uint64(block.number))
+        Points(checker, owner_, uint64(block.number))
     {
-        setTiming(interval, window);
-        _mint(msg.sender, 1_000_000e18);
+        _setTiming(interval, window);
+        _mint(owner_, 1_000_000e18);
     }
 }

@@ -99,6 +99,7 @@ const STAGES: &[Stage] = {
                 ("quickstarts", walkthroughs::operators),
                 ("tutorial", walkthroughs::tutorial::in_rust),
                 ("localnet", walkthroughs::tutorial::launch_file),
+                ("localnet-state", walkthroughs::tutorial::shared_state),
             ],
         ),
         stage(Extended, "mixed", &[Tests], &[("previous-release", releases::previous)])
@@ -116,6 +117,14 @@ const STAGES: &[Stage] = {
         .prepared_by(("prepare-geth", geth::prepare)),
         stage(Extended, "go", &[Tests, Node, Python, Go], &[("go-modules", go::stage)]),
         stage(Extended, "sim", &[Tests], &[("fixed-seeds", sim::stage)]),
+        // The longest background stage, which uses one core, must not be left for the end.
+        stage(
+            Extended,
+            "api",
+            &[Tests, Node],
+            &[("solidity-api", releases::solidity::check), ("rust-api", releases::api::check)],
+        )
+        .in_background(),
         stage(
             Extended,
             "sources",
@@ -126,13 +135,6 @@ const STAGES: &[Stage] = {
                 ("contracts", contracts::check),
                 ("licences", checks::licences),
             ],
-        )
-        .in_background(),
-        stage(
-            Extended,
-            "api",
-            &[Tests, Node],
-            &[("solidity-api", releases::solidity::check), ("rust-api", releases::api::check)],
         )
         .in_background(),
         stage(Extended, "script-lints", &[Tests, Node, Python], &[("sdks", walkthroughs::lints::stage)])

@@ -63,6 +63,27 @@ check_launch_file() {
     sha256sum --check before
 }
 
+# The template `state` and the example `points` can be launched, and a user proves a score.
+check_shared_state() {
+    eigenshift plugin new scores --lang rust --template state
+    cp eigenshift/plugins/target/components/shared-scores.wasm scores/plugin.wasm
+    cp -rL eigenshift/plugins/points points
+    cp eigenshift/plugins/target/components/points.wasm points/plugin.wasm
+
+    cd scores
+    eigenshift team localnet
+    source localnet/env
+    local account=0x1111111111111111111111111111111111111111
+    cast send "$CONTRACT" 'award(address,uint128)' $account 5 --private-key "$TEAM_KEY"
+    until [ "$(cast call "$CONTRACT" 'hasScore(address,uint256,bytes32[])(bool)' $account 5 [])" = true ]; do sleep 1; done
+    until eigenshift state get $account --for "$DESCRIPTOR"; do sleep 1; done
+    stop_network TERM
+
+    cd ../points
+    start_until "node 1 has joined" team localnet
+    stop_network TERM
+}
+
 check_no_node_compiled() {
     grep -q "origin=Disk" localnet/node-4/node.log
     if grep "origin=Compiled" localnet/node-*/node.log; then exit 1; fi

@@ -1,4 +1,5 @@
-//! Follow the tutorial in one language, and compare the output with the page. Also run `team localnet` with a production launch file.
+//! Follow the tutorial in one language, and compare the output with the page. Also run `team localnet` with a production launch file,
+//! and with shared state.
 //!
 //! A command that ends in a comment is for the language that the comment names. Each line of a `text` block must be in the output of the
 //! `sh` block before it.
@@ -28,6 +29,10 @@ pub fn in_other_languages(workspace: &Workspace) -> Result<()> {
 
 pub fn launch_file(workspace: &Workspace) -> Result<()> {
     run(workspace, "a local network", "unset EIGENSHIFT_EIGENLAYER\ncheck_launch_file operator-set").map(drop)
+}
+
+pub fn shared_state(workspace: &Workspace) -> Result<()> {
+    run(workspace, "a local network with shared state", "check_shared_state").map(drop)
 }
 
 pub fn launch_file_on_eigenlayer(workspace: &Workspace) -> Result<()> {

@@ -14,7 +14,7 @@ contract PointsTest is AvsTest {
     bytes32[] private proof;
 
     function setUp() public {
-        avs = new Points(checker, 1);
+        avs = new Points(checker, address(this), 1);
         avs.setTiming(0, 60);
         cheats.roll(100);
         holder = Points.Holder({balance: 10, points: 7, lastBlock: 20});
@@ -79,7 +79,7 @@ contract PointsTest is AvsTest {
     }
 
     function test_theFirstStepOfTheTokenReadsItsMint() public {
-        PointsToken token = new PointsToken(checker, 5, 900);
+        PointsToken token = new PointsToken(checker, address(this), 5, 900);
         (SharedState.Checkpoint memory checkpoint,) = token.sharedState();
         cheats.assertEq(checkpoint.nextBlock, uint256(100));
         cheats.assertEq(token.balanceOf(address(this)), token.totalSupply());

@@ -92,7 +92,7 @@ impl Points {
         let deployer = setup(&workspace.chain, &workspace.env, &owner);
         let code = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
         let token = deployer.deploy(&code("testing/support/contracts/out/ScatterToken.json"), &[]).await.unwrap();
-        let arguments = (workspace.registry, 0_u64).abi_encode();
+        let arguments = (workspace.registry, owner.address(), 0_u64).abi_encode();
         let contract = deployer.deploy(&code("plugins/points/contracts/out/Points.json"), &arguments).await.unwrap();
         deployer
             .send(contract, setTimingCall { interval: 0, window: Self::WINDOW_SECONDS }.abi_encode())

@@ -13,7 +13,7 @@ contract Scores is AvsBase, SharedState {
 
     error NotOwner(address caller);
 
-    address public immutable owner = msg.sender;
+    address public immutable owner;
     /// @dev The block after that of the latest event.
     uint64 private _eventsEnd;
 
@@ -24,7 +24,9 @@ contract Scores is AvsBase, SharedState {
         _;
     }
 
-    constructor(ICertificateChecker checker) AvsBase(checker) {
+    /// @dev `team launch` deploys through a factory, so `msg.sender` must not become the owner.
+    constructor(ICertificateChecker checker, address owner_) AvsBase(checker) {
+        owner = owner_;
         _resetState(uint64(block.number));
     }
 

@@ -10,7 +10,7 @@ contract ScoresTest is AvsTest {
     Scores private avs;
 
     function setUp() public {
-        avs = new Scores(checker);
+        avs = new Scores(checker, address(this));
     }
 
     function test_aScoreCanBeProvenAfterAStep() public {
