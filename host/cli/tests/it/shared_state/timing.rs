@@ -48,6 +48,7 @@ fn gas_used(workspace: &Workspace, tx: B256) -> u128 {
 async fn timing_of_200000_transfers_among_50000_holders() {
     let mut workspace = Points::workspace_for_start().await;
     workspace.set_program(std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask bench timing`").as_ref());
+    (1..=OPERATORS).for_each(|number| workspace.set(number, "share-bls-key", true));
     let sections: Vec<_> = (1..=OPERATORS).map(|number| section(&workspace, number)).collect();
     let mut points = Points::start_at(workspace, HOLDERS, EVENTS_PER_STEP).await;
     for (number, section) in (1..).zip(sections) {
