@@ -156,8 +156,9 @@ async function component() {
     exported += `import { get, set, scan } from '${STATE.store}';\n`;
     exported += 'export const fold = plugin.exports.fold({ get, set, scan });\n';
   }
+  const contents = `import plugin from '${ENTRY}';\nimport 'eigenshift/warm.js';\n${exported}`;
   const { metafile } = await bundle({
-    stdin: { contents: `import plugin from '${ENTRY}';\n${exported}`, resolveDir: resolve() },
+    stdin: { contents, resolveDir: resolve() },
     external: ['eigenshift:*', 'wasi:*'],
     outfile: BUNDLE,
   });

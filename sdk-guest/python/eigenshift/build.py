@@ -99,6 +99,7 @@ def _component(output: Path) -> None:
     with TemporaryDirectory() as folder:
         modules = [_names(name)[1] for name in exports]
         lines = [f"from eigenshift._exports.{name} import {name.title().replace('_', '')}\n" for name in modules]
+        lines.append("from eigenshift._warm import warm\nwarm()\n")
         Path(folder, "eigenshift_entry.py").write_text("".join(lines))
         paths = ["src", Path(__file__).parent.parent, sysconfig.get_path("purelib"), folder]
         options = [f"--python-path={path}" for path in paths]

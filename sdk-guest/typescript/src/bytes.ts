@@ -1,7 +1,7 @@
 // Values use hexadecimal strings, as in viem, so that `===` compares them. Encoded payloads are `Uint8Array`s.
 
-import { keccak256 as keccak } from 'js-sha3';
 import { bytesToHex, hexToBytes } from 'viem/utils';
+import { keccak } from './keccak.js';
 
 /** The SDK returns lower case, and accepts either case. */
 export type Hex = `0x${string}`;
@@ -20,6 +20,6 @@ export function toBytes(hex: Hex): Uint8Array {
 }
 
 /** Prefer this function to viem's, which needs several times the fuel. */
-export const keccak256 = (bytes: Uint8Array): Hex => `0x${keccak(bytes)}`;
+export const keccak256 = (bytes: Uint8Array): Hex => toHex(keccak(bytes));
 
 export const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);

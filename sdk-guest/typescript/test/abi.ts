@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Malformed, abi, decimal, decodeCanonical, text, toHex } from 'eigenshift';
+import { Malformed, abi, decimal, decodeCanonical, keccak256, text, toHex } from 'eigenshift';
+import { keccak256 as reference } from 'viem/utils';
 
 const words = (...values: bigint[]) => abi.array(abi.uint(256), values.length).encode(values);
 
@@ -97,4 +98,11 @@ test('dynamic parameters lack the offset that starts a struct', () => {
   assert.deepEqual(abi.parameters(fields).encode(value), data);
   assert.deepEqual(abi.parameters(fields).decode(data), value);
   assert.throws(() => abi.parameters(fields).decode(data.slice(0, 40)), Malformed);
+});
+
+test('keccak256 agrees with viem for every length up to three blocks', () => {
+  const data = Uint8Array.from({ length: 3 * 136 + 2 }, (_, i) => i * 167);
+  for (let end = 1; end <= data.length; end++) {
+    assert.equal(keccak256(data.subarray(1, end)), reference(data.slice(1, end)), `${end - 1} bytes`);
+  }
 });
