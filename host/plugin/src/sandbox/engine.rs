@@ -39,7 +39,8 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     // Free slots one by one. If they were freed in batches, a slot could still wait for its batch after the call has ended, and the next
     // call would find the pool full.
     pool.decommit_batch_size(1);
-    // Disabled, because the pagemap scan misses dirty pages that were swapped out. The next guest could read them.
+    // The scan would save an interpreter most of its page faults. But it sees only the last guest's size, so pages that it
+    // has kept above that stay resident. A plugin could fill every slot that way, outside its budget.
     pool.pagemap_scan(Enabled::No);
     pool
 }

@@ -7,10 +7,14 @@
 //! one extra thread that gets a share of the busy cores.
 //!
 //! After two costly calls, the tenant's next calls start on the slow threads. Otherwise a tenant could send one costly call
-//! after another, and each would spend its first millisecond at the expense of all others. Both kinds of threads serve
+//! after another, and each would spend its first millisecond at the expense of all others. All threads serve
 //! tenants round-robin.
 //!
-//! Long calls (see `long`) never use the fast threads. Those that compute run oldest first.
+//! Every call of an interpreter is costly, and must not wait for an idle core. So while a tenant has credit, its slow calls
+//! spend their first [`MEDIUM_CPU_BUDGET`] on the medium threads. These have the normal priority, but are half as many as the
+//! fast ones, and no fast call queues behind them.
+//!
+//! Long calls (see `long`) use only the slow threads. Those that compute run oldest first.
 //!
 //! One more thread, the ticker, increments the engine's epoch. That preempts guests, so that several can share a thread.
 
@@ -41,6 +45,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// CPU time that a call may use on the fast threads, over all its turns. A *turn* is one poll of the call's future.
 const FAST_CPU_BUDGET: Duration = Duration::from_millis(1);
+
+/// CPU time after which a call leaves the medium threads. Python's ordinary callbacks take about a third of it.
+const MEDIUM_CPU_BUDGET: Duration = Duration::from_millis(30);
 
 /// Which cores the slow threads may use. An unoptimised build shares the busy cores, because its ordinary calls use more than
 /// [`FAST_CPU_BUDGET`], and a busy machine would starve them.
@@ -86,6 +93,7 @@ struct ThreadGroup {
 
 struct Scheduler {
     fast: ThreadGroup,
+    medium: ThreadGroup,
     slow: ThreadGroup,
     starved: ThreadGroup,
     stopping: AtomicBool,
@@ -204,10 +212,20 @@ impl Job {
         }
     }
 
+    /// Decides where the next turn runs.
+    fn choose_speed(&self) -> Speed {
+        let mut progress = self.progress.lock();
+        if self.long.is_none() && matches!(progress.speed, Speed::Medium | Speed::Slow) {
+            let is_ordinary =
+                progress.used < MEDIUM_CPU_BUDGET && self.tenant.has_credit(self.scheduler.clock.monotonic());
+            progress.speed = if is_ordinary { Speed::Medium } else { Speed::Slow };
+        }
+        progress.speed
+    }
+
     fn queue(self: Arc<Self>) {
         let scheduler = Arc::clone(&self.scheduler);
-        let speed = self.progress.lock().speed;
-        if let Err(refused) = scheduler.group(speed).push(self, &scheduler.stopping) {
+        if let Err(refused) = scheduler.group(self.choose_speed()).push(self, &scheduler.stopping) {
             refused.abandon();
         }
     }
@@ -262,6 +280,9 @@ impl Job {
         let mut progress = self.progress.lock();
         let before = progress.used;
         progress.used = before.saturating_add(used);
+        if progress.speed == Speed::Medium {
+            self.tenant.spend_credit(used, self.scheduler.clock.monotonic());
+        }
         if let Some(long) = &self.long {
             long.end_turn(progress.used, wall_time, !is_pending);
             if wall_time >= STARVATION_THRESHOLD {
@@ -318,6 +339,7 @@ impl Scheduler {
     fn group(&self, speed: Speed) -> &ThreadGroup {
         match speed {
             Speed::Fast => &self.fast,
+            Speed::Medium => &self.medium,
             Speed::Slow => &self.slow,
             Speed::Starved => &self.starved,
         }
@@ -357,7 +379,7 @@ pub(crate) struct GuestThreads(Arc<Scheduler>);
 impl Drop for GuestThreads {
     fn drop(&mut self) {
         self.0.stopping.store(true, Ordering::Release);
-        for group in [&self.0.fast, &self.0.slow, &self.0.starved] {
+        for group in [&self.0.fast, &self.0.medium, &self.0.slow, &self.0.starved] {
             // A thread holds this lock from its check of `stopping` until it waits. So it either sees `stopping` or
             // gets the notification.
             let left = std::mem::take(&mut *group.queue.lock());
@@ -369,10 +391,11 @@ impl Drop for GuestThreads {
 }
 
 impl GuestThreads {
-    /// Starts `count` fast and `count` slow threads, one for starved calls, and the ticker of the engine.
+    /// Starts `count` fast and `count` slow threads, half as many medium ones, one for starved calls, and the ticker of the engine.
     pub(crate) fn start(env: &Env, engine: &Engine, count: usize) -> io::Result<Self> {
         let scheduler = Arc::new(Scheduler {
             fast: ThreadGroup::default(),
+            medium: ThreadGroup::default(),
             slow: ThreadGroup::default(),
             starved: ThreadGroup::default(),
             stopping: AtomicBool::new(false),
@@ -393,6 +416,11 @@ impl GuestThreads {
             let slow = Arc::clone(&scheduler);
             let body = Box::new(move || slow.slow.serve(&slow.stopping, || slow.threads.rest()));
             env.threads.spawn_background(&format!("guest-slow-{number}"), SLOW_CORES, body)?;
+        }
+        for number in 0..(count / 2).max(1) {
+            let medium = Arc::clone(&scheduler);
+            let body = Box::new(move || medium.medium.serve(&medium.stopping, || ()));
+            env.threads.spawn(&format!("guest-medium-{number}"), body)?;
         }
         let starved = Arc::clone(&scheduler);
         let body = Box::new(move || starved.starved.serve(&starved.stopping, || starved.threads.rest()));

@@ -4,7 +4,7 @@ use eigenshift_env::real::OsThreads;
 use futures::FutureExt;
 
 use super::*;
-use crate::sandbox::tenant::TenantId;
+use crate::sandbox::tenant::{MAX_CREDIT, TenantId};
 
 /// Uses `time` of CPU time without waiting.
 async fn compute(time: Duration) {
@@ -92,7 +92,7 @@ async fn a_slow_call_that_is_starved_continues_on_the_thread_that_shares_the_cor
     let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
     let work = async {
         // The first turn makes it a costly call, and the second one is starved.
-        compute(FAST_CPU_BUDGET).await;
+        compute(MEDIUM_CPU_BUDGET).await;
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
         std::thread::current().name().map(str::to_owned)
@@ -170,4 +170,23 @@ async fn a_caller_times_out_while_all_guest_threads_are_blocked() {
     assert_eq!(threads.run(&tenant, None, end, &totals, async {}).await, Err(Unfinished::CrowdedOut));
     release.send(()).unwrap();
     assert_eq!(blocking.await, Ok(Ok(())));
+}
+
+#[tokio::test]
+async fn a_costly_call_keeps_the_normal_priority_within_its_budget_and_its_tenants_credit() {
+    let env = Env { clock: Arc::new(Stopped), ..Env::real() };
+    let threads = GuestThreads::start(&env, &Engine::default(), 1).unwrap();
+    let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
+    let thread_after = async |time| {
+        let work = async move {
+            compute(time).await;
+            tokio::task::yield_now().await;
+            std::thread::current().name().unwrap().to_owned()
+        };
+        threads.run(&tenant, None, Duration::MAX, &Arc::default(), work).await.unwrap()
+    };
+    assert_eq!(thread_after(FAST_CPU_BUDGET).await, "guest-medium-0");
+    assert_eq!(thread_after(MEDIUM_CPU_BUDGET).await, "guest-slow-0");
+    tenant.spend_credit(MAX_CREDIT - FAST_CPU_BUDGET, Duration::ZERO);
+    assert_eq!(thread_after(FAST_CPU_BUDGET).await, "guest-slow-0", "its first turn has used up the credit");
 }
