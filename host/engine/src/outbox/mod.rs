@@ -36,6 +36,7 @@ use eigenshift_chain::{Bid, Error, Receipt, SignedTransaction, Signer, Transacti
 use eigenshift_ledger::Command;
 use eigenshift_types::logic::{Transaction, TransactionError};
 use eigenshift_types::{Address, B256, Bytes, U256};
+use futures::future::{OptionFuture, join};
 use parking_lot::Mutex;
 use tracing::field::{self, Empty};
 use tracing::{Instrument, Span};
@@ -46,11 +47,13 @@ use crate::outbox::spending::{PaymentError, Spending};
 use crate::replication::ledger::CommandError;
 use crate::telemetry::counters::Counter;
 pub(crate) use account::Account;
-use account::Slot;
+use account::{Lease, Slot};
 pub(crate) use funds::{Funds, Unpaid};
 use manager::Refresh;
 pub(crate) use records::{PendingTx, ReplacedTx};
 use records::{Records, TxRecord, intent_nonces};
+
+type Prepared = Result<SignedTransaction, Error>;
 
 /// A contract call from the AVS's logic that this node may sign. Only [`Outbox::allow`] turns a plugin's call into this type, so an
 /// unchecked call is never signed.
@@ -202,19 +205,14 @@ impl Outbox {
     ) -> Result<B256, IntentError> {
         let AvsContext { chain, ledger, .. } = &*self.ctx;
         let account = self.funds.account;
-        let (nonce, replacements, lease) = match replaced {
-            Some(replaced) => (replaced.nonce, replaced.bump(), None),
-            None => {
-                // Another program may share the account. Starting at the pending transaction count skips that program's nonces, so its
-                // transactions are not replaced.
-                let first = chain.pending_count(account).await?;
-                let recorded = ledger.read(|state| intent_nonces(state, self.ctx.identity.node, account));
-                let lease = self.account.lease(first, &recorded);
-                (lease.nonce, 0, Some(lease))
-            }
+        let replacements = replaced.map_or(0, |replaced| replaced.bump());
+        let (prepared, lease) = match replaced {
+            Some(ReplacedTx { nonce, .. }) => (self.prepare(&call, nonce, self.bid(nonce, replacements)).await, None),
+            None => self.prepare_new(&call).await.map(|(prepared, lease)| (prepared, Some(lease)))?,
         };
+        let signed = self.admit(&call, prepared).await?;
+        let nonce = signed.nonce;
         Span::current().record("nonce", nonce);
-        let signed = self.sign(&call, nonce, self.bid(nonce, replacements)).await?;
         Span::current().record("tx", field::display(signed.hash));
         let record = TxRecord { call, signed, replacements, is_unsent: false.into() };
         let record = ledger.read(|state| self.records.lock().add(state, record));
@@ -263,12 +261,41 @@ impl Outbox {
         bid
     }
 
-    /// Signs a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
-    #[eigenshift_env::boxed]
-    async fn sign(&self, call: &AllowedCall, nonce: u64, bid: Bid) -> Result<SignedTransaction, IntentError> {
-        let mut bid = bid;
+    /// Leases a nonce, and prepares a transaction with it.
+    ///
+    /// Another program may share the account. Starting at the pending transaction count skips that program's nonces, so its
+    /// transactions are not replaced. To save a round trip, the gas is estimated while that count is read, with a nonce that the
+    /// last known count suggests.
+    async fn prepare_new(&self, call: &AllowedCall) -> Result<(Prepared, Lease<'_>), Error> {
+        let AvsContext { chain, ledger, identity, .. } = &*self.ctx;
+        let account = self.funds.account;
+        let prepare_from = |first: u64| async move {
+            let lease = self.account.lease(first, &ledger.read(|state| intent_nonces(state, identity.node, account)));
+            (self.prepare(call, lease.nonce, self.bid(lease.nonce, 0)).await, lease)
+        };
+        let known = self.funds.decision().map(|decision| decision.seen.pending);
+        let (first, guess) = join(chain.pending_count(account), OptionFuture::from(known.map(prepare_from))).await;
+        let first = first?;
+        // A count that has fallen would leave a gap below the guess.
+        match guess.filter(|(_, lease)| known <= Some(first) && first <= lease.nonce) {
+            Some(confirmed) => Ok(confirmed),
+            None => Ok(prepare_from(first).await),
+        }
+    }
+
+    /// The transaction must not be sent before [`Self::admit`] has returned it.
+    async fn prepare(&self, call: &AllowedCall, nonce: u64, mut bid: Bid) -> Prepared {
         bid.min_gas = call.min_gas;
-        let prepared = self.ctx.chain.prepare_bid(self.sender.as_ref(), &call.request, nonce, bid).await;
+        self.ctx.chain.prepare_bid(self.sender.as_ref(), &call.request, nonce, bid).await
+    }
+
+    async fn sign(&self, call: &AllowedCall, nonce: u64, bid: Bid) -> Result<SignedTransaction, IntentError> {
+        self.admit(call, self.prepare(call, nonce, bid).await).await
+    }
+
+    /// Returns a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
+    #[eigenshift_env::boxed]
+    async fn admit(&self, call: &AllowedCall, prepared: Prepared) -> Result<SignedTransaction, IntentError> {
         let (payment_error, error) = match prepared {
             // A single answer has no alternative, and the chain may have no cap.
             Ok(signed) if let Some(gas) = excessive_gas(&signed).filter(|_| call.is_batch) => {

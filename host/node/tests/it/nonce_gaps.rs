@@ -143,6 +143,18 @@ async fn a_stuck_empty_transaction_is_replaced_although_no_task_had_its_nonce() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nonce_that_another_program_took_since_the_last_transaction_is_skipped() {
+    let (cluster, congested) = start(true).await;
+    cluster.ended(cluster.request("first", []).await).await;
+    let account = congested.pending.lock()[0].from;
+    let taken = cluster.chain.pending_count(account).await.unwrap();
+    congested.has_foreign.store(true, Ordering::SeqCst);
+    let (task, _) = cluster.ended(cluster.request("second", []).await).await;
+    assert_eq!(task.intents[0].nonce, taken + 1);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_later_tasks() {
     let (cluster, congested) = start(false).await;
     let task = cluster.request("abandoned", []).await;
