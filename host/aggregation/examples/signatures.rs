@@ -50,6 +50,8 @@ fn median<T>(runs: usize, mut work: impl FnMut() -> T) -> f64 {
     black_box(work());
     let mut times: Vec<Duration> = (0..runs)
         .map(|_| {
+            // Evicts the last run's digest from the cache, so that the figure includes the hash to the curve.
+            black_box(bn254::SecretKey::from_bytes(&secret_bytes(0)).unwrap().sign(B256::ZERO));
             let start = Instant::now();
             black_box(work());
             start.elapsed()
@@ -59,8 +61,9 @@ fn median<T>(runs: usize, mut work: impl FnMut() -> T) -> f64 {
     times[runs / 2].as_secs_f64() * 1e6
 }
 
+/// All these digests share a slot in the cache of curve points.
 fn digest(n: u64) -> B256 {
-    keccak256(n.to_be_bytes())
+    B256::right_padding_from(&keccak256(n.to_be_bytes())[..30])
 }
 
 fn secret_bytes(n: usize) -> [u8; 32] {

@@ -1,5 +1,7 @@
 //! Hashes digests to points, and keys to operator ids.
 
+use std::sync::Mutex;
+
 use ark_bn254::{Fq, G1Affine};
 use ark_ff::{Field, PrimeField};
 use eigenshift_types::{B256, OperatorId, keccak256};
@@ -22,8 +24,31 @@ pub fn hash_to_g1(digest: B256) -> G1 {
     }
 }
 
+/// Like [`hash_to_g1`]. A node signs a digest, and soon verifies a certificate for it, so recent points are cached.
+pub(super) fn cached_hash_to_g1(digest: B256) -> G1 {
+    /// Four times the default limit of open tasks. The digest's last bytes select the slot.
+    static RECENT: [Mutex<Option<(B256, G1)>>; 1024] = [const { Mutex::new(None) }; _];
+    let [.., high, low] = digest.0;
+    let slot = RECENT.get(usize::from(u16::from_be_bytes([high, low])) % RECENT.len());
+    let Some(mut slot) = slot.and_then(|slot| slot.try_lock().ok()) else { return hash_to_g1(digest) };
+    slot.take_if(|(known, _)| *known != digest);
+    slot.get_or_insert_with(|| (digest, hash_to_g1(digest))).1
+}
+
 /// Returns keccak256 of the key's 64 bytes, leading zeros included.
 #[must_use]
 pub fn operator_id(key: &G1) -> OperatorId {
     OperatorId(keccak256(key.encode()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digests_that_share_a_slot_get_their_own_points() {
+        for digest in [1, 1, 2, 1].map(|byte| B256::right_padding_from(&[byte])) {
+            assert_eq!(cached_hash_to_g1(digest), hash_to_g1(digest));
+        }
+    }
 }

@@ -9,8 +9,9 @@ use eigenshift_types::{B256, OperatorId};
 use zeroize::{Zeroize, Zeroizing};
 
 use super::encoding::integer;
+use super::hash::cached_hash_to_g1;
 use super::multiply::{multiply, split};
-use super::{G1, G2, hash_to_g1, operator_id};
+use super::{G1, G2, operator_id};
 use crate::DecodeError;
 
 /// A scalar from 1 to the group order minus 1. Zeroised on drop.
@@ -94,6 +95,6 @@ impl SecretKey {
 
     #[must_use]
     pub fn sign(&self, digest: B256) -> G1 {
-        G1(multiply(&[(hash_to_g1(digest).0, split(&self.0))]).into_affine())
+        G1(multiply(&[(cached_hash_to_g1(digest).0, split(&self.0))]).into_affine())
     }
 }

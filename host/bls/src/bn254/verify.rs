@@ -19,8 +19,9 @@ use ark_ec::{AffineRepr, CurveGroup};
 use eigenshift_types::B256;
 
 use super::combine::{Coefficient, combine};
+use super::hash::cached_hash_to_g1;
 use super::pairing::{Prepared, product_is_one};
-use super::{G1, G2, hash_to_g1};
+use super::{G1, G2};
 use crate::batch;
 use crate::transcript::Transcript;
 
@@ -72,7 +73,7 @@ impl PreparedKey {
         if self.key.is_identity() || signature.is_identity() {
             return false;
         }
-        product_is_one(&[(signature.0, &NEGATED_GENERATOR), (hash_to_g1(digest).0, &self.prepared)])
+        product_is_one(&[(signature.0, &NEGATED_GENERATOR), (cached_hash_to_g1(digest).0, &self.prepared)])
     }
 }
 
@@ -161,14 +162,14 @@ fn pairs(items: &[Item], coefficients: &[Coefficient]) -> Vec<(G1Affine, Arc<Pre
         let pair = |(digest, group): (B256, Vec<(&Item, Coefficient)>)| {
             let (keys, coefficients): (Vec<_>, Vec<_>) =
                 group.iter().map(|(item, coefficient)| (item.key.0, *coefficient)).unzip();
-            (hash_to_g1(digest).0, Prepared::new(combine(&keys, &coefficients).into_affine()).into())
+            (cached_hash_to_g1(digest).0, Prepared::new(combine(&keys, &coefficients).into_affine()).into())
         };
         return by_digest.into_iter().map(pair).collect();
     }
     let pair = |group: Vec<(&Item, Coefficient)>| {
         let key = group.first().map_or_else(G2Affine::identity, |(item, _)| item.key.0);
         let (hashes, coefficients): (Vec<_>, Vec<_>) =
-            group.iter().map(|(item, coefficient)| (hash_to_g1(item.digest).0, *coefficient)).unzip();
+            group.iter().map(|(item, coefficient)| (cached_hash_to_g1(item.digest).0, *coefficient)).unzip();
         (combine(&hashes, &coefficients).into_affine(), PreparedKey::cached(G2(key)).prepared)
     };
     by_key.into_values().map(pair).collect()
