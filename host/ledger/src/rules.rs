@@ -101,6 +101,9 @@ rules! {
     since 6 {
         /// Beyond the quota, a waiting question keeps only its event's position and its last attempt, and intake continues.
         parks_questions,
+        /// The tasks of one group have the same aggregator if their results stay off chain, so their certificates travel and are
+        /// verified together.
+        aggregates_groups_together,
     }
 }
 

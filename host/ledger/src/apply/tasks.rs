@@ -11,6 +11,7 @@ use super::retention::{drop_unused_set, free_set};
 use super::{ACCEPTED, Context, agreed, questions, retries};
 use crate::cache::Cache;
 use crate::command::{Claim, CreateTask};
+use crate::group::MAX_GROUP_COMMANDS;
 use crate::queue::QuestionId;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
@@ -174,7 +175,10 @@ pub(super) fn create(
     let intents = moved.map(|moved| moved.intents.clone()).unwrap_or_default();
     let assignment_epoch = moved.map_or(0, |moved| moved.assignment_epoch.saturating_add(1));
     let is_recycled = is_recycled(state, index, &trigger);
-    let aggregator = begin_attempt(state, context, &spec, batch_size)?;
+    let aggregator = match aggregator_of_group(state, context, &spec).filter(|_| !submits) {
+        Some(shared) => check_open_tasks(state, settings, index).map(|()| shared)?,
+        None => begin_attempt(state, context, &spec, batch_size)?,
+    };
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
     if is_event && !state.rules().has_question_queue() {
@@ -238,6 +242,27 @@ pub(super) fn remove(state: &mut State, index: TaskIndex) -> Option<Task> {
     Some(task)
 }
 
+/// The aggregator of an off-chain task that the same log entry has created, if each task would otherwise get another one.
+fn aggregator_of_group(state: &State, context: Context, spec: &TaskSpec) -> Option<NodeId> {
+    if !state.rules().aggregates_groups_together() || state.settings.as_ref()?.rotation.policy != Policy::AfterTask {
+        return None;
+    }
+    let is_sibling =
+        |task: &&Task| task.created_at == context.index && !task.submits && task.spec.set_digest == spec.set_digest;
+    let newest = state.unsettled.iter().rev().take(MAX_GROUP_COMMANDS);
+    Some(newest.filter_map(|index| state.tasks.get(index)).find(is_sibling)?.aggregator)
+}
+
+fn check_open_tasks(state: &State, settings: &Settings, index: TaskIndex) -> Result<(), Refusal> {
+    // Every open task is unsettled.
+    if state.unsettled.len() < settings.max_open_tasks as usize {
+        return Ok(());
+    }
+    let open = state.live_tasks().filter(|task| task.spec.index != index).count();
+    let open = u32::try_from(open).unwrap_or(u32::MAX);
+    if open < settings.max_open_tasks { Ok(()) } else { Err(Refusal::TooManyTasks { open }) }
+}
+
 /// Checks the limit on open tasks and advances the aggregator rotation. Returns the aggregator.
 pub(super) fn begin_attempt(
     state: &mut State,
@@ -247,11 +272,7 @@ pub(super) fn begin_attempt(
 ) -> Result<NodeId, Refusal> {
     let (settings, _) = agreed(state)?;
     let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
-    let open = state.live_tasks().filter(|task| task.spec.index != spec.index).count();
-    let open = u32::try_from(open).unwrap_or(u32::MAX);
-    if open >= settings.max_open_tasks {
-        return Err(Refusal::TooManyTasks { open });
-    }
+    check_open_tasks(state, settings, spec.index)?;
     if settings.rotation.mode == Mode::Leadership {
         return Ok(context.leader);
     }

@@ -279,3 +279,19 @@ fn is_prepared(sim: &Sim, batch: &[SignedCommand]) -> bool {
     };
     !sim.machine.prepare(&batch.iter().zip(sim.index + 1..).map(entry).collect::<Vec<_>>()).is_empty()
 }
+
+#[test]
+fn from_version_6_the_off_chain_tasks_of_a_group_take_one_turn() {
+    for (version, submits, turns) in [(6, false, [0, 0, 1, 1]), (6, true, [0, 1, 2, 3]), (5, false, [0, 1, 2, 3])] {
+        let mut sim = Sim::with(|settings| {
+            settings.ledger_version = version;
+            settings.rotation.mode = Mode::Assignment;
+            settings.max_open_tasks = 4;
+        });
+        let creations: Vec<Command> = (0..5).map(|index| sim.create(index, submits)).collect();
+        sim.log_as(0, &group(&creations[..2]));
+        assert_eq!(outcomes(&sim.log_as(0, &group(&creations[2..])))[2], "too-many-tasks");
+        let aggregators: Vec<_> = sim.state().live_tasks().map(|task| task.aggregator).collect();
+        assert_eq!(aggregators, turns.map(|turn| sim.operators[turn].node), "version {version}, submits: {submits}");
+    }
+}
