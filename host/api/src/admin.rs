@@ -7,6 +7,7 @@ mod checks;
 mod metrics;
 mod overview;
 mod questions;
+mod shedding;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -17,7 +18,8 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use eigenshift_engine::results::ReplyWhen;
 use eigenshift_engine::settings::{Proposal, SettingsError};
 use eigenshift_engine::status::TaskStatus;
 use eigenshift_engine::{AvsHandle, Publication, RequestError, Shadow, Triggered};
@@ -27,7 +29,6 @@ use futures::future::OptionFuture;
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
-use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -37,9 +38,11 @@ use zeroize::Zeroizing;
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
+use self::shedding::TaskRequests;
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::openapi::{complete, require_admin_token};
+use crate::serve::ConnectedAt;
 use crate::{ApiError, Avss, Logs, body, page, schemas};
 
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
@@ -59,9 +62,6 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest time that a task request waits for certificates.
 const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
-
-/// Concurrent task requests. Equals the default limit of open tasks, so more would only queue.
-const MAX_TASK_REQUESTS: usize = 256;
 
 /// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
 const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];
@@ -96,7 +96,7 @@ pub(crate) struct Admin {
     pub(crate) hosting: Arc<dyn Hosting>,
     token: Token,
     checks: Checks,
-    task_requests: Arc<Semaphore>,
+    task_requests: Arc<TaskRequests>,
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
@@ -114,6 +114,8 @@ pub struct TaskRequest {
 struct TaskQuery {
     /// How long to wait for the task's certificates, in seconds. Values above 20 count as 20.
     wait: Option<u64>,
+    /// Reply as soon as this node has verified the certificates, even if they are not committed yet.
+    early: Option<bool>,
 }
 
 /// The reply to `POST /v1/avs/{avs}/tasks`.
@@ -216,7 +218,7 @@ fn all_routes() -> OpenApiRouter<Admin> {
 
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
-    let task_requests = Arc::new(Semaphore::new(MAX_TASK_REQUESTS));
+    let task_requests = Arc::new(TaskRequests::new());
     let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default(), task_requests };
     // A browser cannot send the token when it loads the page.
     let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
@@ -304,16 +306,19 @@ async fn create_task(
     State(admin): State<Admin>,
     path: AvsPath,
     query: Result<Query<TaskQuery>, QueryRejection>,
+    connected_at: Option<Extension<ConnectedAt>>,
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<TaskReply> {
     let avs = avs_handle(&admin, path)?;
-    let wait = query?.wait.map(|seconds| Duration::from_secs(seconds).min(MAX_TASK_WAIT));
+    let Query(TaskQuery { wait, early }) = query?;
+    let when = ReplyWhen::early(early == Some(true));
+    let wait = wait.map(|seconds| Duration::from_secs(seconds).min(MAX_TASK_WAIT));
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
     let _permit =
-        admin.task_requests.try_acquire().map_err(|_| ListenerError::Overloaded { max: MAX_TASK_REQUESTS })?;
+        admin.task_requests.admit(connected_at.map(|Extension(ConnectedAt(at))| at), admin.env.clock.monotonic())?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }
@@ -323,7 +328,8 @@ async fn create_task(
         Triggered::Used => avs.requested_task(key),
         Triggered::Planned { .. } | Triggered::Ignored { .. } => None,
     };
-    let task = OptionFuture::from(index.zip(wait).map(|(index, wait)| avs.certified_task(index, wait))).await.flatten();
+    let certified = index.zip(wait).map(|(index, wait)| avs.certified_task_when(index, wait, when));
+    let task = OptionFuture::from(certified).await.flatten();
     Ok(Json(TaskReply { triggered, task }))
 }
 

@@ -3,10 +3,12 @@
 //! # Layout
 //! - this file: [`TaskResult`], the JSON that the application listener sends and `eigenshift task verify` reads.
 //! - `reader`: verifies a task's certificates on this node, and caches their proofs.
+//! - `early`: completes a task before its certificates are committed.
 //! - `feed`: follows all results from a [`Cursor`]. `cursor`: which task comes next.
 //! - `error`: why a result is not delivered.
 
 mod cursor;
+mod early;
 mod error;
 mod feed;
 pub(crate) mod reader;
@@ -19,6 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
 
 pub use cursor::Cursor;
+pub use early::ReplyWhen;
 pub use error::ResultError;
 pub use feed::Feed;
 

@@ -11,7 +11,7 @@ pub use crate::entry::{Halt, LedgerEntry, Payload};
 use crate::prepare;
 use crate::reply::Reply;
 use crate::settings::Settings;
-use crate::state::{CHECKPOINT_INTERVAL, State};
+use crate::state::{CHECKPOINT_INTERVAL, State, Task};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -86,6 +86,13 @@ impl Machine {
             results.verified.insert(certificate_id(&task.spec, certificate));
         }
         results
+    }
+
+    /// The open task of a certificate whose stake and signature are already known to be valid.
+    #[must_use]
+    pub fn verified_for(&self, certificate: &Certificate) -> Option<&Task> {
+        let is_verified = |task: &&Task| self.cache.verified.contains(&certificate_id(&task.spec, certificate));
+        self.state.live_task(certificate.task).filter(is_verified)
     }
 
     /// Former name of [`Self::check_own_certificate`].

@@ -9,7 +9,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use eigenshift_engine::Triggered;
-use eigenshift_engine::results::{ResultState, TaskResult};
+use eigenshift_engine::results::{ReplyWhen, ResultState, TaskResult};
 use eigenshift_types::{B256, Bytes, TaskIndex, sha256};
 use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
@@ -58,6 +58,12 @@ impl WaitQuery {
     }
 }
 
+#[derive(Deserialize)]
+pub(super) struct EarlyQuery {
+    #[serde(default)]
+    early: bool,
+}
+
 fn reply(result: TaskResult) -> Response {
     let status = if result.state == ResultState::Open { StatusCode::ACCEPTED } else { StatusCode::OK };
     (status, Json(result)).into_response()
@@ -86,6 +92,7 @@ fn audit(client: &str, avs: &str, triggered: &Triggered) {
     params(
         ("avs" = String, Path, description = "The name of the AVS on this node."),
         ("wait" = Option<u64>, Query, description = "How long to wait for the result, in seconds. Default: 0. More than 60 counts as 60."),
+        ("early" = Option<bool>, Query, description = "Reply as soon as this node has verified the certificates, even if they are not committed yet."),
         ("Idempotency-Key" = Option<String>, Header, nullable = false, description = "A request that repeats this key, with the same API key at the same operator, gets the first request's task."),
     ),
     request_body = ApplicationRequest,
@@ -110,6 +117,7 @@ pub(super) async fn request_task(
     caller: Caller,
     path: Result<Path<String>, PathRejection>,
     query: Result<Query<WaitQuery>, QueryRejection>,
+    option: Result<Query<EarlyQuery>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Refusal> {
@@ -117,6 +125,7 @@ pub(super) async fn request_task(
     let access = caller.access(&state, &name, Resource::Request)?;
     let avs = &access.avs;
     let wait = query?.duration();
+    let when = ReplyWhen::early(option?.early);
     let max = avs.read(|ledger| ledger.settings.as_ref().map_or(0, |settings| settings.max_request_bytes as usize));
     let request: ApplicationRequest = body::json(&state.env, body, 2 * max + JSON_OVERHEAD_BYTES).await?;
     let payload = request.payload()?;
@@ -133,8 +142,8 @@ pub(super) async fn request_task(
     };
     let client = access.client.name.clone();
     let on_accepted = move |triggered: &Triggered| audit(&client, &name, triggered);
-    let result = access.until_revoked(Box::pin(avs.request_for_application(key, payload, wait, on_accepted))).await??;
-    Ok(reply(result))
+    let requesting = Box::pin(avs.request_for_application_when(key, payload, wait, when, on_accepted));
+    Ok(reply(access.until_revoked(requesting).await??))
 }
 
 /// Get a result

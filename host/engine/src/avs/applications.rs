@@ -13,7 +13,7 @@ use super::leader_requests::{OBSERVING_INTERVAL, OBSERVING_TIMEOUT};
 use crate::applications::{ApplicationError, request_key};
 use crate::peers::bodies::{Admission, TaskRequest};
 use crate::peers::messages;
-use crate::results::{Cursor, Feed, ResultError, TaskResult};
+use crate::results::{Cursor, Feed, ReplyWhen, ResultError, TaskResult};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::counters::Counter;
@@ -40,6 +40,18 @@ impl AvsHandle {
         key: B256,
         payload: Bytes,
         wait: Duration,
+        on_accepted: impl FnOnce(&Triggered) + Send + 'static,
+    ) -> Result<TaskResult, ApplicationError> {
+        self.request_for_application_when(key, payload, wait, ReplyWhen::Committed, on_accepted).await
+    }
+
+    /// Like [`AvsHandle::request_for_application`], but the certificates need not be committed yet.
+    pub async fn request_for_application_when(
+        &self,
+        key: B256,
+        payload: Bytes,
+        wait: Duration,
+        when: ReplyWhen,
         on_accepted: impl FnOnce(&Triggered) + Send + 'static,
     ) -> Result<TaskResult, ApplicationError> {
         let deadline = self.ctx.now() + wait;
@@ -82,7 +94,7 @@ impl AvsHandle {
         let Some(spec) = self.results.until(left().max(APPLY_TIMEOUT), find).await else {
             return Err(self.missing_task(&key, &triggered));
         };
-        match self.result(spec.index, left()).await {
+        match self.result_when(spec.index, left(), when).await {
             Some(Ok(result)) => Ok(result),
             // The task exists, so the client must get its index rather than an error that invites a second request.
             Some(Err(_)) | None => {
@@ -166,7 +178,17 @@ impl AvsHandle {
     /// node does not have the task.
     #[eigenshift_env::boxed]
     pub async fn result(&self, index: TaskIndex, wait: Duration) -> Option<Result<TaskResult, ResultError>> {
-        self.results.wait(index, wait).instrument(self.span.clone()).await
+        self.result_when(index, wait, ReplyWhen::Committed).await
+    }
+
+    #[eigenshift_env::boxed]
+    async fn result_when(
+        &self,
+        index: TaskIndex,
+        wait: Duration,
+        when: ReplyWhen,
+    ) -> Option<Result<TaskResult, ResultError>> {
+        self.results.wait(index, wait, when).instrument(self.span.clone()).await
     }
 
     /// Follows the results after `cursor`. Without a cursor, follows those of the tasks that have not ended yet.

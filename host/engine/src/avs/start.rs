@@ -269,7 +269,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         replica,
         collector: collector.clone(),
         intake: Arc::new(Intake::new(ctx.clone(), creator.clone(), !options.timers.is_empty())),
-        results: Arc::new(ResultReader::new(ctx.clone())),
+        results: Arc::new(ResultReader::new(ctx.clone(), audit.own_responses.clone())),
         creator,
         bundles: bundles.clone(),
         health: health.clone(),
@@ -314,6 +314,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         audit: audit.clone(),
         checked_terms: Cache::default(),
         repeats: Repeats::default(),
+        guard_reads: Coalescer::new(ctx.env.clone()),
         suggest_closing: Box::new(move |id| closing_queue.suggest_closing(id)),
     };
     let certifier = Certifier {

@@ -6,13 +6,13 @@ use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::logic::{self, Observation, Usage};
 use eigenshift_types::{B256, Bytes, TaskIndex};
-use futures::FutureExt;
 use futures::future::join3;
 use tracing::Instrument;
 
 use super::AvsHandle;
 use crate::logic::catch_panic;
 use crate::logic::observed::Entry;
+use crate::results::ReplyWhen;
 use crate::state::ProofError;
 use crate::status::{
     AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TaskStatus,
@@ -233,10 +233,15 @@ impl AvsHandle {
     /// know the task by then.
     #[eigenshift_env::boxed]
     pub async fn certified_task(&self, index: TaskIndex, limit: Duration) -> Option<TaskStatus> {
-        let mut changes = self.changes();
-        let is_ready = |_: &u64| self.read(|state| state.tasks.get(&index).is_some_and(is_complete));
-        self.ctx.env.timeout(limit, changes.wait_for(is_ready).map(drop)).await;
-        self.task(index)
+        self.certified_task_when(index, limit, ReplyWhen::Committed).await
+    }
+
+    /// Like [`AvsHandle::certified_task`], but the certificates need not be committed yet.
+    #[eigenshift_env::boxed]
+    pub async fn certified_task_when(&self, index: TaskIndex, limit: Duration, when: ReplyWhen) -> Option<TaskStatus> {
+        let is_settled = |state: &State| state.tasks.get(&index).is_some_and(is_complete);
+        let early = self.results.settled_or_early(index, limit, when, is_settled).await;
+        early.map(|task| self.read(|state| self.task_status(state, &task))).or_else(|| self.task(index))
     }
 
     /// Each operator's observation for a task. Empty for a task without observations.

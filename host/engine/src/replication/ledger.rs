@@ -15,6 +15,7 @@ use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey
 use futures::FutureExt;
 use tokio::sync::watch;
 
+use crate::replication::previews::Certificates;
 use crate::replication::replica::Replica;
 use crate::util::coalescer::{Coalescer, MAX_GROUP_BYTES, MAX_GROUP_ITEMS, linger};
 
@@ -136,6 +137,11 @@ impl LedgerClient {
     /// Marks a certificate's signature as already verified. See [`Replica::mark_verified`].
     pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
         self.replica.mark_verified(task, certificate);
+    }
+
+    /// The attempt's certificates that this node verifies from now on, before they are committed.
+    pub(crate) fn previews(&self, task: TaskId) -> watch::Receiver<Certificates> {
+        self.replica.previews.watch(task)
     }
 
     /// Proposes a command and waits until this node has applied it.

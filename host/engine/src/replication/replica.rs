@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use eigenshift_consensus::{ApprovedMembers, MachineError, Peer, StateMachine};
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Halt, LedgerEntry, Machine, Member, Payload, Refusal, Reply, SignedCommand, State};
+use eigenshift_ledger::{Command, Halt, LedgerEntry, Machine, Member, Payload, Refusal, Reply, SignedCommand, State};
 use eigenshift_types::{B256, Certificate, NodeId, ResponseKey};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
+
+use crate::replication::previews::Previews;
 
 /// A leader may have decided on a membership change this many entries before it appends the change.
 const MAX_ENTRIES_IN_FLIGHT: u64 = 64;
@@ -24,13 +26,14 @@ pub struct Replica {
     uncertified_tasks: Arc<AtomicUsize>,
     /// Emptied before each batch of entries.
     own_certificates: Arc<Mutex<BTreeMap<(TaskId, ResponseKey), Certificate>>>,
+    pub(crate) previews: Arc<Previews>,
     /// How many invalid certificates and operator sets each member has signed, since they were last taken.
     forgeries: Arc<Mutex<BTreeMap<NodeId, u32>>>,
     /// The log index at which `max-voters` last changed, and its earlier value. Only the Raft group's clone has it.
     former_max_voters: Option<(u64, usize)>,
 }
 
-eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates, forgeries, former_max_voters);
+eigenshift_env::thread_safe!(Replica: machine, applied, halted, uncertified_tasks, own_certificates, previews, forgeries, former_max_voters);
 
 impl Replica {
     /// Reads the state. Keep `read` short: it blocks the node from applying entries.
@@ -57,6 +60,7 @@ impl Replica {
 
     /// Marks the signature of a certificate that this node created as already verified, so that `apply` does not verify it again.
     pub fn mark_verified(&self, task: TaskId, certificate: Certificate) {
+        self.previews.offer(task, &certificate);
         self.own_certificates.lock().insert((task, certificate.key.clone()), certificate);
     }
 
@@ -103,10 +107,16 @@ impl StateMachine for Replica {
 
     /// Verifies a certificate while its entry is replicated, instead of afterwards.
     fn anticipate(&mut self, command: Bytes) {
+        let decoded = SignedCommand::decode(&command).ok().and_then(|signed| signed.command().ok());
         let entry =
             LedgerEntry { index: 0, term: 0, leader: NodeId::default(), payload: Payload::Command(command.into()) };
         let prepared = self.machine.read().prepare(&[entry]);
         self.machine.write().learn(prepared);
+        if let Some(Command::Certificate { certificate, .. }) = decoded
+            && let Some(task) = self.machine.read().verified_for(&certificate)
+        {
+            self.previews.offer(task.id(), &certificate);
+        }
     }
 
     fn apply(&mut self, entries: Vec<eigenshift_consensus::CommittedEntry>) -> Vec<Bytes> {

@@ -17,10 +17,12 @@ use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::early::{ReplyWhen, early_result};
 use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
 use crate::context::AvsContext;
 use crate::logic::of_certified;
 use crate::tasks::certificates::certificate::certificate_fault;
+use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::certificates::proofs::proof;
 use crate::tasks::submit::submission::is_complete;
 use crate::tasks::validate::check::{NoResponse, check_operator_set};
@@ -65,6 +67,7 @@ struct CachedProofs {
 /// Builds the results of one AVS, for all its readers.
 pub(crate) struct ResultReader {
     ctx: Arc<AvsContext>,
+    own_responses: Arc<OwnResponses>,
     cache: Mutex<BTreeMap<TaskIndex, Arc<CachedProofs>>>,
     verifications: Semaphore,
     /// Held for [`REPEAT_INTERVAL`] before each repeatable verification.
@@ -92,9 +95,10 @@ fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
 }
 
 impl ResultReader {
-    pub fn new(ctx: Arc<AvsContext>) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, own_responses: Arc<OwnResponses>) -> Self {
         Self {
             ctx,
+            own_responses,
             cache: Mutex::default(),
             verifications: Semaphore::new(MAX_CONCURRENT_VERIFICATIONS),
             repeat_turn: Default::default(),
@@ -122,9 +126,29 @@ impl ResultReader {
         self.ctx.env.timeout(limit, self.until_stopped(find)).await.flatten()
     }
 
+    /// Waits up to `limit` until the ledger `is_settled`. Returns the task only if it has an early result before that.
+    pub async fn settled_or_early(
+        &self,
+        index: TaskIndex,
+        limit: Duration,
+        when: ReplyWhen,
+        is_settled: impl Fn(&State) -> bool,
+    ) -> Option<Task> {
+        tokio::select! {
+            biased;
+            _ = self.until(limit, |state| is_settled(state).then_some(())) => None,
+            task = early_result(&self.ctx, &self.own_responses, index, when) => Some(task),
+        }
+    }
+
     /// Waits up to `wait` until a task has all its certificates or has ended, and returns it as it is then. None if this node does not
     /// have the task.
-    pub async fn wait(&self, index: TaskIndex, wait: Duration) -> Option<Result<TaskResult, ResultError>> {
+    pub async fn wait(
+        &self,
+        index: TaskIndex,
+        wait: Duration,
+        when: ReplyWhen,
+    ) -> Option<Result<TaskResult, ResultError>> {
         let deadline = self.ctx.now() + wait;
         // Between two attempts, an application's task has not ended.
         let is_retried = |state: &State, task: &Task| {
@@ -139,11 +163,12 @@ impl ResultReader {
             Some(task) => is_complete(task),
             None => state.unflagged(index) < state.index_floor,
         };
-        self.until(wait, |state| is_settled(state).then_some(())).await;
-        let task = self.ctx.ledger.read(|state| {
+        let committed = |state: &State| {
             let task = state.tasks.get(&index)?.clone();
             Some(if is_retried(state, &task) { Task { phase: Phase::Open, ..task } } else { task })
-        })?;
+        };
+        let task =
+            self.settled_or_early(index, wait, when, is_settled).await.or_else(|| self.ctx.ledger.read(committed))?;
         Some(self.result_within(&task, deadline.saturating_sub(self.ctx.now())).await)
     }
 

@@ -14,6 +14,9 @@ use crate::telemetry::counters::{Counter, Counters, outcome_name};
 use crate::telemetry::history::Sample;
 use crate::telemetry::times::Times;
 
+/// So many off-chain results at once share one log line.
+const MIN_SUMMARIZED_TASKS: usize = 8;
+
 /// An ended task, as this node's operator sees it.
 struct EndedTask {
     index: TaskIndex,
@@ -48,7 +51,7 @@ impl EndedTask {
         })
     }
 
-    fn report(&self, counters: &Counters, answers: &Answers) {
+    fn report(&self, counters: &Counters, answers: &Answers, is_summarized: bool) {
         let Self { index, outcome, signers, operators, signed, is_certified, is_last_attempt } = self;
         let task = *index;
         counters.add(Counter::Task, outcome_name(outcome));
@@ -68,6 +71,9 @@ impl EndedTask {
                     task,
                     "result confirmed on chain in transaction {tx}: {signers} of {operators} operators signed{own_note}"
                 );
+            }
+            Outcome::Done if is_summarized => {
+                tracing::debug!(task, "result certified: {signers} of {operators} operators signed{own_note}")
             }
             Outcome::Done => {
                 tracing::info!(task, "result certified: {signers} of {operators} operators signed{own_note}")
@@ -192,7 +198,13 @@ impl Outcomes {
             sample.activated = (self.activations != before.activations).then_some(state.bundle);
             (ended, closed.collect(), retries.collect())
         });
-        ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
+        let done: Vec<TaskIndex> =
+            ended.iter().rev().filter(|ended| ended.outcome == Outcome::Done).map(|ended| ended.index).collect();
+        let is_summarized = done.len() >= MIN_SUMMARIZED_TASKS;
+        if is_summarized {
+            tracing::info!(tasks = ?done, "{} results certified", done.len());
+        }
+        ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers, is_summarized));
         // Anybody can ask an invalid question.
         let mut closings = closed.iter().map(|closed| closed.why).chain(retries.iter().map(|(_, _, why)| *why));
         sample.has_loss |= closings.any(|why| why.leaves_unanswered() && why != Closing::Rejected);

@@ -141,6 +141,23 @@ async fn a_request_that_waits_returns_its_certificate_also_when_it_is_repeated()
     cluster.end().await;
 }
 
+/// On one thread, the request continues before the certificate's commit, which takes several turns.
+#[tokio::test]
+async fn an_early_reply_has_the_certificate_that_is_committed_after_it() {
+    let (cluster, admin, token) = alone().await;
+    let authorized = format!("Bearer {token}");
+    let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];
+    let create =
+        async |path| ask(&cluster.env, &admin, "POST", &cluster.path(path), &headers, br#"{"payload":"0x01"}"#).await;
+    assert_eq!(create("tasks?early=soon").await.refusal(), (400, "malformed".to_owned()));
+    let early = create("tasks?wait=20&early=true").await.body;
+    let committed = create("tasks?wait=20").await.body;
+    assert_eq!([&early["task"]["phase"], &committed["task"]["phase"]], ["open", "done"]);
+    assert_eq!(early["task"]["certificates"], committed["task"]["certificates"]);
+    assert_eq!(create("tasks?wait=20&early=true").await.body["task"]["phase"], "done");
+    cluster.end().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_the_plugin_cannot_read_becomes_no_task() {
     let mut cluster = Cluster::prepare(&Plan { admin: true, ..Plan::of(1) }).await;

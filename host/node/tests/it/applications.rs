@@ -247,6 +247,14 @@ async fn one_call_to_any_member_returns_the_result_with_its_proof() {
     let of_other_client = result(stage.request(follower, BANK, "order", 40).await, 200);
     let of_administrator = stage.finish_task("order").await;
     assert_eq!(BTreeSet::from([first.index, of_other_client.index, of_administrator]).len(), 3);
+
+    for at in [0, 1] {
+        let early = result(
+            stage.send(at, SHOP, "POST", "tasks?wait=40&early=true", "early", r#"{"payload":"0x2a"}"#).await,
+            200,
+        );
+        assert_eq!(result(stage.get(at, SHOP, &format!("results/{}?wait=40", early.index)).await, 200), early);
+    }
     stage.cluster.end().await;
 }
 

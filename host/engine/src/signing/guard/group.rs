@@ -1,4 +1,4 @@
-//! Group commit: the responses to concurrent tasks share one fsync.
+//! Group commit: the responses to concurrent tasks are signed in one job, and share one fsync.
 
 use std::future::ready;
 
@@ -10,6 +10,7 @@ use tracing::Span;
 
 use super::locks::Answer;
 use super::{Guard, GuardError, GuardedTask, SignedResponse};
+use crate::util::coalescer::MAX_GROUP_ITEMS;
 
 /// The arguments of one [`Guard::record`].
 pub(super) struct Write {
@@ -22,12 +23,14 @@ pub(super) struct Write {
     pub span: Span,
 }
 
-type Reply = oneshot::Sender<Result<(), GuardError>>;
+type Reply = oneshot::Sender<Result<Vec<SignedResponse>, GuardError>>;
+/// Signs the responses of a write.
+type Unsigned = Box<dyn FnOnce() -> Write + Send>;
 
 #[derive(Default)]
 struct NextCommit {
     number: u64,
-    writes: Vec<(Write, Reply)>,
+    writes: Vec<(Unsigned, Reply)>,
 }
 
 #[derive(Default)]
@@ -46,29 +49,33 @@ impl Guard {
         responses: Vec<SignedResponse>,
         dropped: Vec<BlockRef>,
     ) -> Result<(), GuardError> {
-        self.record_answer(pool, task, responses, dropped, None, ready(())).await
+        self.record_answer(pool, task, || responses, dropped, None, ready(())).await.map(drop)
     }
 
     /// Like [`Guard::record_grouped`], and locks `answer` in the same write. The write waits for another caller's
-    /// commit until `linger` resolves.
+    /// commit until `linger` resolves, or the group is full. `sign` runs just before the commit, and its responses are returned after it.
     pub(crate) async fn record_answer(
         &self,
         pool: &Pool,
         task: GuardedTask,
-        responses: Vec<SignedResponse>,
+        sign: impl FnOnce() -> Vec<SignedResponse> + Send + 'static,
         dropped: Vec<BlockRef>,
         answer: Option<Answer>,
         linger: impl Future<Output = ()>,
-    ) -> Result<(), GuardError> {
+    ) -> Result<Vec<SignedResponse>, GuardError> {
         let (reply, mut result) = oneshot::channel();
-        let number = {
+        let span = Span::current();
+        let write = Box::new(move || Write { task, responses: sign(), dropped, answer, span });
+        let (number, is_full) = {
             let mut next = self.group.next.lock();
-            next.writes.push((Write { task, responses, dropped, answer, span: Span::current() }, reply));
-            next.number
+            next.writes.push((write, reply));
+            (next.number, next.writes.len() >= MAX_GROUP_ITEMS)
         };
         let guard = self.clone();
         let commit = async {
-            linger.await;
+            if !is_full {
+                linger.await;
+            }
             pool.run(move || guard.commit_group(number)).await
         };
         tokio::select! {
@@ -94,12 +101,13 @@ impl Guard {
             std::mem::take(&mut next.writes)
         };
         let (writes, replies): (Vec<Write>, Vec<Reply>) =
-            waiting.into_iter().filter(|(_, reply)| !reply.is_closed()).unzip();
+            waiting.into_iter().filter(|(_, reply)| !reply.is_closed()).map(|(sign, reply)| (sign(), reply)).unzip();
         // One refusal aborts the whole transaction. Each write is then repeated alone.
         let are_stored = writes.len() > 1 && self.store(&writes).is_ok();
         for (write, reply) in writes.into_iter().zip(replies) {
+            let stored = if are_stored { Ok(()) } else { self.store(std::slice::from_ref(&write)) };
             // The caller may have been cancelled.
-            reply.send(if are_stored { Ok(()) } else { self.store(&[write]) }).ok();
+            reply.send(stored.map(|()| write.responses)).ok();
         }
     }
 }

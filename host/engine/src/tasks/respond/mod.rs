@@ -33,9 +33,10 @@ use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{Fault, Step};
 use crate::logic::Callbacks;
 use crate::signing::guard::blocked::Blocker;
+use crate::signing::guard::locks::Question;
 use crate::tasks::duties::Destination;
 use crate::tasks::respond::deliver::ResponseSender;
-use crate::tasks::respond::prepare::Unsigned;
+use crate::tasks::respond::prepare::{GuardRead, Unsigned};
 use crate::tasks::respond::repeats::Repeats;
 use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
@@ -48,6 +49,7 @@ use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
+use crate::util::coalescer::Coalescer;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
@@ -75,6 +77,7 @@ pub(crate) struct Responder {
     /// may have pruned the state that these checks read, and the leader that knew the trigger may be gone.
     pub checked_terms: Cache<B256, (), MAX_CHECKED_TERMS>,
     pub repeats: Repeats,
+    pub guard_reads: Coalescer<(), Question, GuardRead>,
 }
 
 impl Responder {

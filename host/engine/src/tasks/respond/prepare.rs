@@ -33,6 +33,12 @@ use crate::tasks::validate::check::{
 /// equivocates.
 const SIGNED_TARGET: &str = "eigenshift_engine::signed";
 
+/// Long enough for the workers of one log entry to start.
+const READ_LINGER: Duration = Duration::from_millis(1);
+
+/// What the signing guard holds about a question, and the event blocks under its index.
+pub(crate) type GuardRead = Result<(Stored, Vec<BlockRef>), GuardError>;
+
 /// Why nothing was signed.
 pub(super) enum Unsigned {
     Refused(NoResponse),
@@ -126,11 +132,8 @@ impl Responder {
         arrived: Duration,
     ) -> Result<Vec<SignedResponse>, Unsigned> {
         let ctx = &self.ctx;
-        let guard = self.keys.guard.clone();
         let question = Question::of(task);
-        let read_guard = move || Ok((guard.stored(&question)?, guard.event_blocks(question.task.index)?));
-        let read = ctx.io_pool.run(read_guard).await.unwrap_or(Err(GuardError::Closed));
-        let (mut stored, mut other_blocks) = read.map_err(NoResponse::never)?;
+        let (mut stored, mut other_blocks) = self.read_guard(question).await.map_err(NoResponse::never)?;
         other_blocks.retain(|block| Some(*block) != question.task.event_block);
         let locks_answers = ctx.rules().locks_answers();
         let action = if locks_answers {
@@ -175,6 +178,21 @@ impl Responder {
         }
         self.trace(&attempt, &signed);
         Ok(signed.0)
+    }
+
+    /// Under load, the tasks that arrive together share one job. Their workers then continue together, so that the guest threads
+    /// get their calls in one go, too.
+    async fn read_guard(&self, question: Question) -> GuardRead {
+        let guard = self.keys.guard.clone();
+        let read = move |question: Question| Ok((guard.stored(&question)?, guard.event_blocks(question.task.index)?));
+        let pool = self.ctx.io_pool.clone();
+        if self.ctx.ledger.linger(0).is_none() {
+            return pool.run(move || read(question)).await.unwrap_or(Err(GuardError::Closed));
+        }
+        let read_all = move |questions: Vec<Question>| {
+            async move { pool.run(move || questions.into_iter().map(read).collect()).await.unwrap_or_default() }.boxed()
+        };
+        self.guard_reads.add((), question, 0, READ_LINGER, read_all).await.unwrap_or(Err(GuardError::Closed))
     }
 
     fn trace(&self, attempt: &Attempt<'_>, (responses, messages): &Signed) {

@@ -12,8 +12,8 @@ use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
 use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
+use crate::signing::guard::SignedResponse;
 use crate::signing::guard::locks::{Answer, Question};
-use crate::signing::guard::{GuardError, SignedResponse};
 use crate::tasks::signer::keys::SigningKeys;
 
 /// Signs responses to one task.
@@ -101,17 +101,15 @@ impl TaskSigner {
             };
             responses.into_iter().map(sign).collect()
         };
-        let signed = ctx.bls_pool.run(sign_responses).await.map_err(|_| GuardError::Closed)?;
         let guard = self.keys.guard.clone();
         let task = self.question.task;
         let dropped = self.dropped.clone();
-        let record = signed.clone();
         let linger = async {
             if let Some(linger) = ctx.ledger.linger(0) {
                 ctx.env.clock.sleep(linger).await;
             }
         };
-        guard.record_answer(&ctx.io_pool, task, record, dropped, answer, linger).await?;
+        let signed = guard.record_answer(&ctx.io_pool, task, sign_responses, dropped, answer, linger).await?;
         self.keys.complete(ctx, &self.spec, signed).await.map_err(SignError::Call)
     }
 

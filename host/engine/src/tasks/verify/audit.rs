@@ -92,7 +92,7 @@ fn verdict(state: &State, task: &Task, invalid_in_epoch: Option<u64>) -> Verdict
 pub(crate) struct Audit {
     pub ctx: Arc<AvsContext>,
     pub health: Arc<Health>,
-    pub own_responses: OwnResponses,
+    pub own_responses: Arc<OwnResponses>,
     tasks: Mutex<BTreeMap<TaskId, WatchedTask>>,
     /// When the next signed task is sampled (monotonic).
     next_sample: Mutex<Duration>,
@@ -116,13 +116,7 @@ struct AuditState {
 
 impl Audit {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
-        Self {
-            ctx,
-            health,
-            own_responses: OwnResponses::default(),
-            tasks: Mutex::default(),
-            next_sample: Mutex::default(),
-        }
+        Self { ctx, health, own_responses: Arc::default(), tasks: Mutex::default(), next_sample: Mutex::default() }
     }
 
     /// Notes that this operator has signed a task, and starts watching the task if the sampling interval has passed. Only a sample of the
