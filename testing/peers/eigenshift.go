@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,10 @@ type eigenShiftCluster struct {
 	operators  []operator
 	inFlight   atomic.Int64
 	pollNotice sync.Once
+	// isEarly asks for replies before the second commit.
+	isEarly bool
+	// client requests the tasks. By default, it is httpClient.
+	client *http.Client
 
 	// mutex guards results.
 	mutex   sync.Mutex

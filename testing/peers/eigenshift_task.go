@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,7 +64,8 @@ func (c *eigenShiftCluster) request(ctx context.Context, number uint64) (taskSta
 		Index   uint32
 		Task    *taskStatus
 	}
-	err := call(ctx, entry.adminURL+avsPath+"/tasks?wait=20", header, body, &reply)
+	url := fmt.Sprintf("%s%s/tasks?wait=20&early=%t", entry.adminURL, avsPath, c.isEarly)
+	err := callWith(ctx, cmp.Or(c.client, httpClient), url, header, body, &reply)
 	switch {
 	case err != nil:
 		return taskStatus{}, err

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -9,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"syscall"
 )
@@ -19,6 +22,36 @@ const maxConnections = 1024
 
 // httpClient keeps a connection for each concurrent client, and ignores proxy variables.
 var httpClient = &http.Client{Transport: &http.Transport{MaxConnsPerHost: maxConnections, MaxIdleConnsPerHost: maxConnections}}
+
+// overloadClients are the values of -overload-client.
+var overloadClients = map[string]*http.Client{
+	"pool":      httpClient,
+	"unbounded": {Transport: &http.Transport{MaxIdleConnsPerHost: maxOpenRequests}},
+	"no-pool":   {Transport: oneShotTransport{}},
+}
+
+// oneShotTransport opens a connection for each request. Unlike http.Transport, it starts no goroutines, which saves the shared CPUs.
+type oneShotTransport struct{}
+
+func (oneShotTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	deadline, _ := request.Context().Deadline()
+	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
+	connection, err := dialer.Dial("tcp", request.URL.Host)
+	if err != nil {
+		return nil, err
+	}
+	defer connection.Close()
+	last := *request
+	last.Close = true
+	if err := errors.Join(connection.SetDeadline(deadline), last.Write(connection)); err != nil {
+		return nil, err
+	}
+	reply, err := io.ReadAll(connection)
+	if len(reply) == 0 {
+		return nil, cmp.Or(err, io.EOF)
+	}
+	return http.ReadResponse(bufio.NewReaderSize(bytes.NewReader(reply), len(reply)), request)
+}
 
 type statusError struct {
 	status int
@@ -41,6 +74,10 @@ func wasClosed(err error) bool {
 
 // call sends a GET request, or a POST request with JSON if body is not nil, and decodes the JSON reply.
 func call(ctx context.Context, url string, header http.Header, body, reply any) error {
+	return callWith(ctx, httpClient, url, header, body, reply)
+}
+
+func callWith(ctx context.Context, client *http.Client, url string, header http.Header, body, reply any) error {
 	method := http.MethodGet
 	var content bytes.Buffer
 	if body != nil {
@@ -55,7 +92,7 @@ func call(ctx context.Context, url string, header http.Header, body, reply any) 
 	}
 	maps.Copy(request.Header, header)
 	request.Header.Set("Content-Type", "application/json")
-	response, err := httpClient.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return err
 	}

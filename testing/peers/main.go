@@ -53,6 +53,8 @@ type options struct {
 	idleTasks int
 	loadTime  time.Duration
 	timeout   time.Duration
+
+	overloadClient string
 }
 
 func main() {
@@ -152,6 +154,7 @@ func parseFlags() (*options, []*system, error) {
 	flag.IntVar(&eigenshift.clients, "eigenshift-clients", 200, "concurrent clients of EigenShift under load")
 	flag.IntVar(&central.clients, "central-clients", 200, "concurrent clients of the central aggregator under load")
 	flag.IntVar(&etcd.clients, "etcd-clients", 800, "concurrent clients of etcd under load")
+	flag.StringVar(&o.overloadClient, "overload-client", "no-pool", "connections in the phase overload: no-pool, unbounded or pool")
 	systemList := flag.String("systems", "eigenshift,baseline,central,etcd", "systems to measure; baseline runs only with -baseline")
 	phaseList := flag.String("phases", "idle,load,failover,overload", "phases to run")
 	flag.Parse()
@@ -164,6 +167,9 @@ func parseFlags() (*options, []*system, error) {
 	}
 	if o.hosting < 0 || o.hosting == 1 {
 		return nil, nil, errors.New("-hosting needs at least 2 AVSs")
+	}
+	if overloadClients[o.overloadClient] == nil {
+		return nil, nil, errors.New("-overload-client must be no-pool, unbounded or pool")
 	}
 	baseline.clients = eigenshift.clients
 	names, err := selection("systems", *systemList)

@@ -82,14 +82,24 @@ func (m *measurement) record(ctx context.Context, latencies *[]time.Duration) {
 
 // idle runs one task at a time, with pauses in which the nodes' threads go to sleep.
 func (m *measurement) idle(ctx context.Context) error {
-	before := len(m.samples.idle)
+	err := m.idleTasksInto(ctx, &m.samples.idle)
+	if c, ok := m.cluster.(*eigenShiftCluster); ok && err == nil {
+		c.isEarly = true
+		err = m.idleTasksInto(ctx, &m.samples.idleEarly)
+		c.isEarly = false
+	}
+	return err
+}
+
+func (m *measurement) idleTasksInto(ctx context.Context, latencies *[]time.Duration) error {
+	before := len(*latencies)
 	for range m.idleTasks {
 		if err := sleep(ctx, idlePause*3/4+rand.N(idlePause/2)); err != nil {
 			return err
 		}
-		m.record(ctx, &m.samples.idle)
+		m.record(ctx, latencies)
 	}
-	if len(m.samples.idle) == before {
+	if len(*latencies) == before {
 		return errors.New("every task was lost")
 	}
 	return nil

@@ -39,6 +39,7 @@ func (m *measurement) overload(ctx context.Context) error {
 	if !ok {
 		return errors.New("only EigenShift has this phase")
 	}
+	c.client = overloadClients[m.overloadClient]
 	s := &m.samples.overload
 	interval := m.samples.loadTime / time.Duration(overloadFactor*len(m.samples.load))
 	watching, stopWatching := context.WithCancel(ctx)

@@ -10,8 +10,8 @@ import (
 
 // samples holds a system's measurements from all rounds.
 type samples struct {
-	idle, load        []time.Duration
-	loadTime, loadCPU time.Duration
+	idle, idleEarly, load []time.Duration
+	loadTime, loadCPU     time.Duration
 	// residentBytes has the nodes' total at the end of each load phase.
 	residentBytes []int64
 	// lost counts the tasks of the idle and load phases that got no result.
@@ -32,6 +32,9 @@ func (s *samples) print(out io.Writer, system string, clients int) {
 	}
 	if len(s.idle) > 0 {
 		latency("idle", s.idle)
+	}
+	if len(s.idleEarly) > 0 {
+		latency("early", s.idleEarly)
 	}
 	if tasks := float64(len(s.load)); tasks > 0 {
 		figure("load_clients", float64(clients), 0, "clients")

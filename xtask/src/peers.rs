@@ -31,9 +31,10 @@ const SYSTEMS: [System; 4] = [
 const HOSTED: [(&str, &str); 3] = [(PLUGIN, "100"), ("incredible-squaring-go", "20"), ("incredible-squaring-js", "10")];
 
 /// For each row of the table: the figure's name and its label.
-const ROWS: [(&str, &str); 21] = [
+const ROWS: [(&str, &str); 22] = [
     ("idle_p50_ms", "idle latency, median (ms)"),
     ("idle_p99_ms", "idle latency, 99th percentile (ms)"),
+    ("early_p50_ms", "idle latency with `early=true`, median (ms)"),
     ("load_clients", "concurrent clients under load"),
     ("load_p50_ms", "latency under load, median (ms)"),
     ("load_p99_ms", "latency under load, 99th percentile (ms)"),
@@ -93,7 +94,8 @@ impl Figures {
     fn cell(&self, system: &str, figure: &str) -> Result<String> {
         if system == "central" && figure.starts_with("failover_") {
             Ok("no failover".to_owned())
-        } else if matches!(system, "central" | "etcd") && figure.starts_with("overload_") {
+        } else if matches!(system, "central" | "etcd") && (figure.starts_with("overload_") || figure == "early_p50_ms")
+        {
             Ok("not measured".to_owned())
         } else if figure.starts_with("overload_refusal_") && self.get(system, "overload_refused")? < 1.0 {
             Ok("no refusals".to_owned())
