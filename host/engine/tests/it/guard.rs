@@ -333,12 +333,8 @@ async fn a_conflict_among_grouped_writes_refuses_only_the_later_response() {
         let pool = eigenshift_env::Pool::over(queue);
         let record =
             |task: u32, digest| guard.record_grouped(&pool, task.into(), vec![signed("k", digest)], Vec::new());
-        // The jobs run only after all three writes are queued.
-        let run_jobs = async {
-            for _ in 0..3 {
-                jobs.recv().await.unwrap()();
-            }
-        };
+        // One job serves all three writes, and runs only after they are queued.
+        let run_jobs = async { jobs.recv().await.unwrap()() };
         let (first, second, third, ()) = futures::join!(record(1, 1), record(2, 2), record(last_task, 3), run_jobs);
         assert_eq!([first.is_ok(), second.is_ok(), third.is_ok()], [true, true, is_accepted]);
         guard.close();

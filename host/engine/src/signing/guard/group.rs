@@ -1,11 +1,12 @@
 //! Group commit: the responses to concurrent tasks are signed in one job, and share one fsync.
 
 use std::future::ready;
+use std::sync::Arc;
 
 use eigenshift_env::Pool;
 use eigenshift_types::BlockRef;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 use tracing::Span;
 
 use super::locks::Answer;
@@ -36,8 +37,9 @@ struct NextCommit {
 #[derive(Default)]
 pub(super) struct Group {
     next: Mutex<NextCommit>,
-    /// Held during a commit. The writes that arrive meanwhile form the next group.
-    committing: Mutex<()>,
+    /// Held during a commit. The writes that arrive meanwhile form the next group. They wait outside the pool, so
+    /// that one AVS cannot occupy all its threads.
+    committing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Guard {
@@ -76,7 +78,8 @@ impl Guard {
             if !is_full {
                 linger.await;
             }
-            pool.run(move || guard.commit_group(number)).await
+            let turn = Arc::clone(&self.group.committing).lock_owned().await;
+            pool.run(move || guard.commit_group(number, turn)).await
         };
         tokio::select! {
             biased;
@@ -87,11 +90,7 @@ impl Guard {
     }
 
     /// Does nothing if another caller has taken the group with this number.
-    fn commit_group(&self, number: u64) {
-        if self.group.next.lock().number != number {
-            return;
-        }
-        let _committing = self.group.committing.lock();
+    fn commit_group(&self, number: u64, _turn: OwnedMutexGuard<()>) {
         let waiting = {
             let mut next = self.group.next.lock();
             if next.number != number {
