@@ -290,7 +290,7 @@ fn from_version_6_the_off_chain_tasks_of_a_group_take_one_turn() {
         });
         let creations: Vec<Command> = (0..5).map(|index| sim.create(index, submits)).collect();
         sim.log_as(0, &group(&creations[..2]));
-        assert_eq!(outcomes(&sim.log_as(0, &group(&creations[2..])))[2], "too-many-tasks");
+        assert_eq!(outcomes(&sim.log_as(0, &group(&creations[2..])))[2], "too-many-open-tasks");
         let aggregators: Vec<_> = sim.state().live_tasks().map(|task| task.aggregator).collect();
         assert_eq!(aggregators, turns.map(|turn| sim.operators[turn].node), "version {version}, submits: {submits}");
     }

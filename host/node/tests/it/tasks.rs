@@ -146,12 +146,14 @@ async fn fifty_tasks_in_flight_under_assignment_are_all_done() {
     assert_eq!(cluster.handle(0).read(|state| state.live_tasks().count()), TASKS, "all in flight at once");
     cluster.release_answers();
     let mut aggregators = BTreeSet::new();
+    let mut entries = BTreeSet::new();
     for index in indices {
         let (task, outcome) = cluster.ended(index).await;
         assert_eq!(outcome, Outcome::Done, "task {index}");
         aggregators.insert(task.aggregator);
+        entries.insert(task.created_at);
     }
-    assert_eq!(aggregators.len(), 3, "everybody had a share");
+    assert_eq!(aggregators.len(), entries.len().min(3), "each log entry took a turn");
     cluster.end().await;
 }
 

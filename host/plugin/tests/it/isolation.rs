@@ -184,7 +184,7 @@ async fn threads_end_with_the_last_plugin() {
     drop((host, env));
     plugin.on_task_request(&task(), chain()).await.unwrap();
     let threads = begun.try_iter().count();
-    assert_eq!(threads, 6, "two fast ones, two slow ones, one for starved calls, one for epochs");
+    assert_eq!(threads, 7, "two fast ones, a medium one, two slow ones, one for starved calls, one for epochs");
     drop(plugin);
     for _ in 0..threads {
         ends.recv_timeout(Duration::from_secs(120)).expect("each thread ends");
