@@ -7,8 +7,6 @@ macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
 
-#[cfg(target_os = "linux")]
-mod allocator;
 mod authorize;
 mod avs;
 mod check;
@@ -217,8 +215,6 @@ fn main() -> ExitCode {
         return compile::child(args);
     }
     pin_mmap_threshold();
-    #[cfg(target_os = "linux")]
-    allocator::enable_mimalloc();
     if let Err(error) = forbid_core_dumps() {
         eprintln!("eigenshift: cannot disable core dumps, which would contain the node's keys: {error}");
         return ExitCode::FAILURE;
