@@ -7,7 +7,6 @@ mod checks;
 mod metrics;
 mod overview;
 mod questions;
-mod shedding;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -18,7 +17,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use eigenshift_engine::results::ReplyWhen;
 use eigenshift_engine::settings::{Proposal, SettingsError};
 use eigenshift_engine::status::TaskStatus;
@@ -29,6 +28,7 @@ use futures::future::OptionFuture;
 use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
+use tokio::sync::Semaphore;
 use utoipa::ToSchema;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
@@ -38,11 +38,9 @@ use zeroize::Zeroizing;
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
-use self::shedding::TaskRequests;
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::openapi::{complete, require_admin_token};
-use crate::serve::ConnectedAt;
 use crate::{ApiError, Avss, Logs, body, page, schemas};
 
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
@@ -62,6 +60,9 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest time that a task request waits for certificates.
 const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
+
+/// Concurrent task requests. Equals the default limit of open tasks, so more would only queue.
+const MAX_TASK_REQUESTS: usize = 256;
 
 /// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
 const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];
@@ -96,7 +97,7 @@ pub(crate) struct Admin {
     pub(crate) hosting: Arc<dyn Hosting>,
     token: Token,
     checks: Checks,
-    task_requests: Arc<TaskRequests>,
+    task_requests: Arc<Semaphore>,
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
@@ -218,7 +219,7 @@ fn all_routes() -> OpenApiRouter<Admin> {
 
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
-    let task_requests = Arc::new(TaskRequests::new());
+    let task_requests = Arc::new(Semaphore::new(MAX_TASK_REQUESTS));
     let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default(), task_requests };
     // A browser cannot send the token when it loads the page.
     let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
@@ -306,7 +307,6 @@ async fn create_task(
     State(admin): State<Admin>,
     path: AvsPath,
     query: Result<Query<TaskQuery>, QueryRejection>,
-    connected_at: Option<Extension<ConnectedAt>>,
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<TaskReply> {
@@ -318,7 +318,7 @@ async fn create_task(
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
     let _permit =
-        admin.task_requests.admit(connected_at.map(|Extension(ConnectedAt(at))| at), admin.env.clock.monotonic())?;
+        admin.task_requests.try_acquire().map_err(|_| ListenerError::Overloaded { max: MAX_TASK_REQUESTS })?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }

@@ -1,6 +1,5 @@
 //! The HTTP server of all listeners. [`connections`] enforces the connection limits.
 
-use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -44,10 +43,6 @@ impl Connection {
     }
 }
 
-/// When the listener accepted a connection, on the monotonic clock. Only its first request has this extension.
-#[derive(Clone, Copy)]
-pub(crate) struct ConnectedAt(pub Duration);
-
 /// Serves `router` until `stop` is cancelled. Open connections are closed then.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
     serve_with(env, listener, None, MAX_CONNECTIONS, router, stop).await;
@@ -69,7 +64,6 @@ pub(crate) async fn serve_with(
     stop: CancellationToken,
 ) {
     connections::accept(&env, listener, max_connections, stop.cancelled(), |stream, _, permit| {
-        let connected_at = ConnectedAt(env.clock.monotonic());
         let env = env.clone();
         let tls = tls.clone();
         let router = router.clone();
@@ -81,7 +75,7 @@ pub(crate) async fn serve_with(
                 },
                 None => stream,
             };
-            serve_connection(stream, router, Arc::new(permit), connected_at).await;
+            serve_connection(stream, router, Arc::new(permit)).await;
         }
     })
     .await;
@@ -91,16 +85,11 @@ fn serve_connection(
     stream: Box<dyn Stream>,
     router: Router,
     permit: Arc<ConnectionPermit<Origin>>,
-    connected_at: ConnectedAt,
 ) -> BoxFuture<'static, ()> {
-    let first_request = Cell::new(Some(connected_at));
     let service = TowerToHyperService::new(router);
     let handler = service_fn(move |mut request: Request<Incoming>| {
         let permit = Arc::clone(&permit);
         request.extensions_mut().insert(Connection(Arc::clone(&permit)));
-        if let Some(connected_at) = first_request.take() {
-            request.extensions_mut().insert(connected_at);
-        }
         let reply = service.call(request.map(|body| TrackedBody { body, permit: Arc::clone(&permit) }));
         async move {
             reply.await.inspect(|reply: &Response<_>| {
