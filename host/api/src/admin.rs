@@ -3,6 +3,7 @@
 //!
 //! It listens on loopback only, and every request needs the node's admin token, except those for the page's static files.
 
+mod audit;
 mod checks;
 mod metrics;
 mod overview;
@@ -17,7 +18,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use eigenshift_engine::results::ReplyWhen;
 use eigenshift_engine::settings::{Proposal, SettingsError};
 use eigenshift_engine::status::TaskStatus;
@@ -35,6 +36,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use zeroize::Zeroizing;
 
+use self::audit::{AuditFilter, Shed};
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
@@ -63,9 +65,6 @@ const MAX_TASK_WAIT: Duration = Duration::from_secs(20);
 
 /// Concurrent task requests. Equals the default limit of open tasks, so more would only queue.
 const MAX_TASK_REQUESTS: usize = 256;
-
-/// Pages and scrapers poll these read-only routes. Their calls would push the other records out of the audit trail.
-const UNAUDITED_PATHS: [&str; 2] = ["/v1/overview", "/metrics"];
 
 /// The admin token. It cannot be printed.
 #[derive(Clone)]
@@ -97,6 +96,7 @@ pub(crate) struct Admin {
     pub(crate) hosting: Arc<dyn Hosting>,
     token: Token,
     checks: Checks,
+    audit: Arc<AuditFilter>,
     task_requests: Arc<Semaphore>,
 }
 
@@ -220,7 +220,8 @@ fn all_routes() -> OpenApiRouter<Admin> {
 /// Builds the admin listener's routes.
 pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token: Token) -> Router {
     let task_requests = Arc::new(Semaphore::new(MAX_TASK_REQUESTS));
-    let admin = Admin { env, avss, logs, hosting, token, checks: Checks::default(), task_requests };
+    let admin =
+        Admin { env, avss, logs, hosting, token, checks: Checks::default(), audit: Arc::default(), task_requests };
     // A browser cannot send the token when it loads the page.
     let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
     Router::<Admin>::from(all_routes())
@@ -258,7 +259,7 @@ async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> 
             let path = request.uri().path().to_owned();
             let response = next.run(request).await;
             let status = response.status().as_u16();
-            if !UNAUDITED_PATHS.contains(&path.as_str()) {
+            if admin.audit.records(&path, &response, admin.env.clock.monotonic()) {
                 tracing::info!(target: "eigenshift::audit", event = "admin-call", %method, path, status);
             }
             response
@@ -309,7 +310,7 @@ async fn create_task(
     query: Result<Query<TaskQuery>, QueryRejection>,
     headers: HeaderMap,
     body: Body,
-) -> ApiResult<TaskReply> {
+) -> Result<Response, ApiError> {
     let avs = avs_handle(&admin, path)?;
     let Query(TaskQuery { wait, early }) = query?;
     let when = ReplyWhen::early(early == Some(true));
@@ -317,8 +318,10 @@ async fn create_task(
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
     let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
-    let _permit =
-        admin.task_requests.try_acquire().map_err(|_| ListenerError::Overloaded { max: MAX_TASK_REQUESTS })?;
+    let Ok(_permit) = admin.task_requests.try_acquire() else {
+        let refusal = ApiError::from(ListenerError::Overloaded { max: MAX_TASK_REQUESTS });
+        return Ok((Extension(Shed), refusal).into_response());
+    };
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }
@@ -330,7 +333,7 @@ async fn create_task(
     };
     let certified = index.zip(wait).map(|(index, wait)| avs.certified_task_when(index, wait, when));
     let task = OptionFuture::from(certified).await.flatten();
-    Ok(Json(TaskReply { triggered, task }))
+    Ok(Json(TaskReply { triggered, task }).into_response())
 }
 
 /// Waits until the leader replaces a `planned` transaction.
