@@ -180,6 +180,25 @@ impl Tasks {
     fn in_epoch(&self, task: TaskIndex, assignment_epoch: u64) -> Option<&OpenTask> {
         self.open.get(&task).filter(|open| open.assignment_epoch == assignment_epoch)
     }
+
+    /// Holds a response until this node opens its task. Returns false if the task is open already.
+    fn park(&mut self, envelope: &ResponseEnvelope, now: Duration) -> Result<bool, Rejection> {
+        if self.task_for(envelope).is_some() {
+            return Ok(false);
+        }
+        let parked = self.parked.entry(envelope.node).or_default();
+        parked.retain(|parked| now.saturating_sub(parked.since) < PARKED_TIMEOUT);
+        if parked.iter().any(|parked| parked.envelope == *envelope) {
+            return Ok(true);
+        }
+        let size = |it: &ResponseEnvelope| it.payload.len() + it.extension.len() + it.signature.len();
+        let bytes: usize = parked.iter().map(|parked| size(&parked.envelope)).sum();
+        if parked.len() >= MAX_PARKED_PER_OPERATOR || bytes >= MAX_PARKED_BYTES_PER_OPERATOR {
+            return Err(Rejection::TooMany(envelope.node));
+        }
+        parked.push_back(ParkedResponse { since: now, envelope: envelope.clone() });
+        Ok(true)
+    }
 }
 
 /// Counts a response as in flight until dropped.
@@ -280,10 +299,12 @@ impl Collector {
                 return Err(Rejection::TooMany(sender));
             }
         }
-        let Some((spec, operator)) = self.look_up(&envelope)? else {
-            self.park(envelope)?;
-            return Ok(ack(false));
-        };
+        let mut found = self.look_up(&envelope)?;
+        // Another thread may have opened the task since, and has then taken its parked responses already.
+        if found.is_none() && !self.tasks.lock().park(&envelope, self.ctx.now())? {
+            found = self.look_up(&envelope)?;
+        }
+        let Some((spec, operator)) = found else { return Ok(ack(false)) };
         let _in_flight = InFlight::begin(&self.tasks, envelope.task, sender);
         let derived = self.derive(&spec, operator, &envelope).await?;
         if (derived.task_index, &derived.key, derived.digest) != (envelope.task, &envelope.key, envelope.digest) {
@@ -362,24 +383,6 @@ impl Collector {
             let record = set.zip(operator).and_then(|(set, operator)| set.by_address(operator));
             Ok(Some((task.spec.clone(), record.ok_or(Rejection::NotInOperatorSet)?.id)))
         })
-    }
-
-    /// Holds a response until this node opens its task.
-    fn park(&self, envelope: ResponseEnvelope) -> Result<(), Rejection> {
-        let now = self.ctx.now();
-        let mut tasks = self.tasks.lock();
-        let parked = tasks.parked.entry(envelope.node).or_default();
-        parked.retain(|parked| now.saturating_sub(parked.since) < PARKED_TIMEOUT);
-        if parked.iter().any(|parked| parked.envelope == envelope) {
-            return Ok(());
-        }
-        let size = |it: &ResponseEnvelope| it.payload.len() + it.extension.len() + it.signature.len();
-        let bytes: usize = parked.iter().map(|parked| size(&parked.envelope)).sum();
-        if parked.len() >= MAX_PARKED_PER_OPERATOR || bytes >= MAX_PARKED_BYTES_PER_OPERATOR {
-            return Err(Rejection::TooMany(envelope.node));
-        }
-        parked.push_back(ParkedResponse { since: now, envelope });
-        Ok(())
     }
 
     /// Asks the plugin for the response key and digest of a payload, once per payload and task.
@@ -491,6 +494,8 @@ impl Drop for OpenTaskGuard<'_> {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_types::{Bytes, ClusterId, Epoch, NodeSignature};
+
     use super::*;
 
     #[test]
@@ -498,6 +503,29 @@ mod tests {
         let mut tasks = Tasks::default();
         tasks.open.insert(7, OpenTask { assignment_epoch: 1, ..OpenTask::default() });
         assert_eq!([0, 1, 2].map(|epoch| tasks.in_epoch(7, epoch).is_some()), [false, true, false]);
+    }
+
+    #[test]
+    fn a_response_is_not_parked_once_its_task_is_open() {
+        let envelope = ResponseEnvelope {
+            cluster_id: ClusterId(B256::ZERO),
+            epoch: Epoch(1),
+            node: NodeId(1),
+            task: 7,
+            assignment_epoch: 1,
+            key: eigenshift_testing::ledger::key("key"),
+            payload: Bytes::new(),
+            digest: B256::ZERO,
+            extension: Bytes::new(),
+            signature: Bytes::new(),
+            envelope_signature: NodeSignature::default(),
+        };
+        for (assignment_epoch, is_parked) in [(0, true), (1, false)] {
+            let mut tasks = Tasks::default();
+            tasks.open.insert(7, OpenTask { assignment_epoch, ..OpenTask::default() });
+            assert_eq!(tasks.park(&envelope, Duration::ZERO), Ok(is_parked));
+            assert_eq!(tasks.parked.contains_key(&envelope.node), is_parked);
+        }
     }
 
     #[test]
