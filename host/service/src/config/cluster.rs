@@ -71,7 +71,8 @@ pub struct ClusterConfig {
     /// Example: `reassign-grace = 10`
     reassign_grace: Option<u64>,
     /// When the rotating role (see `rotation-mode`) passes to the next operator: `after-task`, `every` (after `rotation-every` tasks),
-    /// `interval` (after `rotation-interval`), or `sticky` (only when the current operator fails).
+    /// `interval` (after `rotation-interval`), or `sticky` (only when the current operator fails). With `after-task`, off-chain tasks that
+    /// are created together share one turn.
     /// Default: `after-task`.
     /// Example: `rotation = "sticky"`
     rotation: Option<PolicyName>,
