@@ -14,6 +14,9 @@ import (
 	"net"
 	"net/http"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // maxConnections bounds the pool for each node. A client that dials for every late reply spends the shared CPUs on
@@ -50,7 +53,30 @@ func (oneShotTransport) RoundTrip(request *http.Request) (*http.Response, error)
 	if len(reply) == 0 {
 		return nil, cmp.Or(err, io.EOF)
 	}
+	if delay, ok := request.Context().Value(replyDelayKey{}).(*time.Duration); ok {
+		if *delay, err = replyDelay(connection.(*net.TCPConn)); err != nil {
+			return nil, err
+		}
+	}
 	return http.ReadResponse(bufio.NewReaderSize(bytes.NewReader(reply), len(reply)), request)
+}
+
+// replyDelayKey is the context key of a *time.Duration, in which oneShotTransport stores the replyDelay.
+type replyDelayKey struct{}
+
+// replyDelay is the time from the last byte sent to the last byte received. The kernel measures it, in steps of up to 10 ms,
+// so it excludes this process's wait for a CPU.
+func replyDelay(connection *net.TCPConn) (time.Duration, error) {
+	raw, err := connection.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	var info *unix.TCPInfo
+	controlErr := raw.Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+	if err := errors.Join(controlErr, err); err != nil {
+		return 0, err
+	}
+	return max(0, time.Duration(info.Last_data_sent)-time.Duration(info.Last_data_recv)) * time.Millisecond, nil
 }
 
 type statusError struct {

@@ -15,6 +15,7 @@ const (
 	// maxOpenRequests bounds the client's memory. Requests beyond it count as unsent.
 	maxOpenRequests = 8192
 	memoryInterval  = 50 * time.Millisecond
+	unknownDelay    = time.Duration(-1)
 )
 
 // overloadSamples has the fate of each request that was due.
@@ -22,6 +23,8 @@ type overloadSamples struct {
 	duration time.Duration
 	// refusals has the latencies of the replies 429 and 503.
 	refusals []time.Duration
+	// nodeDelays has the replyDelay of each refusal, if the client has no pool.
+	nodeDelays []time.Duration
 	// closed has the latencies of the connections that the node closed without a reply.
 	closed []time.Duration
 	// results counts all certificates, and timelyResults those that came while requests were arriving.
@@ -63,11 +66,12 @@ func (m *measurement) overload(ctx context.Context) error {
 			defer func() { <-open }()
 			ctx, cancel := context.WithTimeout(ctx, m.timeout)
 			defer cancel()
-			err := c.attempt(ctx, m.lastNumber.Add(1))
+			nodeDelay := unknownDelay
+			err := c.attempt(context.WithValue(ctx, replyDelayKey{}, &nodeDelay), m.lastNumber.Add(1))
 			m.mutex.Lock()
 			defer m.mutex.Unlock()
 			// Counting from the schedule keeps a late client from hiding delay.
-			s.record(err, time.Since(due), time.Now().Before(end))
+			s.record(err, time.Since(due), nodeDelay, time.Now().Before(end))
 		})
 	}
 	requests.Wait()
@@ -80,7 +84,7 @@ func (m *measurement) overload(ctx context.Context) error {
 	return <-watched
 }
 
-func (s *overloadSamples) record(err error, latency time.Duration, isTimely bool) {
+func (s *overloadSamples) record(err error, latency, nodeDelay time.Duration, isTimely bool) {
 	switch {
 	case err == nil:
 		s.results++
@@ -89,6 +93,9 @@ func (s *overloadSamples) record(err error, latency time.Duration, isTimely bool
 		}
 	case hasStatus(err, http.StatusTooManyRequests) || hasStatus(err, http.StatusServiceUnavailable):
 		s.refusals = append(s.refusals, latency)
+		if nodeDelay != unknownDelay {
+			s.nodeDelays = append(s.nodeDelays, nodeDelay)
+		}
 	case wasClosed(err):
 		s.closed = append(s.closed, latency)
 	default:

@@ -73,6 +73,9 @@ func (s *samples) print(out io.Writer, system string, clients int) {
 		if len(o.refusals) > 0 {
 			latency("overload_refusal", o.refusals)
 		}
+		if len(o.nodeDelays) > 0 {
+			latency("overload_node_delay", o.nodeDelays)
+		}
 		if len(o.closed) > 0 {
 			latency("overload_close", o.closed)
 		}
