@@ -4,16 +4,17 @@ pub mod foundry;
 pub mod lints;
 pub mod projects;
 mod quickstarts;
+mod script;
 pub mod templates;
 pub mod tutorial;
 
 use std::ffi::OsString;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use eigenshift_testing::docs::markdown;
 use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
+use self::script::script;
 use crate::suite::Suite;
 
 /// The pages whose commands are all run.
@@ -198,37 +199,16 @@ fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) ->
     // Readers start in the folder that contains their clone of the repository.
     std::os::unix::fs::symlink(&workspace.root, folder.join("eigenshift"))?;
     let mut bash = workspace.child("bash", &folder);
-    bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);
+    bash.args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")]).env("PATH", path_with_binary(workspace)?);
     // `cargo xtask` would wait while a background stage builds.
     bash.env("XTASK", format!("/proc/{}/exe", std::process::id()));
     // Share one target folder, because the projects need the same crates.
     bash.env("CARGO_TARGET_DIR", workspace.root.join("target/xtask/walkthrough-crates"));
     let output = workspace::run_quietly(&mut bash, what)?;
+    script::check_output(&output).with_context(|| what.to_owned())?;
     // A project's packages take hundreds of megabytes.
     std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
     Ok(output)
-}
-
-/// Makes one shell script of a page: it runs the `sh` blocks, and writes the blocks whose first line names a file of
-/// the project (`// src/lib.rs`, `// tests/it/main.rs`, `# avs.toml`).
-fn script(text: &str) -> String {
-    let mut script = String::new();
-    for block in markdown::blocks(text) {
-        let lines = block.lines.join("\n");
-        if block.info == "sh" {
-            script.push_str(&format!("{lines}\n"));
-        } else if let Some(file) = block.lines.first().and_then(|line| named_file(line)) {
-            script.push_str(&format!("cat > {file} <<'END_OF_FILE'\n{lines}\nEND_OF_FILE\n"));
-        }
-    }
-    script
-}
-
-fn named_file(line: &str) -> Option<&str> {
-    let file = line.strip_prefix("// ").or_else(|| line.strip_prefix("# "))?;
-    (["src/", "tests/", "logic/"].iter().any(|folder| file.starts_with(folder))
-        || ["avs.toml", "tasks.toml", "eigenshift.toml", "main.go", "service.py"].contains(&file))
-    .then_some(file)
 }
 
 /// `PATH` with the folder of the built `eigenshift` in front.
@@ -237,17 +217,4 @@ fn path_with_binary(workspace: &Workspace) -> Result<OsString> {
     ensure!(built.join("eigenshift").is_file(), "{} has no eigenshift: the tests left none", built.display());
     let others = std::env::var_os("PATH").unwrap_or_default();
     Ok(std::env::join_paths(std::iter::once(built).chain(std::env::split_paths(&others)))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::script;
-
-    #[test]
-    fn commands_run_and_named_files_are_written_in_the_order_of_the_page() {
-        let page =
-            "Text\n```sh\none\n```\n```toml\nx = 1\n```\n```toml\n# avs.toml\ny = 2\n```\n   ```sh\n   two\n   ```\n";
-        assert_eq!(script(page), "one\ncat > avs.toml <<'END_OF_FILE'\n# avs.toml\ny = 2\nEND_OF_FILE\n   two\n");
-        assert_eq!(script("none"), "");
-    }
 }

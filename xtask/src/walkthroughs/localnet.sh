@@ -1,6 +1,5 @@
 # What a reader does besides pasting commands: keep `team localnet` in a second terminal, and press Ctrl-C there.
 # The caller sets $cast to the path of that program.
-exec 2>&1
 terminal=$PWD/terminal.log
 export DOCKER_CONFIG=$PWD
 trap '[ $? = 0 ] || tail -n 20 "$terminal" localnet/node-*/node.log || true; kill $(jobs -p) 2> /dev/null || true; wait' EXIT

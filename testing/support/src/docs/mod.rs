@@ -2,3 +2,4 @@
 
 pub mod command_line;
 pub mod markdown;
+pub mod output;
