@@ -215,10 +215,10 @@ func (c *eigenShiftCluster) nodes() []*process {
 	return processes
 }
 
-func (c *eigenShiftCluster) leaveLeader() func() {
+func (c *eigenShiftCluster) leaveLeader() *process {
 	leader := c.members[0]
 	c.members = c.members[1:]
-	return leader.process.kill
+	return leader.process
 }
 
 func (c *eigenShiftCluster) finish(s *samples) error {

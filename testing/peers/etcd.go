@@ -139,10 +139,10 @@ func (c *etcdCluster) nodes() []*process {
 	return c.processes
 }
 
-func (c *etcdCluster) leaveLeader() func() {
+func (c *etcdCluster) leaveLeader() *process {
 	c.entry = c.clients[1]
 	c.retries = true
-	return c.processes[0].kill
+	return c.processes[0]
 }
 
 func (c *etcdCluster) finish(*samples) error {

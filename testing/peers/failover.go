@@ -19,8 +19,8 @@ const (
 
 // A replicated cluster survives the death of its leader.
 type replicated interface {
-	// leaveLeader directs later tasks to a follower, and returns a function that sends SIGKILL to the leader. No task may be running.
-	leaveLeader() (kill func())
+	// leaveLeader directs later tasks to a follower, and returns the leader. No task may be running.
+	leaveLeader() *process
 }
 
 // A span is the life of one task, as its client sees it.
@@ -45,7 +45,11 @@ func (m *measurement) failover(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	kill := cluster.leaveLeader()
+	leader := cluster.leaveLeader()
+	kill := leader.kill
+	if m.silentLeader {
+		kill = leader.freeze
+	}
 	var spans []span
 	var tasks sync.WaitGroup
 	run := func() error {

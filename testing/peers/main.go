@@ -44,15 +44,16 @@ type system struct {
 type options struct {
 	eigenshift, baseline, plugin, anvil, keys string
 
-	dir       string
-	keep      bool
-	pids      bool
-	phases    []string
-	rounds    int
-	hosting   int
-	idleTasks int
-	loadTime  time.Duration
-	timeout   time.Duration
+	dir          string
+	keep         bool
+	silentLeader bool
+	pids         bool
+	phases       []string
+	rounds       int
+	hosting      int
+	idleTasks    int
+	loadTime     time.Duration
+	timeout      time.Duration
 
 	overloadClient string
 }
@@ -144,6 +145,7 @@ func parseFlags() (*options, []*system, error) {
 	flag.StringVar(&o.keys, "keys", "", "`folder` with the operators' keys: examples/price-oracle/keys")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "`folder` for temporary data, on the disk to measure")
 	flag.BoolVar(&o.keep, "keep", false, "keep the nodes' data and logs")
+	flag.BoolVar(&o.silentLeader, "silent-leader", false, "in the phase failover, send SIGSTOP instead of SIGKILL, to imitate a power failure")
 	flag.BoolVar(&o.pids, "pids", false, "print the nodes' process ids, to attach a profiler")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of turns of each system")
 	flag.IntVar(&o.hosting, "hosting", 0, "instead of the comparison, measure one node with this `number` of AVSs, each with a distinct variant of the plugin")

@@ -149,6 +149,11 @@ func (p *process) kill() {
 	<-p.exited
 }
 
+// freeze stops the process. As after a power failure, it neither replies nor closes its connections.
+func (p *process) freeze() {
+	_ = syscall.Kill(-p.pid(), syscall.SIGSTOP) // Fails only if the process has exited.
+}
+
 // freeAddresses returns distinct loopback addresses on which nothing listens.
 func freeAddresses(count int) ([]string, error) {
 	var addresses []string
