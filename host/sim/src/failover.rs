@@ -1,4 +1,4 @@
-//! How quickly a killed leader is replaced, and that a live one is not.
+//! How quickly a killed leader or a silent aggregator is replaced, and that a live leader is not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Order, until};
 use crate::report::fail;
+use crate::rounds;
 use crate::scenarios::{elected, wait_for};
-use crate::storm::{Acknowledged, recover, request};
+use crate::storm::{Acknowledged, isolate, recover, request};
 
 pub const OPERATORS: u64 = 4;
 
@@ -19,6 +20,10 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 fn is_uncertified(task: &Task) -> bool {
     task.phase == Phase::Open && task.certificates.is_empty()
+}
+
+fn uncertified(state: &State) -> Option<String> {
+    state.live_tasks().find(|task| is_uncertified(task)).map(|task| format!("task {} is open", task.spec.index))
 }
 
 /// The leader is killed while it aggregates a task.
@@ -45,11 +50,31 @@ pub async fn leader_killed(cluster: Arc<Cluster>) {
         if state.members.get(&node).is_some_and(|member| !member.down) {
             return Some("the former leader is not marked down".to_owned());
         }
-        state.live_tasks().find(|task| is_uncertified(task)).map(|task| format!("task {} is open", task.spec.index))
+        uncertified(state)
     };
     until(RULE, FAILOVER_TIMEOUT, || witness.read(pending)).await;
     tracing::info!("the last open task was certified within {:?} of the kill", start.elapsed());
     cluster.world.firewall(leader.number, false);
+    recover(&cluster).await;
+}
+
+/// A follower loses its network, and then gets a task. The responses to it are still in flight when the task is reassigned.
+pub async fn aggregator_silent(cluster: Arc<Cluster>) {
+    const RULE: &str = "a reassigned task is certified promptly";
+    let [first, second, _] = cluster.settled().await;
+    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let victim = if leader.number == first.number { second } else { first };
+    let node = victim.avs().identity().node;
+    let leader = leader.avs();
+    isolate(&cluster, victim.number, 0, true);
+    for (number, _) in (0..).zip(&cluster.operators) {
+        drop(leader.request_task(number.to_string(), rounds::task(number)).await);
+    }
+    let aggregates = || leader.read(|state| state.live_tasks().any(|task| task.aggregator == node));
+    wait_for("the silent member gets a task", || aggregates().then_some(())).await;
+    wait_for("its task is reassigned", || (!aggregates()).then_some(())).await;
+    until(RULE, FAILOVER_TIMEOUT, || leader.read(uncertified)).await;
+    isolate(&cluster, victim.number, 0, false);
     recover(&cluster).await;
 }
 

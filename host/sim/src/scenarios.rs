@@ -86,6 +86,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("leader-firewalled", |cluster| ports::leader_firewalled(cluster).boxed()),
     ("failover-after-a-kill", |cluster| failover::leader_killed(cluster).boxed()),
     ("failover-with-rotation", |cluster| failover::leader_killed(cluster).boxed()),
+    ("failover-of-an-aggregator", |cluster| failover::aggregator_silent(cluster).boxed()),
     ("failover-not-after-resets", |cluster| failover::connections_reset(cluster).boxed()),
     ("halt-after-a-restore", |cluster| halts::restored_disk(cluster).boxed()),
     ("halt-without-commits", |cluster| halts::no_commit(cluster).boxed()),

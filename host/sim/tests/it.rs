@@ -612,6 +612,11 @@ fn the_tasks_of_a_killed_leader_are_certified_within_one_and_a_half_seconds() {
 }
 
 #[test]
+fn responses_follow_a_task_that_is_taken_from_a_silent_aggregator() {
+    passes("failover-of-an-aggregator");
+}
+
+#[test]
 fn resets_and_slow_links_cause_no_election() {
     passes("failover-not-after-resets");
 }

@@ -70,7 +70,14 @@ impl ResponseSender {
                 }
                 continue;
             }
-            let delay = match self.send(task, &signed, &target).await {
+            // A silent aggregator must not keep the response from its successor. The clone leaves other changes unseen.
+            let mut reassigned = destination.clone();
+            let sent = tokio::select! {
+                biased;
+                sent = self.send(task, &signed, &target) => sent,
+                Ok(_) = reassigned.wait_for(|now| now.aggregator != target.aggregator) => continue,
+            };
+            let delay = match sent {
                 Ok(Ack { counted: true, .. }) => {
                     self.answers.delivered(task, None);
                     self.health.own.lock().record_delivery(target.aggregator, true, ctx.now());
