@@ -42,7 +42,7 @@
 //! - Do not reword text that `apply` produces. Refusal messages are part of the replies, and failure reasons are part of the state.
 //!
 //! `testing/replay` compares this crate's replies and state digests with those of each release, and the test module `frozen` with
-//! those in the frozen logs of versions 4 and 5.
+//! those in the frozen logs of versions 4 to 6.
 //!
 //! # Not here
 //! Calls to plugins, chains and other nodes: `eigenshift-engine`.

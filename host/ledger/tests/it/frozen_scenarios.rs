@@ -1,4 +1,4 @@
-//! What wrote the frozen logs of ledger version 5.
+//! What wrote the frozen logs of ledger versions 5 and 6.
 
 use std::collections::BTreeSet;
 
@@ -25,18 +25,27 @@ use crate::{delegated_joins, publishers};
 /// The name of a log, and what wrote it.
 type Scenario = (&'static str, fn() -> Sim);
 
-pub const SCENARIOS: [Scenario; 5] = [
-    ("bls", every_command),
-    ("ecdsa", ecdsa_tasks),
-    ("durable", durable_questions),
+pub const SCENARIOS_OF_5: [Scenario; 5] = [
+    ("bls", || every_command(5)),
+    ("ecdsa", || ecdsa_tasks(5)),
+    ("durable", || durable_questions(5)),
     ("upgrade", upgrade_from_version_4),
-    ("accounts", publishers_and_delegates),
+    ("accounts", || publishers_and_delegates(5)),
+];
+
+pub const SCENARIOS_OF_6: [Scenario; 6] = [
+    ("bls", || every_command(6)),
+    ("ecdsa", || ecdsa_tasks(6)),
+    ("durable", || durable_questions(6)),
+    ("upgrade", parking_after_an_upgrade),
+    ("accounts", || publishers_and_delegates(6)),
+    ("groups", turns_of_groups),
 ];
 
 /// Operator 0 leads and aggregates, until the last part.
-fn every_command() -> Sim {
+fn every_command(version: u32) -> Sim {
     let mut sim = Sim::with(|settings| {
-        settings.ledger_version = 5;
+        settings.ledger_version = version;
         settings.publishers = publisher_accounts();
         settings.rotation.mode = Mode::Assignment;
         settings.rotation.policy = Policy::Sticky;
@@ -253,9 +262,9 @@ fn members(sim: &mut Sim) {
     log(sim, 1, |sim| sim.remove(3));
 }
 
-fn ecdsa_tasks() -> Sim {
+fn ecdsa_tasks(version: u32) -> Sim {
     let mut sim = Sim::with(|settings| {
-        settings.ledger_version = 5;
+        settings.ledger_version = version;
         settings.registry = ecdsa_registries()[1];
         settings.rotation.policy = Policy::Sticky;
     });
@@ -272,8 +281,8 @@ fn ecdsa_tasks() -> Sim {
 }
 
 /// The ledger skips a queue change that does not apply, so the effect of each one is asserted.
-fn durable_questions() -> Sim {
-    let mut sim = cluster(5);
+fn durable_questions(version: u32) -> Sim {
+    let mut sim = cluster(version);
     create(&mut sim, 0, event(0), false);
     certify(&mut sim, 0);
 
@@ -336,11 +345,14 @@ fn upgrade_from_version_4() -> Sim {
     sim
 }
 
-fn publishers_and_delegates() -> Sim {
+fn publishers_and_delegates(version: u32) -> Sim {
     let mut sim = Sim::empty();
     sim.operators[0].node = NodeId(1);
-    let settings =
-        Settings { ledger_version: 5, publishers: publisher_accounts(), ..Settings::new(delegated_joins::MIDDLEWARE) };
+    let settings = Settings {
+        ledger_version: version,
+        publishers: publisher_accounts(),
+        ..Settings::new(delegated_joins::MIDDLEWARE)
+    };
     let Command::Bootstrap(mut bootstrap) = sim.bootstrap(settings) else { unreachable!() };
     bootstrap.publisher_threshold = Some(2);
     must(&mut sim, 0, &Command::Bootstrap(bootstrap));
@@ -352,5 +364,39 @@ fn publishers_and_delegates() -> Sim {
     }
     sim.operators[1].node = NodeId(sim.index);
     assert_eq!([3, 2].map(|signer| delegated_joins::change_urls(&mut sim, signer)), ["invalid-join", "accepted"]);
+    sim
+}
+
+/// The quota is full during the upgrade from version 5. Of two further questions, only the certified one keeps its task.
+fn parking_after_an_upgrade() -> Sim {
+    let mut sim = cluster(5);
+    update(&mut sim, (100..356).map(defer));
+    let settings = Box::new(Settings { ledger_version: 6, ..sim.state().settings.clone().unwrap() });
+    let approvals = sim.approvals(Claim::settings(&settings, None, 2));
+    must(&mut sim, 0, &Command::ClusterSettings { settings, revision: 2, approvals });
+    update(&mut sim, [QueueChange::Defer { id: question(356), time: 0, reason: "é".repeat(100) }]);
+    create(&mut sim, 0, event(0), true);
+    create(&mut sim, 1, event(1), true);
+    certify(&mut sim, 1);
+    end(&mut sim, 0, Outcome::Expired);
+    end(&mut sim, 1, Outcome::Expired);
+    flood(&mut sim);
+    assert_eq!([0, 1].map(|number| sim.state().queue.waiting[&question(number)].task), [None, Some(1)]);
+    log(&mut sim, 0, |sim| attempt(sim, event(0), 0, |_| {}));
+    sim
+}
+
+fn turns_of_groups() -> Sim {
+    let mut sim = Sim::with(|settings| {
+        settings.ledger_version = 6;
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 4;
+    });
+    for (indexes, submits) in [([0, 1], false), ([2, 3], true)] {
+        let cases = indexes.map(|index| (sim.create(index, submits), "accepted"));
+        expect_group(&mut sim, 0, &cases);
+    }
+    let aggregators = Vec::from_iter(sim.state().live_tasks().map(|task| task.aggregator));
+    assert_eq!(aggregators, [0, 0, 1, 2].map(|turn| sim.operators[turn].node));
     sim
 }
