@@ -272,8 +272,8 @@ pub struct AvsConfig {
     #[serde(default, with = "text")]
     pub first_bundle: Option<B256>,
     /// Where the AVS's team publishes releases: a tag in an OCI registry, or an `https://` URL. The node proposes each new release that
-    /// one of its `publishers` has signed. A proposal affects the whole cluster, so all members must follow the same channel, or none. If
-    /// the channel fails, the AVS keeps running.
+    /// `publisher-threshold` of its `publishers` have signed. A proposal affects the whole cluster, so all members must follow the same
+    /// channel, or none. If the channel fails, the AVS keeps running.
     /// Default: none; an operator hands in releases with `eigenshift plugin deploy`.
     /// Example: `channel = "oci://registry.example.org/team/oracle:mainnet"`
     #[serde(default, with = "text")]

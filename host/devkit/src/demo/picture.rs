@@ -86,7 +86,7 @@ pub fn draw(run: &DemoRun) -> String {
 
 fn heading(picture: &mut Picture, run: &DemoRun) {
     let claims = [
-        (run.leaders().len() > 1, "The leader changes with each task."),
+        (run.leaders().len() > 1, "The operators take turns."),
         (run.crash.is_some(), "One operator dies."),
         (run.passed(), "Nothing is lost."),
     ];

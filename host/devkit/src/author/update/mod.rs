@@ -115,7 +115,7 @@ pub fn update(args: &UpdateArgs) -> Result<(), AuthorError> {
         println!(
             "- If `respond` uses HTTP or local state, operators now agree before they sign, which nodes of 0.4 refuse."
         );
-        println!("  Until your operators have upgraded, set `agree = false` in avs.toml.");
+        println!("  Release such a plugin only after your operators have upgraded.");
     }
     Ok(())
 }
