@@ -4,8 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, alone, finish};
-use eigenshift_testing::{anvil_program, eigenlayer_contracts};
+use eigenshift_testing::{anvil_program, eigenlayer_contracts, root};
 
 use crate::program::{PROGRAM, eigenshift};
 
@@ -67,6 +68,7 @@ fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all
     let folder = tempfile::tempdir().unwrap();
     let out = demo(folder.path(), &[]).success();
     assert_passed(&out, 16);
+    assert_shown(&std::fs::read_to_string(root().join("README.md")).unwrap(), "cargo xtask demo", &out);
     let summary = summary(&out);
     let stopped = value(&summary, "killed").trim_start_matches("operator ").trim_end_matches(", while it led");
     let led = value(&summary, "operators that led").strip_suffix(" (at least 3 wanted)").unwrap();
