@@ -11,6 +11,7 @@ use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest};
 use eigenshift_env::Env;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, Running, alone, finish};
 use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, Bytes, U256, keccak256};
@@ -20,6 +21,9 @@ use crate::program::eigenshift;
 use crate::recording::{delaying_once, weather, weather_after};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
+const TESTING_PAGE: &str = include_str!("../../../../docs/teams/test-a-plugin.md");
+const OBSERVATIONS_PAGE: &str = include_str!("../../../../docs/how-to/combine-observations.md");
+const SOURCE_CHAINS_PAGE: &str = include_str!("../../../../docs/how-to/source-chains.md");
 
 struct Dev {
     process: Running,
@@ -176,6 +180,18 @@ fn onchain(folder: &Path) {
     let mut command = eigenshift(folder, ["plugin", "new", "my-avs", "--lang", "rust", "--template", "onchain"]);
     finish(&mut command, TIMEOUT).success();
     std::fs::copy(components().join("squares-avs.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
+}
+
+#[test]
+fn testing_the_template_prints_what_the_guide_shows() {
+    let _alone = alone();
+    let workspace = tempfile::tempdir().unwrap();
+    onchain(workspace.path());
+    let project = workspace.path().join("my-avs");
+    let run = |words: &[&str]| finish(&mut eigenshift(&project, words), TIMEOUT).success();
+    assert_shown(TESTING_PAGE, "plugin test", &run(&["plugin", "test"]));
+    assert_shown(TESTING_PAGE, "plugin test --record", &run(&["plugin", "test", "--record"]));
+    assert_shown(TESTING_PAGE, "eigenshift dev", &run(&["dev", "--tasks", "1"]));
 }
 
 /// The part of a line after `label`, up to the next space or comma.
@@ -341,6 +357,7 @@ fn weather_task(from: &str, to: &str) -> Finished {
 fn long_a_contracts_question_is_answered_from_observations() {
     let out = weather_task("\"tenths\":215", "\"tenths\":216").success();
     assert!(out.contains(" saw 216") && out.contains("tenths 216") && out.contains("on chain) in"), "{out}");
+    assert_shown(OBSERVATIONS_PAGE, "eigenshift dev", &out);
 }
 
 #[test]
@@ -404,8 +421,7 @@ fn long_a_question_is_given_up_after_the_clock_passes_its_deadline() {
 
 /// Returns the words of the first command in the manual's page on source chains that begins with this text.
 fn documented(start: &str) -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs/teams/triggers.md")).unwrap();
-    let line = page.lines().find(|line| line.starts_with(start)).unwrap();
+    let line = SOURCE_CHAINS_PAGE.lines().find(|line| line.starts_with(start)).unwrap();
     let components = components();
     let locate = |word: &str| word.replace("plugins/target/components", components.to_str().unwrap());
     line.split(' ').map(locate).collect()
@@ -413,7 +429,8 @@ fn documented(start: &str) -> Vec<String> {
 
 #[test]
 fn the_recorded_message_of_the_example_is_attested() {
-    finish(&mut eigenshift(&root(), &documented("eigenshift plugin test ")[1..]), TIMEOUT).success();
+    let out = finish(&mut eigenshift(&root(), &documented("eigenshift plugin test ")[1..]), TIMEOUT).success();
+    assert_shown(SOURCE_CHAINS_PAGE, "plugin test", &out);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -427,6 +444,7 @@ async fn long_a_message_on_a_source_chain_is_attested_without_waiting_for_the_la
     dev.wait(0, ") answers");
     let said = dev.said();
     assert!(said.contains("its clock runs 1198 s behind"), "{said}");
+    assert_shown(SOURCE_CHAINS_PAGE, "eigenshift dev", &said);
 
     let env = Env::real();
     let url = after(&said, "source chain 31338 at ").parse().unwrap();

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use eigenshift_plugin::inspect::inspect;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, alone, finish};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use eigenshift_testing::{components, root};
@@ -15,6 +16,7 @@ type Runner = fn(&Path, &[&str]) -> Finished;
 fn assert_recorded_roots(project: &Path, run: Runner) {
     let out = run(project, &["test"]).success();
     assert_eq!(out.matches("as recorded").count(), 2, "{out}");
+    assert_shown(include_str!("../../../../../docs/teams/shared-state.md"), "plugin test", &out);
     assert!(
         out.contains("events: 3, keys: 1") && out.contains("0x1111111111111111111111111111111111111111 = 12"),
         "{out}"
