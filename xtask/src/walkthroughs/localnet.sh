@@ -41,6 +41,23 @@ stop_network() {
     done
 }
 
+until_nodes_agree() {
+    until eigenshift task questions --for "$DESCRIPTOR" | grep "4 of 4 members replied, and they agree"; do sleep 1; done
+}
+
+# The reader of "Diagnose a stuck question" copies the hash of the declined question's transaction.
+before_diagnose() {
+    until_nodes_agree
+    HASH=$(eigenshift task questions --for "$DESCRIPTOR" | grep -A 1 ^declined | grep -oE '0x[0-9a-f]{64}')
+    export HASH
+}
+
+# The reader of "Release a plugin" raises the version.
+before_release() {
+    until_nodes_agree
+    sed -i s/0.1.1/0.1.2/ avs.toml
+}
+
 # A production launch file with the registry kind $1 gives a paid answer, and stays as it is.
 check_launch_file() {
     cp eigenshift/plugins/target/components/squares-avs.wasm plugin.wasm

@@ -20,18 +20,17 @@ sleep() {
 # Prints the hexadecimal value after the label $1.
 labelled() { awk -v label="$1" '$1 == label && $2 ~ /^0x/ && !seen++ { print $2 }'; }
 
-until_shown() { until grep -q "$1" "$terminal"; do kill -0 "$joining"; sleep 1; done; }
+# Waits for the text $1 in the second terminal, then prints that terminal for the comparison with the page.
+until_shown() { until grep -q "$1" "$terminal"; do kill -0 "$joining"; sleep 1; done; cat "$terminal"; }
 
 cast() {
     case "$*" in
         "send TO DATA "*)
-            until_shown "Waiting until it is mined"
-            set -- send "$(labelled to < "$terminal")" "$(labelled data < "$terminal")" "${@:4}" ;;
-        "send SENDER "*)
-            until_shown "Waiting for the signature"
-            set -- send "$(labelled sender < "$terminal")" "${@:3}" ;;
+            "$cast" send "$(labelled to < "$terminal")" "$(labelled data < "$terminal")" "${@:4}"
+            until_shown "Waiting for the signature" ;;
+        "send SENDER "*) "$cast" send "$(labelled sender < "$terminal")" "${@:3}" ;;
+        *) "$cast" "$@" ;;
     esac
-    "$cast" "$@"
 }
 
 eigenshift() {
@@ -40,6 +39,7 @@ eigenshift() {
     digest=$(command eigenshift "$@" --check | labelled digest)
     (exec eigenshift "$@" --accept "$digest") > "$terminal" 2>&1 &
     joining=$!
+    until_shown "Waiting until it is mined"
 }
 
 # Runs after both pages: the second version is active, and the contract gets the right answer to a new question.

@@ -1,25 +1,30 @@
 //! Follow the tutorial in one language, and compare the output with the page. Also run `team localnet` with a production launch file,
 //! and with shared state.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use eigenshift_testing::eigenlayer_contracts;
 use eigenshift_testing::process::default_ports;
 use eigenshift_testing::setup::workspace::Workspace;
 use eigenshift_testing::setup::{chain_tools, guests};
 
-use super::script::script_for;
-use super::{read, run_script_in};
+use super::script::{script, script_for};
+use super::{read, run_script_in, section};
 use crate::suite::Suite;
 
 const PAGE: &str = "docs/teams/tutorial.md";
+/// At this heading, the tutorial's network has a declined question.
+const FIX_HEADING: &str = "## Ship a fix";
 const READER: &str = include_str!("localnet.sh");
 
+/// Also follows the two guides whose examples run on the tutorial's network.
 pub fn in_rust(workspace: &Workspace) -> Result<()> {
-    follow(workspace, "rust")
+    let diagnose = script(&read(workspace, "docs/teams/diagnose.md")?);
+    let release = script(section(&read(workspace, "docs/teams/release.md")?, "## The next version", "## Roll back")?);
+    follow(workspace, "rust", &format!("before_diagnose\n{diagnose}"), &format!("before_release\n{release}"))
 }
 
 pub fn in_other_languages(workspace: &Workspace) -> Result<()> {
-    ["go", "typescript", "python"].into_iter().try_for_each(|language| follow(workspace, language))
+    ["go", "typescript", "python"].into_iter().try_for_each(|language| follow(workspace, language, "", ""))
 }
 
 pub fn launch_file(workspace: &Workspace) -> Result<()> {
@@ -54,7 +59,12 @@ fn run(workspace: &Workspace, what: &str, commands: &str) -> Result<String> {
     run_script_in(workspace, "tutorial", what, &script)
 }
 
-fn follow(workspace: &Workspace, language: &str) -> Result<()> {
-    let script = script_for(&read(workspace, PAGE)?, Some(language)) + "stop_network INT\ncheck_no_node_compiled";
-    run(workspace, &format!("the tutorial in {language}"), &script).map(drop)
+fn follow(workspace: &Workspace, language: &str, before_fix: &str, after_fix: &str) -> Result<()> {
+    let page = read(workspace, PAGE)?;
+    let (start, fix) =
+        page.split_once(FIX_HEADING).with_context(|| format!("{PAGE} has no heading \"{FIX_HEADING}\""))?;
+    let start = script_for(start, Some(language));
+    let fix = script_for(fix, Some(language));
+    let commands = format!("{start}{before_fix}{fix}{after_fix}stop_network INT\ncheck_no_node_compiled");
+    run(workspace, &format!("the tutorial in {language}"), &commands).map(drop)
 }
