@@ -57,6 +57,7 @@ eigenshift() {
     # The other operators of the configuration do not run yet, and the doctor says so.
     if [ "$1" = doctor ]; then
         if command eigenshift doctor > "$logs/doctor"; then return 1; fi
+        cat "$logs/doctor"
         [ "$(grep -c BAD "$logs/doctor")" = 1 ] && grep "BAD .*does not respond" "$logs/doctor"
         return
     fi
@@ -167,10 +168,18 @@ fn operate(workspace: &Workspace) -> Result<()> {
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{stop}\n{clean}");
     run_script(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
-    let run = read(workspace, "docs/operators/operate.md")?;
-    let register = read(workspace, "docs/operators/join.md")?;
-    let run = script(section(&run, "## Configure", "## Watch it")?);
-    let register = script(section(&register, "## Keys", "## With EigenLayer's middleware")?);
+    let configure = read(workspace, "docs/how-to/configure-by-hand.md")?;
+    let risks = read(workspace, "docs/operators/risks.md")?;
+    let routine = read(workspace, "docs/operators/operate.md")?;
+    let register = read(workspace, "docs/how-to/register-by-hand.md")?;
+    let parts = [
+        section(&configure, "## Write the configuration", "## Try the cluster")?,
+        risks.as_str(),
+        section(&routine, "## Start", "### Approve a version")?,
+        section(&configure, "## Try the cluster", "## Remove the operator's key")?,
+    ];
+    let run = parts.map(script).concat();
+    let register = script(section(&register, "## Create keys", "## With EigenLayer's middleware")?);
     run_script(
         workspace,
         "the commands of the operators' pages",

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use eigenshift_chain::Wallet;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::docs::markdown;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{alone, finish};
 use eigenshift_testing::releases::{self, Release, V0_1};
 use eigenshift_testing::wait::STEP_TIMEOUT;
@@ -27,6 +28,10 @@ const NEW: u8 = 0x52;
 
 fn account(key: u8) -> String {
     Wallet::from_bytes(&[key; 32]).unwrap().address().to_string()
+}
+
+fn page() -> String {
+    std::fs::read_to_string(root().join("docs/operators/upgrade.md")).unwrap()
 }
 
 /// Operators that follow the page.
@@ -140,6 +145,7 @@ impl Readers {
             self.cluster.ask().await;
             let said = self.run(number, "eigenshift cluster settings");
             assert!(said.contains(shown) && said.contains(&format!("{} more of the voters", 4 - number)), "{said}");
+            assert_shown(&page(), "cluster settings", &said);
             said.split_once("cluster approve ").unwrap().1[..66].clone_into(&mut self.digest);
             self.run(number, "eigenshift cluster approve DIGEST");
         }
@@ -282,7 +288,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     assert!(about("member-release", "release", &old_version) > 0);
 
     readers.deploy_again().await;
-    let page = std::fs::read_to_string(root().join("docs/operators/upgrade.md")).unwrap();
+    let page = page();
     let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
     assert_eq!(blocks.flat_map(|block| block.lines).collect::<BTreeSet<_>>(), readers.done);
 }

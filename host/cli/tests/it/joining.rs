@@ -9,10 +9,11 @@ use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
 use eigenshift_chain::{TransactionRequest, Wallet, registry};
 use eigenshift_node::local::{deploy_registry, setup};
 use eigenshift_release::Release;
-use eigenshift_testing::components;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, Running, finish, free_port, share_compiled};
 use eigenshift_testing::registry::Server;
 use eigenshift_testing::wait::STEP_TIMEOUT;
+use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, B256, Bundle, Service, Stake, sha256};
 
 use crate::machines::AvsTestbed;
@@ -20,6 +21,10 @@ use crate::operators::{printed, write};
 use crate::program::eigenshift;
 
 const LOOPBACK: [&str; 2] = ["--channel-addresses", "127.0.0.1=127.0.0.1"];
+
+fn guide() -> String {
+    fs::read_to_string(root().join("docs/operators/join.md")).unwrap()
+}
 
 fn publisher() -> Wallet {
     Wallet::from_bytes(&[9; 32]).unwrap()
@@ -170,6 +175,7 @@ async fn bad_input_is_refused_before_any_write() {
     // Consent covers the descriptor and the release.
     let said = machine.join(&good, &[&bootstrap[..], &["--check"]].concat()).success();
     assert!(said.contains("the import log") && said.contains(&publisher().address().to_string()), "{said}");
+    assert_shown(&guide(), "--check", &said);
     let accept = [&bootstrap[..], &["--accept", shown(&said, "digest").unwrap()]].concat();
     let wider = team.publish(&publisher(), team.service(), "imports = [\"log\", \"chain\"]");
     for changed in [with("events-only = true"), team.descriptor(&wider)] {
@@ -226,6 +232,7 @@ async fn long_an_interrupted_bootstrap_continues_and_its_cluster_describes_itsel
     let describe_with = |more: &[&str]| finish(machine.command(&describe).args(more), STEP_TIMEOUT);
     let described = |_: &str| Some(describe_with(&[])).filter(|done| done.out.contains(&machine.url));
     let published = team.wait_for(&machine, &mut join, described).out;
+    assert_shown(&guide(), "--allocate", &machine.read("log"));
     assert!(written() == before, "the second run changed the configuration or a key");
     assert!(published.contains("cluster-id") && published.contains("first-bundle"), "{published}");
 

@@ -126,7 +126,7 @@ fn operator_command(folder: &Path, words: &[&str]) -> Finished {
 
 /// Returns the words after `eigenshift operator` of each command in a part of the page about registering.
 fn page_commands(from: &str, to: &str) -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs/operators/join.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/how-to/register-by-hand.md")).unwrap();
     let part = &page[page.find(from).unwrap()..];
     let part = &part[..part.find(to).unwrap_or(part.len())];
     part.lines().filter_map(|line| line.strip_prefix("eigenshift operator ")).map(str::to_owned).collect()

@@ -57,7 +57,11 @@ pub async fn ask_squares(workspace: &Workspace, contract: Address, count: usize)
 pub fn troubleshooting_commands(heading: &str) -> Vec<String> {
     let page = std::fs::read_to_string(root().join("docs/operators/troubleshoot.md")).unwrap();
     let section = page.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
-    let blocks = markdown::blocks(section).into_iter().filter(|block| block.info == "sh");
+    shell_commands(section)
+}
+
+fn shell_commands(text: &str) -> Vec<String> {
+    let blocks = markdown::blocks(text).into_iter().filter(|block| block.info == "sh");
     blocks.flat_map(|block| block.lines).map(String::from).collect()
 }
 
@@ -280,7 +284,8 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         workspace.set(number, "cluster-id", id.clone());
         operators.insert(number, workspace.start(number));
     }
-    assert_eq!(BTreeSet::from_iter(troubleshooting_commands("Recover from a lost majority")), done);
+    let page = std::fs::read_to_string(root().join("docs/how-to/recover-a-cluster.md")).unwrap();
+    assert_eq!(BTreeSet::from_iter(shell_commands(&page)), done);
 
     squares.ask(1).await;
     squares.until_all_answered().await;

@@ -154,7 +154,7 @@ fn the_unit_has_a_watchdog_and_outlives_a_compiler_that_runs_out_of_memory() {
 
 #[test]
 fn no_shipped_configuration_takes_the_port_of_node_exporter() {
-    for name in ["packaging/eigenshift.toml", "docs/operators/operate.md", "docs/teams/migrate.md"] {
+    for name in ["packaging/eigenshift.toml", "docs/how-to/configure-by-hand.md", "docs/teams/migrate.md"] {
         assert!(!shipped(name).contains(":9100\""), "{name}");
     }
 }
