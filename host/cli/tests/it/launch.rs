@@ -1,4 +1,4 @@
-//! Follows the page "Launch an AVS" with real processes, on EigenLayer's own contracts, with a genuine Safe as the owner.
+//! Follows "Launch an AVS" and "Pay rewards" with real processes, on EigenLayer's own contracts, with a genuine Safe as the owner.
 
 mod contracts;
 mod operator;
@@ -12,13 +12,14 @@ use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::chain::safe::read;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::nodes::{Anvil, Client};
 use eigenshift_testing::process::{Finished, alone};
 use eigenshift_types::RegistryKind;
 use serde_json::json;
 
 use self::operator::Operator;
-use self::rehearsal::Rehearsal;
+use self::rehearsal::{PAGE, REWARDS_PAGE, Rehearsal};
 use crate::joining::shown;
 use crate::operators::write;
 
@@ -49,15 +50,16 @@ async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>)
     rehearsal.write_launch_file(&operators[..3]);
 
     let before = rehearsal.folder_listing();
-    rehearsal.follow("eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --dry-run").success();
+    let dry_run = "eigenshift team launch launch.toml --rpc $rpc --source-rpc $source_rpc --dry-run";
+    assert_shown(PAGE, dry_run, &rehearsal.follow(dry_run).success());
     assert_eq!(rehearsal.folder_listing(), before, "a dry run writes nothing");
-    rehearsal.follow_with_safe(LAUNCH).await;
+    assert_shown(PAGE, LAUNCH, &rehearsal.follow_with_safe(LAUNCH).await);
     let said = rehearsal.follow(LAUNCH).success();
     assert!(!rehearsal.has_batch(), "a finished launch has no transactions: {said}");
 
     rehearsal.set("operator", operators[3].account);
     rehearsal.set("sender", operators[3].sender.address());
-    rehearsal.follow_with_safe(ALLOW).await;
+    assert_shown(PAGE, ALLOW, &rehearsal.follow_with_safe(ALLOW).await);
     rehearsal.write_launch_file(&operators);
 
     rehearsal.set("service_manager", rehearsal.locked("service-manager"));
@@ -68,7 +70,7 @@ async fn launch_and_join(mut rehearsal: Rehearsal) -> (Rehearsal, Vec<Operator>)
     rehearsal.sign_release(0);
     assert_undersigned(&rehearsal.follow(publish));
     rehearsal.sign_release(2);
-    rehearsal.follow(publish).success();
+    assert_shown(PAGE, publish, &rehearsal.follow(publish).success());
 
     for joined in 0..operators.len() {
         operators[joined].join(&rehearsal, joined == 0).await;
@@ -154,9 +156,10 @@ async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_da
     rehearsal.set("first_day", rehearsal::date(first_day));
     rehearsal.set("last_day", rehearsal::date(first_day + 1));
     rehearsal.set("token", token);
-    rehearsal
+    let said = rehearsal
         .follow("eigenshift team rewards plan launch.toml --rpc $rpc --source-rpc $source_rpc --from $first_day --to $last_day --token $token --amount 4000")
         .success();
+    assert_shown(REWARDS_PAGE, "rewards plan", &said);
     let plan = operators[0].verify_plan(rehearsal);
     let earners = plan["operators"].as_object().unwrap();
     let count = |key| earners.values().map(|earner| earner["participation"][key].as_u64().unwrap()).sum::<u64>();
@@ -164,7 +167,7 @@ async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_da
         count("certificates") == 2 * 4 && count("signed") >= 2 * 3,
         "two answers by three or four operators: {plan}"
     );
-    rehearsal.follow_with_safe(SUBMIT).await;
+    assert_shown(REWARDS_PAGE, SUBMIT, &rehearsal.follow_with_safe(SUBMIT).await);
     rehearsal.follow(SUBMIT).success();
     assert!(!rehearsal.has_batch(), "a plan is paid once");
 
@@ -182,7 +185,7 @@ async fn pay_rewards(rehearsal: &mut Rehearsal, operators: &[Operator], first_da
 
 #[test]
 fn the_page_lists_the_items_that_team_status_checks() {
-    let checklist = rehearsal::PAGE.split("## Production checklist").nth(1).unwrap();
+    let checklist = include_str!("../../../../docs/reference/team-checklist.md");
     let items: Vec<&str> = checklist.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     assert_eq!(items, eigenshift_team::status::CHECKS);
 }
@@ -202,13 +205,13 @@ pub async fn follow_page(client: &'static dyn Client, claims: bool) {
     check_refund(&rehearsal, &operators, first.index).await;
     release_next_version(&mut rehearsal, &operators).await;
     ask_and_wait(&rehearsal, 13).await;
-    println!("{}", rehearsal.follow(STATUS).success());
+    assert_shown(PAGE, STATUS, &rehearsal.follow(STATUS).success());
     pay_rewards(&mut rehearsal, &operators, first_day, claims).await;
 
     let earlier_block = rehearsal.chain.head().await.unwrap().block.number;
     let old_table = rehearsal.newest_table().await.unwrap();
     rehearsal.set("operator", operators[3].account);
-    rehearsal.follow_with_safe(EJECT).await;
+    assert_shown(PAGE, EJECT, &rehearsal.follow_with_safe(EJECT).await);
     rehearsal.until_table_has(&operators[..3]).await;
     let later_block = ask_and_wait(&rehearsal, 14).await.block;
     let said = rehearsal.follow(EJECT).success();

@@ -10,11 +10,12 @@ use eigenshift_chain::{TransactionRequest, Wallet};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::safe::Safe;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Running, finish, free_port, private_folder, share_compiled};
 use eigenshift_testing::wait::STEP_TIMEOUT;
 use serde_json::Value;
 
-use super::rehearsal::Rehearsal;
+use super::rehearsal::{REWARDS_PAGE, Rehearsal};
 use crate::joining::shown;
 use crate::machines::wallet;
 use crate::operators::{printed, write};
@@ -139,7 +140,8 @@ impl Operator {
     pub fn verify_plan(&self, rehearsal: &Rehearsal) -> Value {
         let plan = rehearsal.text("plan.json");
         write(&self.folder, "plan.json", &plan);
-        self.run(&format!("team rewards verify plan.json --rpc {}", rehearsal.chain_node.url()));
+        let said = self.run(&format!("team rewards verify plan.json --rpc {}", rehearsal.chain_node.url()));
+        assert_shown(REWARDS_PAGE, "rewards verify", &said);
         serde_json::from_str(&plan).unwrap()
     }
 

@@ -30,6 +30,7 @@ use crate::operators::write;
 use crate::program::{PROGRAM, eigenshift};
 
 pub const PAGE: &str = include_str!("../../../../../docs/teams/launch.md");
+pub const REWARDS_PAGE: &str = include_str!("../../../../../docs/teams/rewards.md");
 
 pub struct Rehearsal {
     testbed: AvsTestbed,
@@ -168,9 +169,9 @@ impl Rehearsal {
         write(&self.team, "launch.toml", &text);
     }
 
-    /// Runs a command that stands on the page.
+    /// Runs a command that stands on one of the two pages.
     pub fn follow(&self, line: &str) -> Finished {
-        assert!(PAGE.lines().any(|on_page| on_page == line), "the page lacks `{line}`");
+        assert!(PAGE.lines().chain(REWARDS_PAGE.lines()).any(|on_page| on_page == line), "the pages lack `{line}`");
         let expand = |word| str::strip_prefix(word, '$').map_or(word, |variable| self.variables[variable].as_str());
         let mut command = of_release(&self.program, &self.team, line.split(' ').skip(1).map(expand));
         // Keeps the user's own credentials out of the test.
@@ -181,16 +182,18 @@ impl Rehearsal {
         self.team.join("batch.json").exists()
     }
 
-    /// Runs a command that writes a batch, and has two of the Safe's three owners execute it.
-    pub async fn follow_with_safe(&self, line: &str) {
+    /// Runs a command that writes a batch, and has two of the Safe's three owners execute it. Returns the output of all rounds.
+    pub async fn follow_with_safe(&self, line: &str) -> String {
+        let mut output = String::new();
         loop {
             let said = self.follow(line).success();
             println!("{said}");
+            output.push_str(&said);
             let batch = self.team.join("batch.json");
             self.safe.execute_file(&self.payer(), &batch).await.unwrap();
             fs::remove_file(batch).unwrap();
             if !said.contains("delivers the others") {
-                return;
+                return output;
             }
         }
     }
