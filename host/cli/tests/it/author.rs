@@ -61,6 +61,8 @@ fn a_project_is_created_atomically() {
         for file in ["avs.toml", "tasks.toml", "README.md", ".gitignore"] {
             assert!(workspace.path().join(language).join(file).is_file(), "{language}: {file}");
         }
+        let ignored = std::fs::read_to_string(workspace.path().join(language).join(".gitignore")).unwrap();
+        assert!(ignored.contains("/release.wasm\n"), "{language}: git would publish a signed release");
     }
     let elsewhere = workspace.path().join("a/b");
     plugin(workspace.path(), &["new", "my-avs", "--lang", "js", "--path", elsewhere.to_str().unwrap()]).success();

@@ -163,10 +163,10 @@ impl Language {
 
     const fn gitignore(self) -> &'static str {
         match self {
-            Self::Rust => "/target\n/plugin.wasm\n*.key\n*.avs/\n",
-            Self::Js => "/build\n/node_modules\n/types\n/plugin.wasm\n*.key\n*.avs/\n",
-            Self::Python => "/.venv\n/types\n__pycache__\n/plugin.wasm\n*.key\n*.avs/\n",
-            Self::Go => "/plugin.wasm\n*.key\n*.avs/\n",
+            Self::Rust => "/target\n/plugin.wasm\n/release.wasm\n*.key\n*.avs/\n",
+            Self::Js => "/build\n/node_modules\n/types\n/plugin.wasm\n/release.wasm\n*.key\n*.avs/\n",
+            Self::Python => "/.venv\n/types\n__pycache__\n/plugin.wasm\n/release.wasm\n*.key\n*.avs/\n",
+            Self::Go => "/plugin.wasm\n/release.wasm\n*.key\n*.avs/\n",
         }
     }
 }
