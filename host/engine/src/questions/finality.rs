@@ -27,12 +27,13 @@ const MAX_ANSWERS: usize = 65_536;
 const MAX_ANSWERS_PER_JOB: usize = 64;
 /// An answer is lost if this many checks have missed it. Until then, the other voters may join a dispute.
 const MAX_MISSES: u8 = 3;
-/// An answer that cannot be checked is forgotten after this many attempts.
-const MAX_CHECKS: u8 = 16;
+/// After this many inconclusive checks, each further one waits for twice as many blocks.
+const CHECKS_WITHOUT_BACKOFF: u8 = 16;
+const MAX_BACKOFF_BLOCKS: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Answer {
-    /// It is checked once this block is final: this node's head when it last heard of the answer.
+    /// It is checked once this block is final: this node's head when it last heard of the answer, plus any backoff.
     block: u64,
     id: QuestionId,
     index: Option<TaskIndex>,
@@ -83,7 +84,7 @@ impl Unconfirmed {
             let closed = queue.closed.iter().rev().zip(closings..queue.closings).map(|(closed, _)| closed);
             let foreign =
                 closed.filter(|closed| closed.why == Closing::Answered).map(|closed| (closed.id, closed.task));
-            let new = own.chain(foreign).take(MAX_ANSWERS.saturating_sub(self.answers.len()));
+            let new = own.chain(foreign);
             self.answers.extend(new.map(|(id, index)| Answer { block: view.head, id, index, checks: 0, misses: 0 }));
         }
         let mut actions = Vec::new();
@@ -96,11 +97,18 @@ impl Unconfirmed {
             let misses = answer.misses + u8::from(finality == Finality::Missing);
             if misses == MAX_MISSES {
                 actions.push(Action::ReportLoss(id));
-            } else if answer.checks < MAX_CHECKS {
+            } else {
                 let task = answer.task(state).filter(|task| finality == Finality::Missing && is_submitted(task));
                 actions.extend(task.map(|task| Action::Dispute(task.spec.index)));
-                self.answers.insert(Answer { block: view.head + 1, checks: answer.checks + 1, misses, ..answer });
+                let checks = if finality == Finality::Unknown { answer.checks.saturating_add(1) } else { 0 };
+                let backoff = 2u64.saturating_pow(checks.saturating_sub(CHECKS_WITHOUT_BACKOFF).into());
+                let block = view.head.saturating_add(backoff.min(MAX_BACKOFF_BLOCKS));
+                self.answers.insert(Answer { block, checks, misses, ..answer });
             }
+        }
+        // Those that are due last give way, so that answers which cannot be checked do not displace new ones.
+        while self.answers.len() > MAX_ANSWERS {
+            self.answers.pop_last();
         }
         actions
     }

@@ -497,14 +497,14 @@ fn a_leader_is_accused_after_three_consecutive_repeats_under_outdated_terms() {
 #[test]
 fn an_answer_that_the_final_chain_lacks_is_disputed_while_its_task_is_retained_and_then_reported() {
     let loss = || Action::ReportLoss(id(0));
-    let cases: [(fn(&mut Node), _, _); 5] = [
+    let cases: [(fn(&mut Node), _, _); 4] = [
         (|_| {}, Finality::Settled, vec![]),
-        (|_| {}, Finality::Unknown, vec![]),
         (|node| node.run(0), Finality::Missing, vec![]),
         (|node| node.state.tasks.clear(), Finality::Missing, vec![loss()]),
         (|_| {}, Finality::Missing, vec![Action::Dispute(0), Action::Dispute(0), loss()]),
     ];
-    for (change, finality, expected) in cases {
+    for ((change, verdict, expected), outage) in cases.iter().flat_map(|case| [(case, 0), (case, 300)]) {
+        let mut inconclusive = std::iter::repeat_n(Finality::Unknown, outage);
         let mut node = Node::new(0);
         node.at(0);
         node.set_task(0, node.trigger(0), Phase::Closed(Outcome::Finalized { tx: B256::ZERO, block: block(10) }));
@@ -520,10 +520,11 @@ fn an_answer_that_the_final_chain_lacks_is_disputed_while_its_task_is_retained_a
         while let Some(Action::ConfirmAnswers(answers)) =
             actions.pop_if(|last| matches!(last, Action::ConfirmAnswers(_)))
         {
+            let finality = inconclusive.next().unwrap_or(*verdict);
             answers.into_iter().for_each(|answer| node.report(Report::Finality(answer, finality)));
             node.report(Report::Finished(Routine::Finality, Duration::ZERO));
             actions.extend(node.at(0));
         }
-        assert_eq!(actions, expected);
+        assert_eq!(actions, *expected, "after {outage} inconclusive checks");
     }
 }
