@@ -77,6 +77,9 @@ pub enum TeamError {
     /// The table calculator reverts, or its table is for the other signature scheme. EigenLayer would transport no tables.
     #[error("the calculator {0} returns no operator table of this `registry-kind`: correct `calculator`")]
     Calculator(Address),
+    /// The table calculator reads another `KeyRegistrar` than the one with which operators register. Its tables would omit them.
+    #[error("the calculator {0} belongs to another deployment of EigenLayer: correct `calculator`")]
+    CalculatorKeys(Address),
     /// Tables would expire before the next one arrives, or stay valid after an operator's stake has stopped being slashable.
     #[error(
         "staleness is {seconds} s: choose at least {min} s, the interval between operator tables, and less than {max} s, the \
@@ -211,7 +214,7 @@ impl TeamError {
             Self::NoCode { .. } => "launch-no-code",
             Self::Strategy(_) => "launch-strategy",
             Self::UnequalShares => "launch-unequal-shares",
-            Self::Calculator(_) => "launch-calculator",
+            Self::Calculator(_) | Self::CalculatorKeys(_) => "launch-calculator",
             Self::Staleness { .. } => "launch-staleness",
             Self::Destination(_) => "launch-destination",
             Self::Verifier { .. } => "launch-verifier",

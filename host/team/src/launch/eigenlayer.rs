@@ -54,6 +54,7 @@ sol! {
     struct Bn254Table { bytes32 root; uint256 count; G1Point aggregate; uint256[] totals; }
     struct EcdsaOperator { address key; uint256[] weights; }
     function calculateOperatorTableBytes(OperatorSet set) returns (bytes);
+    function OPERATOR_INFO_LEAF_SALT() returns (uint8);
 }
 
 /// The overload of core 1.9 and later.

@@ -11,6 +11,8 @@ use crate::{LaunchFile, Step, Team, TeamError};
 
 /// The cluster's default. It replaces a contract's threshold with which two conflicting results could both be certified.
 const SAFE_THRESHOLD: u8 = 67;
+/// EigenLayer's verifier hashes each BLS operator after this byte. Early calculators omit it.
+const LEAF_SALT: u8 = 0x75;
 
 sol! {
     // `AvsBase`.
@@ -38,20 +40,36 @@ pub(super) async fn check_calculator(team: &Team, steps: &[Step]) -> Result<(), 
     let Some(eigenlayer) = &file.eigenlayer else { return Ok(()) };
     let calculator = eigenlayer.calculator.unwrap_or_default();
     let set = abi::OperatorSet { avs: file.owner, id: eigenlayer.operator_set };
-    let reads = vec![Call::of(calculator, &abi::calculateOperatorTableBytesCall { set })];
-    let reply = run(&team.source, file.owner, steps, reads).await?.replies.pop();
-    let table = decode::<abi::calculateOperatorTableBytesCall>(reply).unwrap_or_default();
+    let reads = vec![
+        Call::of(calculator, &abi::calculateOperatorTableBytesCall { set }),
+        Call::of(calculator, &abi::keyRegistrarCall {}),
+        Call::of(eigenlayer.registry.unwrap_or_default(), &abi::keyRegistrarCall {}),
+        Call::of(calculator, &abi::OPERATOR_INFO_LEAF_SALTCall {}),
+    ];
+    let mut replies = run(&team.source, file.owner, steps, reads).await?.replies.into_iter();
+    let table = decode::<abi::calculateOperatorTableBytesCall>(replies.next()).unwrap_or_default();
     // An empty BN254 table begins like an empty list, so decoding alone does not tell them apart.
     let encoded = if file.registry_kind.is_ecdsa() {
         <Vec<abi::EcdsaOperator> as SolValue>::abi_decode(&table).map(|table| table.abi_encode())
     } else {
         <abi::Bn254Table as SolValue>::abi_decode(&table).map(|table| table.abi_encode())
     };
-    if encoded.is_ok_and(|encoded| encoded.len() == table.len()) {
-        Ok(())
-    } else {
-        Err(TeamError::Calculator(calculator))
+    if !encoded.is_ok_and(|encoded| encoded.len() == table.len()) {
+        return Err(TeamError::Calculator(calculator));
     }
+    // A calculator that is not derived from Eigen Labs' need not have these getters.
+    let Some(keys) = decode::<abi::keyRegistrarCall>(replies.next()) else { return Ok(()) };
+    if decode::<abi::keyRegistrarCall>(replies.next()).is_some_and(|expected| expected != keys) {
+        return Err(TeamError::CalculatorKeys(calculator));
+    }
+    // The set is still empty, so its table cannot prove how the calculator hashes operators.
+    if !file.registry_kind.is_ecdsa() && decode::<abi::OPERATOR_INFO_LEAF_SALTCall>(replies.next()) != Some(LEAF_SALT) {
+        (team.progress)(&format!(
+            "# warning: the calculator {calculator} lacks EigenLayer's OPERATOR_INFO_LEAF_SALT. If it hashes operators without \
+             that salt, as early versions do, nodes will refuse its tables: set `calculator` to a newer one"
+        ));
+    }
+    Ok(())
 }
 
 /// Checks the team's contract. Returns the descriptor's `[cluster]`.

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use eigenshift_chain::{Chain, Wallet};
 use eigenshift_release::{Descriptor, Source};
@@ -248,4 +249,36 @@ async fn a_launch_never_changes_an_existing_set() {
     assert_eq!(refusal(&world, &ecdsa, &key(&world)).await, "launch-set-differs");
     let renamed = replace(&text, "id", "id = \"cubes\"");
     assert_eq!(refusal(&world, &renamed, &key(&world)).await, "launch-other-registrar");
+}
+
+/// The code of a contract that returns `keys` and `salt` from those getters, and an empty BN254 table from any other function.
+fn calculator_code(keys: Address, salt: u8) -> String {
+    // Returns the value if the selector matches, or else jumps to its own end.
+    let getter = |signature: &str, value: B256| {
+        let selector = alloy_primitives::hex::encode(&alloy_primitives::keccak256(signature)[..4]);
+        format!("5f3560e01c63{selector}1858602c01577f{value:x}5f5260205ff35b")
+    };
+    let keys = getter("keyRegistrar()", keys.into_word());
+    let salt = getter("OPERATOR_INFO_LEAF_SALT()", B256::with_last_byte(salt));
+    format!("0x{keys}{salt}60205f5260e0602052602060405260a060e0526101205ff3")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_calculator_of_another_deployment_is_refused_and_an_early_one_gets_a_warning() {
+    static WARNED: AtomicBool = AtomicBool::new(false);
+    let world = World::start().await;
+    let text = with_sender(&world, RegistryKind::OperatorSet);
+    let mut team = world.team(&replace(&text, "calculator", &format!("calculator = '{NOBODY}'"))).await.unwrap();
+    team.progress = |text| _ = WARNED.fetch_or(text.contains("LEAF_SALT"), Ordering::Relaxed);
+    let registry = team.file.eigenlayer.as_ref().unwrap().registry;
+    let call = json!([{ "to": registry, "data": alloy_primitives::keccak256("keyRegistrar()") }, "latest"]);
+    let reply = world.chain.raw_request("eth_call", call).await.unwrap();
+    let keys = Address::from_word(serde_json::from_value(reply).unwrap());
+    for (keys, salt, expected) in
+        [(keys, 0x75, Ok(false)), (keys, 0, Ok(true)), (NOBODY, 0x75, Err("launch-calculator"))]
+    {
+        world.chain.raw_request("anvil_setCode", json!([NOBODY, calculator_code(keys, salt)])).await.unwrap();
+        let launched = launch::run(&team, &Delivery::DryRun).await.map_err(|error| error.code());
+        assert_eq!(launched.map(|_| WARNED.swap(false, Ordering::Relaxed)), expected);
+    }
 }
