@@ -267,6 +267,13 @@ fn for_plugin(chains: SourceChains) -> SourceChains {
     chains.into_iter().map(|(id, chain)| (id, chain.for_plugin().unwrap_or(chain))).collect()
 }
 
+/// Reads a bundle from the directory of an AVS. Returns none if it is missing or damaged. Blocks.
+#[must_use]
+pub fn stored_bundle(env: &Env, avs_directory: &Path, digest: B256) -> Option<Bundle> {
+    let bytes = env.disk.read(&bundle_path(&avs_directory.join(BUNDLES), digest), MAX_BUNDLE_FILE_BYTES).ok()??;
+    Bundle::from_bytes(&bytes.into()).filter(|bundle| bundle.digest() == digest)
+}
+
 fn bundle_path(directory: &Path, digest: B256) -> PathBuf {
     directory.join(format!("{digest:x}{BUNDLE_SUFFIX}"))
 }

@@ -173,6 +173,9 @@ impl Readers {
         }
         self.run(1, DEPLOY);
         self.until_all("the new key's version is active", |status| status.bundles.activations == 1).await;
+        let workspace = &self.cluster.workspace;
+        let checks_it = async || workspace.command(1, &["doctor"]).out.find("apply to the active version");
+        workspace.until("doctor checks the new version", checks_it).await;
         ALL.iter().for_each(|number| self.cluster.workspace.set(*number, "publishers", vec![account(NEW)]));
     }
 

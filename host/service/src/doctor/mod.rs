@@ -24,6 +24,7 @@ use std::time::Duration;
 use eigenshift_api::health::Ready;
 use eigenshift_chain::development::{self, Key};
 use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::files::{FileError, world_readable_warning};
 use eigenshift_env::{Env, proxy};
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
@@ -80,8 +81,9 @@ async fn check_signing_signer(avs: &AvsConfig, key: &keys::SigningKey) -> Option
 async fn check_files(
     env: &Env,
     avs: &AvsConfig,
-    files: &AvsFiles,
+    files: &mut AvsFiles,
     node: &NodeConfig,
+    local_status: Option<&AvsStatus>,
     report: &mut Report,
     new_host: NewHost,
 ) {
@@ -90,13 +92,15 @@ async fn check_files(
     };
     add("files", vec![Passed("keys and secrets are readable".to_owned())]);
     add("operator key", Vec::from_iter(operator_key_advice(avs, files.keys().0.address()).map(Note)));
-    add("timers", Vec::from_iter(check::idle_timers_warning(avs, files).map(|why| Note(why.to_owned()))));
-    add("events-only", Vec::from_iter(check::events_only_warning(avs, files).map(|why| Warning(why.to_owned()))));
     add("join authorization", Vec::from_iter(check::missing_join_authorization(avs, node).map(Failed)));
     add("signer", Vec::from_iter(check_signer(avs).await));
     add("signer", Vec::from_iter(check_signing_signer(avs, &files.keys().1).await));
     add("plugin", plugin::check_load(env, avs, files, node, new_host).await);
+    let active = tokio::task::block_in_place(|| plugin::select_active(env, node, local_status?, files));
+    add("plugin", Vec::from_iter(active));
     add("plugin", check::undeclared_warnings(avs, files).into_iter().map(Warning).collect());
+    add("timers", Vec::from_iter(check::idle_timers_warning(avs, files).map(|why| Note(why.to_owned()))));
+    add("events-only", Vec::from_iter(check::events_only_warning(avs, files).map(|why| Warning(why.to_owned()))));
     add("hosts", plugin::check_manifest_hosts(env, files, node).await);
     add("channel", Vec::from_iter(plugin::check_channel(env, avs).await));
 }
@@ -149,7 +153,7 @@ async fn check_avs(
             report.add(&label("questions"), finding);
         }
     }
-    let files = match files {
+    let mut files = match files {
         Ok(files) => files,
         Err(errors) => {
             for error in errors {
@@ -158,7 +162,7 @@ async fn check_avs(
             return;
         }
     };
-    check_files(env, avs, &files, node, report, new_host).await;
+    check_files(env, avs, &mut files, node, local_status.as_ref(), report, new_host).await;
     let status = local_status.iter().chain(replies.iter().flatten()).find(|status| status.settings.is_some());
     for warning in check::limit_warnings(&files.bundle, Some(avs), status) {
         report.add(&label("limits"), Warning(warning));

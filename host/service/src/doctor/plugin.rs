@@ -2,8 +2,10 @@
 
 use std::error::Error;
 
+use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_env::files::file_error;
+use eigenshift_node::plugins::stored_bundle;
 use eigenshift_plugin::{Import, KeyValueStore, LoadError, Manifest, TenantOptions};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};
@@ -67,7 +69,25 @@ pub(super) async fn check_load(
     }]
 }
 
-/// Checks the hosts in the configured manifest.
+/// Replaces the configured plugin in `files` with the version that the node runs, so that later checks apply to that version.
+pub(super) fn select_active(env: &Env, node: &NodeConfig, status: &AvsStatus, files: &mut AvsFiles) -> Option<Finding> {
+    let active = status.bundles.active;
+    // The operator has not accepted the hosts of a version that the node refuses to load.
+    if !status.bundles.loaded.contains(&active) || active == files.bundle.digest() {
+        return None;
+    }
+    let directory = node.data_dir.join("avs").join(status.service.avs.as_str());
+    let Some(bundle) = stored_bundle(env, &directory, active) else {
+        return Some(Note(
+            "the checks below apply to the configured version: `data-dir` has no readable copy of the active one"
+                .to_owned(),
+        ));
+    };
+    files.bundle = bundle;
+    Some(Passed(format!("the checks below apply to the active version, {active}")))
+}
+
+/// Checks the hosts in the manifest.
 pub(super) async fn check_manifest_hosts(env: &Env, files: &AvsFiles, node: &NodeConfig) -> Vec<Finding> {
     let manifest = Manifest::parse(files.bundle.manifest()).ok();
     let Some(manifest) = manifest.filter(|manifest| manifest.imports.contains(&Import::Http)) else {
