@@ -72,7 +72,6 @@ struct Failure {
 }
 
 pub fn command(workspace: &Workspace, SearchArgs { names, minutes }: &SearchArgs) -> Result<()> {
-    let _lock = crate::stages::exclusive(workspace)?;
     let is_selected = |kind: &&Kind| names.is_empty() || names.iter().any(|name| name == kind.name);
     let kinds: Vec<&Kind> = KINDS.iter().filter(is_selected).collect();
     for kind in &kinds {
@@ -83,6 +82,7 @@ pub fn command(workspace: &Workspace, SearchArgs { names, minutes }: &SearchArgs
     std::fs::create_dir_all(&folder)?;
     let mut failed = Vec::new();
     for Kind { name, build, .. } in kinds {
+        let _lock = workspace::lock(&folder.join(format!("{name}.lock")), &format!("running the search {name}"))?;
         println!("== search {name}");
         let searched = build(workspace).and_then(|search| {
             let deadline = Instant::now() + budget;

@@ -189,6 +189,7 @@ fn copy_sources(workspace: &Workspace, bugs: &[Bug]) -> Result<PathBuf> {
 
 /// Builds the simulator with all bugs.
 fn build_copy(workspace: &Workspace, bugs: &[Bug], arguments: &[&str]) -> Result<PathBuf> {
+    let _lock = workspace::lock(&workspace.root.join("target/xtask/planted.lock"), "planting bugs")?;
     build(workspace, &copy_sources(workspace, bugs)?, arguments)
 }
 
