@@ -36,14 +36,14 @@ pub enum Error {
     /// callers retry until the task expires.
     #[error("the endpoint does not know block {0}: it has not arrived yet, is orphaned, or is too old")]
     UnknownBlock(B256),
-    /// The source chain's endpoint has pruned the state from which the operator table was computed. The operators have changed since then,
-    /// so the latest state cannot reproduce the table.
-    #[error("the endpoint of the source chain no longer has the state of block {block}; use an archive endpoint")]
+    /// The endpoint of EigenLayer's chain has pruned the state from which the operator table was computed. The operators have changed
+    /// since then, so the latest state cannot reproduce the table.
+    #[error("the endpoint of EigenLayer's chain no longer has the state of block {block}; use an archive endpoint")]
     ForgottenState { block: u64 },
-    /// The Merkle root of the operators on the source chain differs from the root in the certificate verifier contract.
+    /// The Merkle root of the operators on EigenLayer's chain differs from the root in the certificate verifier contract.
     #[error(
-        "the operators of source block {block} do not match the operator table on the AVS's chain; check the endpoint of \
-         the source chain and the contracts' addresses"
+        "the operators at block {block} do not match the operator table on the AVS's chain; check the endpoint of \
+         EigenLayer's chain and the contracts' addresses"
     )]
     OtherTable { block: u64 },
     /// The AVS's chain has no operator table of the set, or only one that is too old or disabled.

@@ -31,7 +31,7 @@ pub(super) async fn operators(
 ) -> Result<OperatorSet, Error> {
     let head = source.head().await?.block;
     if head.number < source_block {
-        return Err(Error::Unavailable(format!("the endpoint of the source chain has no block {source_block} yet")));
+        return Err(Error::Unavailable(format!("the endpoint of EigenLayer's chain has no block {source_block} yet")));
     }
     let entries = as_the_verifier_counts(entries)?;
     let keys = entries.iter().map(|entry| entry.key).collect();

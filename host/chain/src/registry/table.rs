@@ -136,7 +136,7 @@ async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
 ) -> Result<T, Error> {
     let newest = source.head().await?.block;
     if newest.number < old {
-        return Err(Error::Unavailable(format!("the endpoint of the source chain has no block {old} yet")));
+        return Err(Error::Unavailable(format!("the endpoint of EigenLayer's chain has no block {old} yet")));
     }
     if let Some(found) = read(newest).await? {
         return Ok(found);

@@ -83,13 +83,11 @@ impl Preview {
 fn reopened(QuestionsStatus { open, declined, waiting_triggers, sweep, .. }: &QuestionsStatus) -> Option<String> {
     let Some(sweep) = sweep else {
         return (*open > 0).then(|| {
-            format!(
-                "{open} questions are open; without ledger version 5 and a deadline, their tasks keep the old version"
-            )
+            format!("open questions: {open}; without ledger version 5 and a deadline, their tasks keep the old version")
         });
     };
     Some(format!(
-        "{} questions will reopen under this version ({open} open, {declined} declined, {waiting_triggers} slots and \
+        "questions that this version will reopen: {} ({open} open, {declined} declined, {waiting_triggers} slots and \
          requests); it also gets the events that were ignored or missed since block {}",
         open.saturating_add(*declined).saturating_add(*waiting_triggers),
         sweep.floor

@@ -7,7 +7,8 @@ pub(crate) enum LookupError {
     #[error(
         "the cluster knows no question {name} ({members}). Its event may not be confirmed yet, or wait in the backlog \
          (`eigenshift task questions` says why); the plugin may not subscribe to it, or ignore it; or it ended too long \
-         ago. To see what the plugin does with a transaction, set RPC_URL to an endpoint of the AVS's chain, and \
+         ago. An index finds only questions with a task: try the transaction's hash. To see \
+         what the plugin does with a transaction, set RPC_URL to an endpoint of the AVS's chain, and \
          run this in the plugin's project:\n{replay}"
     )]
     UnknownQuestion { name: String, members: String, replay: String },

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eigenshift_plugin::Manifest;
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::process::{Finished, finish};
 use eigenshift_testing::setup::sources;
 use eigenshift_testing::{components, root};
@@ -21,7 +22,10 @@ fn read(path: &Path) -> String {
 /// Copies `artifact` to `compiled.json` in `folder`, and generates a project beside it.
 fn generate(folder: &Path, artifact: &str, name: &str, options: &[&str]) -> PathBuf {
     std::fs::copy(root().join(artifact), folder.join("compiled.json")).unwrap();
-    plugin(folder, &[&["new", name, "--contract", "compiled.json"][..], options].concat()).success();
+    let said = plugin(folder, &[&["new", name, "--contract", "compiled.json"][..], options].concat()).success();
+    if artifact == WITH_BASE {
+        assert_shown(&read(&root().join("docs/teams/contracts.md")), "plugin new", &said);
+    }
     folder.join(name)
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use eigenshift_chain::Chain;
 use eigenshift_engine::status::{AvsStatus, Cause};
+use eigenshift_testing::docs::output::assert_shown;
 use eigenshift_testing::nodes::Anvil;
 use eigenshift_testing::process::alone;
 use eigenshift_testing::targets::report;
@@ -147,6 +148,7 @@ async fn until_signed(team: &Team, number: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_operators_unlock_a_wrong_digest_and_a_wrong_response_as_the_page_says() {
+    const PAGE: &str = include_str!("../../../../docs/operators/troubleshoot.md");
     let _alone = alone();
     let commands = troubleshooting_commands("Unlock a question");
     let (unlock, previews) = commands.split_last().unwrap();
@@ -169,10 +171,11 @@ async fn long_operators_unlock_a_wrong_digest_and_a_wrong_response_as_the_page_s
         for number in 1..=OPERATORS {
             let said: String = previews.iter().map(|command| run(&team, number, command)).collect();
             assert!(said.contains(&faulty) && said.contains("--accept-two-answers"), "{said}");
+            assert_shown(PAGE, "task unlock", &said);
         }
 
         // Neither the previews nor half of the stake release the questions.
-        run(&team, 1, unlock);
+        assert_shown(PAGE, "--accept-two-answers", &run(&team, 1, unlock));
         run(&team, 2, unlock);
         team.ask(0).await;
         team.until_open(HIT).await;
@@ -215,7 +218,7 @@ async fn long_operators_that_lost_their_guards_sign_earlier_questions_only_after
         rejoin_without_disk(&mut team, number).await;
     }
     team.ship(NO_BUG).await;
-    assert!(team.deploy_output.contains(&format!("{HIT} questions will reopen")), "{}", team.deploy_output);
+    assert!(team.deploy_output.contains(&format!("will reopen: {HIT} ")), "{}", team.deploy_output);
     let workspace = &team.cluster.workspace;
     let is_blocked = |status: &AvsStatus| {
         status.questions.groups.iter().any(|group| group.diagnosis.cause == Cause::LostGuard && group.count == HIT)

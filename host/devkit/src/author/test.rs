@@ -156,7 +156,13 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
             Err(AuthorError::NotRecorded(failures.not_recorded))
         }
         _ if differing > 0 => Err(AuthorError::Versions(differing)),
-        _ => Ok(()),
+        _ => {
+            // A replayed transaction has no expected result. Standard output has only the results, for scripts.
+            if args.tx.is_none() {
+                eprintln!("tasks passed: {}", tasks.tasks.len());
+            }
+            Ok(())
+        }
     }
 }
 
@@ -218,7 +224,8 @@ fn save(
         None => {}
     }
     replace(path, &new)?;
-    println!("recorded {} results in {}", updates.len(), path.display());
+    let results = if updates.len() == 1 { "result" } else { "results" };
+    println!("recorded {} {results} in {}", updates.len(), path.display());
     Ok(())
 }
 

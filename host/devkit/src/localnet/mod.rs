@@ -135,7 +135,8 @@ async fn serve(args: &LocalnetArgs, factory: Address) -> Result<(), Error> {
         let member = nodes.first().map(|node| node.url.clone());
         let node = operator.join(&mut network, member.as_deref(), &flags).await?;
         let number = operator.number;
-        println!("node {number} has joined: process {}, log {}/node-{number}/node.log", node.process.id(), args.dir);
+        let log = format!("{}/node-{number}/node.log", args.dir);
+        println!("node {number} has joined: process {}, log {log}, id {} in diagnostics", node.process.id(), node.id);
         nodes.push(node);
     }
     let page = nodes.first().map(|node| node.url.clone()).unwrap_or_default();

@@ -32,6 +32,8 @@ pub(super) struct Operator {
 }
 
 pub(super) struct Node {
+    /// Its id in the cluster, by which diagnostics name it.
+    pub(super) id: u64,
     pub(super) process: Process,
     /// Of the public listener.
     pub(super) url: String,
@@ -128,7 +130,12 @@ impl Operator {
         while network.run(&["ready", "--config", &config]).await.is_err() {
             pause(network, &mut process, deadline).await?;
         }
-        Ok(Node { process, url: format!("http://{http}") })
+        let status = network.run(&["status", "--config", &config, "--json"]).await?;
+        // The output includes standard error, which may have warnings.
+        let json: String = status.output().lines().filter(|line| line.starts_with(['{', ' ', '}'])).collect();
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap_or_default();
+        let id = json.pointer("/status/node").and_then(serde_json::Value::as_u64).ok_or_else(|| status.failure())?;
+        Ok(Node { id, process, url: format!("http://{http}") })
     }
 }
 

@@ -38,9 +38,10 @@ pub(crate) enum GatherError {
         /// Describes the missing stake. `reasons` lists why members provided no observation.
         missing: String,
         reasons: String,
-        /// Whether operators whose stake meets the thresholds reject the question as invalid.
-        is_invalid: bool,
     },
+    /// Operators whose stake meets the thresholds reject the question as invalid. The ledger keeps only the start of this text.
+    #[error("{}", .reasons.trim_start_matches("; "))]
+    Rejected { reasons: String },
     #[error(
         "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or change avs.toml: lower max-bytes in [observe], or without that table, set `agree = false`"
     )]
@@ -69,7 +70,7 @@ impl From<GatherError> for TriggerError {
 impl GatherError {
     /// Whether the operators reject the question itself.
     pub const fn is_invalid(&self) -> bool {
-        matches!(self, Self::TooFewObservers { is_invalid: true, .. })
+        matches!(self, Self::Rejected { .. })
     }
 }
 
@@ -231,7 +232,7 @@ async fn collect(
     let Some(missing) = missing else { return Ok(entries) };
     let reasons = format_reasons(&reasons);
     let is_invalid = missing_stake(rules.set, rules.quorums, rejecting_operators.into_iter()).is_none();
-    Err(GatherError::TooFewObservers { missing, reasons, is_invalid })
+    Err(if is_invalid { GatherError::Rejected { reasons } } else { GatherError::TooFewObservers { missing, reasons } })
 }
 
 /// Makes another member's text safe for the log.

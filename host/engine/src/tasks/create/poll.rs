@@ -179,11 +179,11 @@ impl Round<'_> {
 
     fn failure(&self) -> GatherError {
         let others = self.members.iter().filter(|(_, member)| !member.has_given());
-        GatherError::TooFewObservers {
-            missing: self.missing(Member::has_given).unwrap_or_default(),
-            reasons: format_reasons(&others.map(|(node, member)| (*node, member.reason.clone())).collect()),
-            is_invalid: self.is_rejected(),
+        let reasons = format_reasons(&others.map(|(node, member)| (*node, member.reason.clone())).collect());
+        if self.is_rejected() {
+            return GatherError::Rejected { reasons };
         }
+        GatherError::TooFewObservers { missing: self.missing(Member::has_given).unwrap_or_default(), reasons }
     }
 }
 
