@@ -101,11 +101,9 @@ async fn swap(points: &mut Points) {
     let before = points.checkpoints().await.len();
     points.scatter(&[1_000]).await;
     points.settle().await;
-    assert!(
-        points.checkpoints().await[before..]
-            .iter()
-            .any(|checkpoint| checkpoint.nextLog % 333 == 0 && checkpoint.nextLog > 0)
-    );
+    // Other transactions in the block, or earlier transfers in the step, can shift the first step's end.
+    let ends = Vec::from_iter(points.checkpoints().await[before..].iter().map(|end| (end.nextBlock, end.nextLog)));
+    assert!(ends.windows(2).any(|pair| pair[1] == (pair[0].0, pair[0].1 + 333)), "{ends:?}");
 }
 
 fn copy_files(files: &[impl AsRef<Path>], to: &Path) {

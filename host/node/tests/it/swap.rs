@@ -291,9 +291,10 @@ async fn what_a_plugin_keeps_survives_a_swap_a_roll_back_and_a_restart() {
 /// Number of log entries that `cut_off` adds. A node keeps only 1024 entries before a snapshot, and deletes older ones.
 const MORE_THAN_KEPT: usize = 1024 + 512;
 
-/// Makes node 0 delete all log entries that it has applied so far.
+/// Makes the nodes delete all log entries that they have applied so far.
 async fn cut_off(cluster: &Cluster) {
-    let handle = cluster.handle(0);
+    // The leader throttles a follower that proposes this much.
+    let handle = cluster.handle(cluster.leader().await);
     let applied = handle.read(|state| state.applied);
     let lanes = (0..64).map(async |_| {
         for _ in 0..MORE_THAN_KEPT / 64 {
