@@ -106,7 +106,7 @@ fn print_overview(questions: &Questions) {
     let Questions { open, closed, unlisted, declined, triggers, closed_triggers, summary } = questions;
     summary::print_diagnoses(summary, |_| true);
     let count = open.len().saturating_add(*unlisted);
-    println!("{count} open, besides those that are on chain only");
+    println!("{count} open, besides those that the cluster has not read yet");
     print_list(open.iter().map(summary::question), count);
     if !triggers.is_empty() {
         println!("\nwaiting slots and requests");

@@ -49,7 +49,7 @@ pub(super) fn print_notes(status: &QuestionsStatus) {
         None => {}
     }
     if status.declined > 0 {
-        let next = if status.sweep.is_some() { "; the next activation reopens them" } else { "" };
+        let next = if status.sweep.is_some() { "; the team's next plugin version reopens them" } else { "" };
         println!("questions that the plugin has declined: {}{next}", status.declined);
     }
     if let Some(calls) = status.long_calls {

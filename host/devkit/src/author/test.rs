@@ -159,7 +159,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
         _ => {
             // A replayed transaction has no expected result. Standard output has only the results, for scripts.
             if args.tx.is_none() {
-                eprintln!("tasks passed: {}", tasks.tasks.len());
+                eprintln!("tasks passed: {}", versions.first().map_or(0, |version| version.runs.len()));
             }
             Ok(())
         }

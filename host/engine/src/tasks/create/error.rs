@@ -112,6 +112,8 @@ impl TriggerError {
             | Self::NotObserved(why)
             | Self::Plugin(CallError::InvalidTrigger(why)) => why,
             Self::Invalid(why) => why,
+            // The ledger truncates the text, and the plugin's own words come last.
+            Self::Plugin(CallError::InvalidTask(why)) => return format!("declined: {why}"),
             _ => "",
         };
         if reason::decode(detail).is_some() { detail.to_owned() } else { self.to_string() }
