@@ -736,6 +736,13 @@ fn extra_long_a_false_plan_is_closed_although_the_state_of_its_event_is_pruned()
 }
 
 #[test]
+#[ignore = "takes minutes: `cargo xtask test scenarios`"]
+fn extra_long_an_account_that_becomes_free_does_not_race_the_next_aggregator() {
+    let (passed, last) = run(&["--seed", "15", "--nodes", "4", "--batch", "--fees", "--outages"]);
+    assert!(passed, "{last:?}");
+}
+
+#[test]
 fn a_fix_answers_the_questions_on_which_a_release_trapped() {
     passes("fix-task-trap");
 }

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use tokio::sync::watch;
 
 use super::account::{Moment, Slot};
-use super::policy::{Action, Decision, Observation, Sender, decide};
+use super::policy::{Action, Blocked, Decision, Observation, Sender, decide};
 use super::records::{intent_nonces, wanted_transactions};
 use super::{IntentError, Outbox};
 use crate::telemetry::counters::Counter;
@@ -101,9 +101,13 @@ impl Outbox {
         let address = self.funds.account;
         let node = ctx.identity.node;
         let at = self.now();
+        let previous = self.funds.decision();
+        let is_blocked =
+            previous.as_ref().is_some_and(|previous| matches!(previous.blocked, Some(Blocked::Foreign(_))));
         // Read the ledger first. A task that has ended by now has its transaction in the counts below.
-        let (wanted, recorded) =
-            ctx.ledger.read(|state| (wanted_transactions(state, node), intent_nonces(state, node, address)));
+        let (wanted, recorded) = ctx
+            .ledger
+            .read(|state| (wanted_transactions(state, node, is_blocked), intent_nonces(state, node, address)));
         let (mined, pending, price) = futures::join!(
             ctx.chain.transaction_count(address),
             ctx.chain.pending_count(address),
@@ -119,7 +123,6 @@ impl Outbox {
             wanted,
             recorded,
         };
-        let previous = self.funds.decision();
         let decision = Arc::new(decide(&mut self.account.nonces(), &sender, seen, previous.as_deref()));
         self.funds.record_decision(Arc::clone(&decision));
         Ok(decision)

@@ -82,10 +82,12 @@ impl Records {
 }
 
 /// The transactions for which somebody waits. A task's new aggregator waits for the latest one, until it sends its own.
-pub(super) fn wanted_transactions(state: &State, node: NodeId) -> BTreeSet<B256> {
+///
+/// That does not count while the account `is_blocked`: if it became free just as that wait ends, both nodes would pay.
+pub(super) fn wanted_transactions(state: &State, node: NodeId, is_blocked: bool) -> BTreeSet<B256> {
     let tasks = state.unsettled_tasks().filter(|task| task.phase != Phase::Open);
-    let intents =
-        tasks.flat_map(|task| task.intents.iter().rev().take(if task.aggregator == node { usize::MAX } else { 1 }));
+    let count = |aggregator: NodeId| if aggregator == node { usize::MAX } else { usize::from(!is_blocked) };
+    let intents = tasks.flat_map(|task| task.intents.iter().rev().take(count(task.aggregator)));
     intents.map(|intent| intent.tx).chain(state.plans.values().map(|plan| plan.latest.tx)).collect()
 }
 
@@ -141,7 +143,21 @@ mod tests {
             intent_nonces(sim.state(), second, sender).is_empty(),
             "another member recorded this account as the sender"
         );
-        assert_eq!(wanted_transactions(sim.state(), first), [B256::repeat_byte(3)].into());
+        assert_eq!(wanted_transactions(sim.state(), first, false), [B256::repeat_byte(3)].into());
+    }
+
+    #[test]
+    fn a_blocked_account_gives_up_a_transaction_as_soon_as_its_task_is_reassigned() {
+        let mut sim = Sim::with(|_| {});
+        let [first, second] = [0, 1].map(|operator| sim.operators[operator].node);
+        sim.log_as(0, &sim.create(0, true));
+        sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
+        sim.log_as(0, &sim.intent(0, 3, 1));
+        assert_eq!(wanted_transactions(sim.state(), first, true), [B256::repeat_byte(1)].into());
+        let assign =
+            eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true };
+        sim.log_as(0, &assign);
+        assert!(wanted_transactions(sim.state(), first, true).is_empty());
     }
 
     #[test]
