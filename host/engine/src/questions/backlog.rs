@@ -346,8 +346,10 @@ impl ChainBacklog {
             let header = ctx.chain.header_by_hash(id.block_hash).await;
             ctx.operator_sets.for_attempt(&settings, &header.ok()??).await.ok()
         };
+        // After an overload, a call may only just fit again. A new leader would need time to take over and to retry.
+        let margin = ctx.timeouts.overdue.as_secs();
         ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some()
-            || ctx.is_too_late(asked_at, ctx.long_calls.unfinished() * 2)
+            || ctx.is_too_late(asked_at.saturating_sub(margin), ctx.long_calls.unfinished() * 2)
             || read.await.is_none()
     }
 
