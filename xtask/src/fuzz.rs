@@ -194,9 +194,9 @@ fn what(name: &str) -> String {
     format!("fuzz target {name}")
 }
 
-/// Returns the names of the fuzz targets. Each target is one source file.
+/// Returns the names of the fuzz targets. Each target is one source file, in the folder where cargo discovers binaries.
 fn names(folder: &Path) -> Result<Vec<String>> {
-    let folder = folder.join("fuzz_targets");
+    let folder = folder.join("src/bin");
     let mut names = Vec::new();
     for entry in std::fs::read_dir(&folder).with_context(|| format!("cannot list {}", folder.display()))? {
         names.extend(entry?.path().file_stem().map(|name| name.to_string_lossy().into_owned()));

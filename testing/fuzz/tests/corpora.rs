@@ -55,7 +55,7 @@ targets!(
 #[test]
 fn every_target_and_every_corpus_is_replayed() -> io::Result<()> {
     let replayed: BTreeSet<&str> = TARGETS.iter().copied().collect();
-    for folder in ["fuzz_targets", "corpus"] {
+    for folder in ["src/bin", "corpus"] {
         let paths = list(folder)?;
         let names: BTreeSet<&str> = paths.iter().filter_map(|path| path.file_stem()?.to_str()).collect();
         assert_eq!(names, replayed, "testing/fuzz/libfuzzer/{folder}");
