@@ -7,6 +7,7 @@ use eigenshift_engine::answers::Answer;
 use eigenshift_node::local::setup;
 use eigenshift_testing::cluster::logic::{self, Probe, order};
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until};
+use eigenshift_testing::wait::Wait;
 use eigenshift_types::{Outcome, Stake};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,8 +79,12 @@ async fn an_operator_signs_only_digests_that_its_logic_derives_from_the_response
     let handle = cluster.handle(0);
     let index = cluster.request("forge", order::FORGE.to_vec()).await;
     until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
-    let answer = handle.answers(index).await.remove(&handle.identity().node);
-    assert!(matches!(&answer, Some(Answer::Missing { why }) if why.contains("does not derive")), "{answer:?}");
+    // The node records the reason after it has counted the refusal.
+    let reason = async || match handle.answers(index).await.remove(&handle.identity().node) {
+        Some(Answer::Missing { why }) => why.contains("does not derive").then_some(()),
+        answer => panic!("{answer:?}"),
+    };
+    Wait::STEP.until_async("it names the reason", reason).await.unwrap();
     cluster.end().await;
 }
 
