@@ -14,6 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::stages::needs::Need;
 use crate::{chaos, checks, fuzz, parallel, sim, suite};
 
+/// A run stops after this many failures. They probably have one cause, such as a program that does not start.
+const MAX_FAILURES: usize = 20;
+
 /// A search whose programs are built.
 pub struct Search<'a> {
     /// How many trials may run at once.
@@ -97,7 +100,7 @@ pub fn command(workspace: &Workspace, SearchArgs { names, minutes }: &SearchArgs
     Ok(())
 }
 
-/// Runs trials until `time_left` returns none.
+/// Runs trials until `time_left` returns none, or [`MAX_FAILURES`] have failed.
 fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration> + Sync) -> Result<()> {
     let saved = std::fs::read(file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let mut progress: Progress = saved.unwrap_or_default();
@@ -106,11 +109,13 @@ fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration
     let numbers = times.keys().copied().filter(|number| *number < first).chain(first..);
     let trials = numbers.map_while(|number| time_left().map(|left| (number, *times.get(&number).unwrap_or(&left))));
     let mut ended = BTreeSet::new();
+    let mut failed = 0;
     parallel::for_each(
         search.threads,
         trials,
         |(number, time)| (number, time, (search.trial)(number, time)),
         |(number, time, result)| {
+            failed += usize::from(result.is_err());
             match result {
                 Ok(()) => progress.failed.remove(&number),
                 Err(error) => progress.failed.insert(number, Failure { error: format!("{error:#}"), time }),
@@ -119,7 +124,7 @@ fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration
             while ended.remove(&progress.next) {
                 progress.next += 1;
             }
-            workspace::write_if_changed(file, &serde_json::to_vec_pretty(&progress)?).map(|_| true)
+            workspace::write_if_changed(file, &serde_json::to_vec_pretty(&progress)?).map(|_| failed < MAX_FAILURES)
         },
     )?;
     println!("{} new trials, {} in all runs", progress.next - first, progress.next);
@@ -177,6 +182,16 @@ mod tests {
         assert_eq!(search(&file, 3, Some(1)), (vec![1, 3, 4], false));
         assert_eq!(search(&file, 2, None), (vec![1, 5], true));
         assert_eq!(search(&file, 1, None), (vec![6], true));
+    }
+
+    #[test]
+    fn a_search_whose_trials_all_fail_stops_early() {
+        let folder = tempfile::tempdir().unwrap();
+        let search = Search { threads: 1, trial: Box::new(|_, _| anyhow::bail!("no program")) };
+        let started = AtomicU64::new(0);
+        let time_left = || (started.fetch_add(1, Ordering::Relaxed) < 100).then_some(Duration::MAX);
+        let error = run(&search, &folder.path().join("progress.json"), time_left).unwrap_err();
+        assert_eq!(error.to_string().matches("no program").count(), MAX_FAILURES);
     }
 
     #[test]
