@@ -2,10 +2,14 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
 pub fn check(workspace: &Workspace) -> Result<()> {
+    // Both builds share their artifacts. Afterwards, cargo would take the commit's program for that of the edited sources.
+    let mut status = workspace.child("git", &workspace.root);
+    let edits = workspace::run_quietly(status.args(["status", "--porcelain", "--untracked-files=no"]), "git status")?;
+    ensure!(edits.trim().is_empty(), "this installs your last commit: commit or stash your changes first");
     let folder = workspace.target().join("installed");
     let home = folder.join("empty");
     if folder.exists() {
