@@ -455,7 +455,12 @@ async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_bootst
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_its_raft_log() {
     let _alone = alone();
-    let mut cluster = Cluster::start().await;
+    let workspace = Workspace::new().await;
+    // While anvil mines a block, a call at its head can return the next block's stakes, even if it names the head by its hash.
+    workspace.edit(1, |config| {
+        config["avs"][0]["cluster"].as_table_mut().unwrap().insert("confirmations".to_owned(), 1.into());
+    });
+    let mut cluster = Cluster::start_at(workspace).await;
     let _changing = cluster.workspace.change_stakes().await;
     // The ledger holds 64 operator sets, and most tasks here bring their own.
     for _ in 0..11 {
