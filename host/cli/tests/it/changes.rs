@@ -115,6 +115,7 @@ impl Readers {
         if release == V0_1 {
             assert!(said.contains("ledger version: 2 -> 3") && said.contains("release 0.1 cannot"), "{said}");
             assert!(said.contains("does not support ledger version 3"), "{said}");
+            assert_shown(&page(), "cluster upgrade", &said);
         } else {
             self.until_ledger_version(3).await;
             self.check_doctor_warns_of_version_3();
@@ -137,10 +138,10 @@ impl Readers {
         self.until_ledger_version(4).await;
     }
 
-    /// Operator 1 proposes, and operators 2 and 3 approve what they are shown.
-    async fn change(&mut self, command: &'static str, shown: &str) {
+    /// Operator 1 proposes, and operators 2 and 3 approve what they are shown. Returns the output of the proposal.
+    async fn change(&mut self, command: &'static str, shown: &str) -> String {
         let revision = self.cluster.workspace.status(1).await.unwrap().settings_revision + 1;
-        self.run(1, command);
+        let proposed = self.run(1, command);
         for number in [2, 3] {
             self.cluster.ask().await;
             let said = self.run(number, "eigenshift cluster settings");
@@ -153,6 +154,7 @@ impl Readers {
         let changed = async || workspace.status(1).await.filter(|status| status.settings_revision == revision);
         let settings = workspace.until("the settings change", changed).await.settings;
         self.until_all("the settings are equal", |status| status.settings == settings).await;
+        proposed
     }
 
     async fn replace_publisher(&mut self) {
@@ -260,6 +262,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     let said = readers.run(1, "eigenshift cluster status");
     assert_eq!(said.matches(&format!("release {old_version}")).count(), 1, "{said}");
     assert!(said.contains("is active because the cluster began with it"), "{said}");
+    assert_shown(&page(), "cluster status", &said);
     let supports_version_4 = release.ledger_version >= 4;
     if supports_version_4 {
         readers.check_doctor_warns_of_version_3();
@@ -267,7 +270,8 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
         readers.until_ledger_version(4).await;
     }
     // Operator 4 applies these with the old release.
-    readers.change("eigenshift cluster set 'thresholds=[75]' expiry=5m", "thresholds: [67] -> [75]").await;
+    let said = readers.change("eigenshift cluster set 'thresholds=[75]' expiry=5m", "thresholds: [67] -> [75]").await;
+    assert_shown(&page(), "thresholds=[75]", &said);
     readers.replace_publisher().await;
 
     if supports_version_4 {
