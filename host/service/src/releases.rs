@@ -5,7 +5,7 @@ use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_ledger::Rules;
 
 /// The prefix of each earlier release's version, and the newest ledger version that it supports.
-const EARLIER_RELEASES: [(&str, u32); 3] = [("0.1.", 2), ("0.2.", 3), ("0.3.", 4)];
+const EARLIER_RELEASES: [(&str, u32); 5] = [("0.1.", 2), ("0.2.", 3), ("0.3.", 4), ("0.4.", 5), ("0.5.", 6)];
 
 /// Lists the members whose release does not support a ledger version, if there are any.
 pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
@@ -30,4 +30,15 @@ pub fn members_before_release_0_3(status: &AvsStatus) -> Option<String> {
 
 fn join_node_ids<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
     members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::releases::RELEASES;
+
+    #[test]
+    fn the_ledger_version_of_every_release_is_known() {
+        let known = super::EARLIER_RELEASES.map(|(prefix, newest)| (prefix.to_owned(), newest));
+        assert_eq!(known, RELEASES.map(|release| (format!("{}.", release.version), release.ledger_version)));
+    }
 }

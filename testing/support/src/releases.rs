@@ -1,4 +1,4 @@
-//! The releases that this checkout must stay compatible with.
+//! The releases that this checkout must stay compatible with. Every per-release test follows from the list in this file.
 
 use std::path::PathBuf;
 
@@ -11,17 +11,47 @@ pub struct Release {
     pub ledger_version: u32,
 }
 
-pub const V0_1: Release =
-    Release { version: "0.1", commit: "0fdcba58cf63618498d1cbb09a2f9cee16b1178a", ledger_version: 2 };
-pub const V0_2: Release =
-    Release { version: "0.2", commit: "8e179ea41745e0c2d21351cff9f49e18815c2b6d", ledger_version: 3 };
-pub const V0_3: Release =
-    Release { version: "0.3", commit: "b2b2625a683886a12230e2a7b652cf4905cc9042", ledger_version: 4 };
-pub const V0_4: Release =
-    Release { version: "0.4", commit: "ac98ccc442f9a9881c01b895db96d93c09892d24", ledger_version: 5 };
+/// Declares a constant for each release, `RELEASES` and `test_each_release!`. `$d` stands for the dollar sign of the inner macro.
+macro_rules! declare {
+    ($d:tt $($name:ident, $test:ident: $version:literal, $commit:literal, ledger $ledger:literal;)*) => {
+        $(pub const $name: Release = Release { version: $version, commit: $commit, ledger_version: $ledger };)*
 
-/// Oldest first.
-pub const RELEASES: [Release; 4] = [V0_1, V0_2, V0_3, V0_4];
+        /// Oldest first.
+        pub const RELEASES: [Release; [$($name),*].len()] = [$($name),*];
+
+        /// `test_each_release!(V0_3.., check)` declares a test for each release from 0.3 on, such as `check::release_0_4`, which calls
+        /// `fn check(Release)`.
+        #[macro_export]
+        macro_rules! test_each_release {
+            ($d first:ident.., $d check:ident) => {
+                mod $d check {
+                    $crate::test_each_release!(@from $d first, $d check, $($name $test)*);
+                }
+            };
+            // The first of the remaining releases is the wanted one.
+            $((@from $name, $d check:ident, $name $d($d rest:ident)*) => {
+                $crate::test_each_release!(@all $d check, $name $d($d rest)*);
+            };)*
+            (@from $d first:ident, $d check:ident, $d older:ident $d its_test:ident $d($d rest:ident)*) => {
+                $crate::test_each_release!(@from $d first, $d check, $d($d rest)*);
+            };
+            (@all $d check:ident, $d($d release:ident $d function:ident)*) => {
+                $d(#[test]
+                fn $d function() {
+                    super::$d check($crate::releases::$d release);
+                })*
+            };
+        }
+    };
+}
+
+declare! { $
+    V0_1, release_0_1: "0.1", "0fdcba58cf63618498d1cbb09a2f9cee16b1178a", ledger 2;
+    V0_2, release_0_2: "0.2", "8e179ea41745e0c2d21351cff9f49e18815c2b6d", ledger 3;
+    V0_3, release_0_3: "0.3", "b2b2625a683886a12230e2a7b652cf4905cc9042", ledger 4;
+    V0_4, release_0_4: "0.4", "ac98ccc442f9a9881c01b895db96d93c09892d24", ledger 5;
+    V0_5, release_0_5: "0.5", "4cf98f44ff3e74848baa28baeda9ec48f2994b7b", ledger 6;
+}
 
 /// The release before this checkout.
 pub const PREVIOUS: Release = RELEASES[RELEASES.len() - 1];
@@ -44,6 +74,24 @@ impl Release {
         Self::named(&version).unwrap_or_else(|| panic!("{RELEASE_VARIABLE}: there is no release {version:?}"))
     }
 
+    /// This release and all later ones, oldest first.
+    pub fn and_later(self) -> impl Iterator<Item = Self> {
+        RELEASES.into_iter().skip_while(move |release| *release != self)
+    }
+
+    /// Whether an ignored test runs with this release's programs. A test with `_0_3` in its name runs only with release 0.3, and one
+    /// with `_since_0_3` also with later releases.
+    pub fn runs(self, test: &str) -> bool {
+        RELEASES.into_iter().all(|named| {
+            let version = named.version.replace('.', "_");
+            if test.contains(&format!("_since_{version}")) {
+                named.and_later().any(|release| release == self)
+            } else {
+                named == self || !test.contains(&format!("_{version}"))
+            }
+        })
+    }
+
     /// The folder with the files that the release wrote.
     pub fn frozen(&self) -> PathBuf {
         crate::root().join("testing/releases").join(self.version)
@@ -53,4 +101,17 @@ impl Release {
 /// A program of the [selected](Release::selected) release: `eigenshift`, `member` or `replay`.
 pub fn program(name: &str) -> PathBuf {
     PathBuf::from(std::env::var_os(PROGRAMS_VARIABLE).expect(ADVICE)).join(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tests_name_selects_its_releases() {
+        let selected = |test: &str| Vec::from_iter(RELEASES.into_iter().filter(|release| release.runs(test)));
+        assert_eq!(selected("members_answer"), RELEASES);
+        assert_eq!(selected("a_member_of_0_2_halts"), [V0_2]);
+        assert_eq!(selected("members_since_0_3_answer"), RELEASES[2..]);
+    }
 }

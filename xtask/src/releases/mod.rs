@@ -21,10 +21,11 @@ use crate::stages::run::Skipped;
 use crate::suite::{Group, Options, Suite};
 
 /// Plugins whose components are frozen.
-const PLUGINS: [&str; 4] = ["incredible-squaring", "median-weather", "message-attestor", "onchain-squares"];
+const PLUGINS: [&str; 5] =
+    ["incredible-squaring", "median-weather", "message-attestor", "onchain-squares", "shared-scores"];
 
 /// Programs that were written for a release, and their folders in `sources`. They are targets of the packages that they come from.
-const SOURCES: [(&str, &str); 7] = [
+const SOURCES: [(&str, &str); 8] = [
     ("examples/native-callbacks/src", "native-callbacks"),
     ("plugins/http-bridge/src", "http-bridge"),
     ("plugins/templates/median-weather/rust/src", "median-weather"),
@@ -32,6 +33,7 @@ const SOURCES: [(&str, &str); 7] = [
     ("plugins/onchain-squares/src", "onchain-squares"),
     ("plugins/templates/weather/rust/src", "onchain-weather"),
     ("plugins/price-oracle/src", "price-oracle"),
+    ("plugins/templates/scores/rust/src", "shared-scores"),
 ];
 
 /// Type and name of the key files that the frozen configuration refers to.
@@ -44,9 +46,11 @@ const KEY_FILES: [(&str, &str); 5] = [
 ];
 
 /// The tests that run a release's programs to write frozen files, each with the file that it writes last.
-const WRITERS: [(&str, &str); 13] = [
+const WRITERS: [(&str, &str); 15] = [
     ("leaves_a_log_and_the_answers_to_it", "ledger.tar.gz"),
     ("leaves_a_pending_batch", "pending-batch.tar.gz"),
+    ("leaves_a_shared_map", "shared-map.tar.gz"),
+    ("leaves_the_result_of_a_long_call", "long-results"),
     ("leaves_new_projects", "projects.tar.gz"),
     ("leaves_questions_of_a_source_chain", "source-chain.tar.gz"),
     ("leaves_questions_of_an_operator_set", "operator-set.tar.gz"),
@@ -56,7 +60,7 @@ const WRITERS: [(&str, &str); 13] = [
     ("leaves_the_files_of_a_node", "killed.tar.gz"),
     ("leaves_the_http_answers", "answers.txt"),
     ("leaves_the_messages_between_nodes", "messages.gz"),
-    ("leaves_the_results_of_its_plugins", "plugins/onchain-squares/tested.txt"),
+    ("leaves_the_results_of_its_plugins", "plugins/shared-scores/tested.txt"),
     ("leaves_waiting_questions", "waiting-questions.tar.gz"),
 ];
 
@@ -106,11 +110,8 @@ pub fn older(workspace: &Workspace) -> Result<()> {
 /// Compares the ledger with that of a release on random commands, and runs its nodes beside new ones.
 fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<()> {
     let programs = programs::find(workspace, release, libraries)?;
-    // A test with `_0_1` in its name applies only to release 0.1.
-    let is_about = |test: &str, release: &Release| test.contains(&format!("_{}", release.version.replace('.', "_")));
-    let applies = |test: &str| RELEASES.iter().all(|other| *other == release || !is_about(test, other));
     let options = Options { variables: variables(release, programs), ..Options::default() };
-    Suite::build(workspace)?.run_group(Group::Mixed, applies, &options)
+    Suite::build(workspace)?.run_group(Group::Mixed, |test| release.runs(test), &options)
 }
 
 /// Freezes a new release: records its on-disk formats, wire formats and public interface.
@@ -139,6 +140,11 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
         std::fs::create_dir_all(&folder)?;
         for file in ["avs.toml", "tasks.toml"] {
             std::fs::copy(unpacked.plugin(name).join(file), folder.join(file))?;
+        }
+        // Its recorded questions run on its contract.
+        if unpacked.plugin(name).join("contract.toml").exists() {
+            std::fs::copy(unpacked.plugin(name).join("contract.toml"), folder.join("contract.toml"))?;
+            copy(&unpacked.plugin(name).join("contracts/out"), &folder.join("contracts/out"))?;
         }
         let component = std::fs::read(components.join(format!("{name}.wasm")))?;
         workspace::write_if_changed(&folder.join("plugin.wasm"), &component)?;
@@ -238,5 +244,25 @@ fn is_hidden_alias(workspace: &Workspace, line: &str) -> Result<bool> {
             Ok(error.contains("a value is required for") && error.contains(&format!(" {value}'")))
         }
         _ => Ok(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Cargo compiles only the targets that a manifest lists.
+    #[test]
+    fn every_frozen_program_is_a_target_of_its_package() {
+        for release in RELEASES {
+            for (sources, name) in SOURCES.iter().filter(|(_, name)| release.frozen().join("sources").join(name).exists()) {
+                let path = eigenshift_testing::root().join(sources).with_file_name("Cargo.toml");
+                let manifest = std::fs::read_to_string(&path).unwrap();
+                let target = manifest.split_once(&format!("name = \"{name}-{}\"\n", release.version.replace('.', "-")));
+                let source = target.and_then(|(_, rest)| rest.lines().next()).unwrap_or_default();
+                let frozen = format!("testing/releases/{}/sources/{name}/", release.version);
+                assert!(source.contains(&frozen), "{} has no target for {frozen}", path.display());
+            }
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use eigenshift_testing::releases::RELEASES;
+use eigenshift_testing::releases::V0_4;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, sources};
 use serde_json::{Value, json};
@@ -58,7 +58,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
     let mut sources = read(&workspace.root)?;
     let now = interface(workspace, sources.clone())?;
     // Earlier releases have no such file.
-    for release in RELEASES.iter().filter(|release| release.ledger_version >= 5) {
+    for release in V0_4.and_later() {
         let path = release.frozen().join(FILE);
         let frozen = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let lost: Vec<&str> = frozen.lines().filter(|line| !now.contains(*line)).collect();

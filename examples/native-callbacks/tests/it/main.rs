@@ -1,9 +1,15 @@
 //! Runs the current example and its frozen copy from each release, and checks that they succeed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::path::Path;
 use std::process::Command;
 
-fn succeeds(program: &str) {
+use eigenshift_testing::releases::Release;
+use eigenshift_testing::test_each_release;
+
+const EXAMPLE: &str = env!("CARGO_BIN_EXE_native-callbacks");
+
+fn succeeds(program: &Path) {
     let output = Command::new(program).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
@@ -12,25 +18,11 @@ fn succeeds(program: &str) {
 
 #[test]
 fn the_example_succeeds() {
-    succeeds(env!("CARGO_BIN_EXE_native-callbacks"));
+    succeeds(Path::new(EXAMPLE));
 }
 
-#[test]
-fn a_program_that_was_written_for_release_0_1_succeeds() {
-    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-1"));
-}
+test_each_release!(V0_1.., a_program_that_was_written_for_a_release_succeeds);
 
-#[test]
-fn a_program_that_was_written_for_release_0_2_succeeds() {
-    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-2"));
-}
-
-#[test]
-fn a_program_that_was_written_for_release_0_3_succeeds() {
-    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-3"));
-}
-
-#[test]
-fn a_program_that_was_written_for_release_0_4_succeeds() {
-    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-3"));
+fn a_program_that_was_written_for_a_release_succeeds(release: Release) {
+    succeeds(&Path::new(EXAMPLE).with_file_name(format!("native-callbacks-{}", release.version.replace('.', "-"))));
 }

@@ -301,24 +301,8 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.2: `cargo xtask test all-releases`"]
-async fn members_on_0_2_accept_a_release_that_a_newer_member_proposes() {
-    old_members_accept_a_release().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
-async fn members_on_0_3_accept_a_release_that_a_newer_member_proposes() {
-    old_members_accept_a_release().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
-async fn members_on_0_4_accept_a_release_that_a_newer_member_proposes() {
-    old_members_accept_a_release().await;
-}
-
-async fn old_members_accept_a_release() {
+#[ignore = "needs the program of another release: `cargo xtask mixed`"]
+async fn members_since_0_2_accept_a_release_that_a_newer_member_proposes() {
     let _alone = alone();
     let mut readers = Readers::with_selected_release(Release::selected().ledger_version - 1).await;
     readers.upgrade_node(1).await;

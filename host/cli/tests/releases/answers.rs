@@ -41,12 +41,13 @@ const REQUESTS: [(bool, &str, &str, &str); 29] = [
     (true, "POST", "/v1/avs/price-oracle/bundles/approve", r#"{"digest": "0x"}"#),
 ];
 
-/// The same for the routes that release 0.4 has added.
-const REQUESTS_OF_0_4: [(bool, &str, &str, &str); 8] = [
+/// The same for the routes that releases 0.4 and 0.5 have added.
+const LATER_REQUESTS: [(bool, &str, &str, &str); 9] = [
     (false, "GET", "/v1/avs/price-oracle/filters/0x", ""),
     (false, "GET", "/v1/avs/price-oracle/history", ""),
     (false, "GET", "/v1/avs/price-oracle/questions/explain?question=0", ""),
     (false, "GET", "/v1/avs/price-oracle/questions/search", ""),
+    (false, "GET", "/v1/avs/price-oracle/state/0x00", ""),
     (true, "GET", "/metrics", ""),
     (true, "GET", "/v1/overview", ""),
     (true, "POST", "/v1/avs/price-oracle/questions/abandon-before", "{}"),
@@ -121,7 +122,7 @@ pub fn lines(oracle: &Oracle) -> Vec<String> {
             describe(&format!("applications {request}"), &reply, &mut lines);
         }
     }
-    for (is_admin, method, path, body) in REQUESTS.into_iter().chain(REQUESTS_OF_0_4) {
+    for (is_admin, method, path, body) in REQUESTS.into_iter().chain(LATER_REQUESTS) {
         record(node, is_admin, method, path, body, &mut lines);
     }
     let status = oracle.member.status();

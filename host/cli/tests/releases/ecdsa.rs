@@ -49,6 +49,8 @@ sol! {
     event MessageAttested(bytes32 indexed id, Message message);
 
     function ask(uint256 number);
+    function award(address account, uint128 points);
+    function advance();
     function send(bytes message);
     function updateStakeThreshold(uint256 weight);
 
@@ -67,6 +69,8 @@ pub enum Plugin {
     Attestor,
     /// `onchain-squares` as a slow bundle that two publishers sign. The registry is an operator set, and an appointee signs the join.
     SlowSquares,
+    /// `shared-scores`, without its timer: each question is a step of the shared map.
+    Scores,
 }
 
 impl Plugin {
@@ -120,7 +124,7 @@ impl Avs {
             registry = "{REGISTRY}"
             {accounts}
             component = "release.wasm"
-            grants = ["chain", "chains", "log"]
+            grants = ["chain", "chains", "log", "state"]
             events-only = true
             signing-key = "signing.key"
 
@@ -139,7 +143,11 @@ impl Avs {
 
     /// Signs a version of the selected release's plugin with `eigenshift plugin release`, and writes it to `file`.
     pub fn release(&self, version: &str, file: &str, flags: &[&str]) {
-        let name = if self.plugin == Plugin::Attestor { "message-attestor" } else { "onchain-squares" };
+        let name = match self.plugin {
+            Plugin::Attestor => "message-attestor",
+            Plugin::Scores => "shared-scores",
+            Plugin::Squares | Plugin::BatchedSquares | Plugin::SlowSquares => "onchain-squares",
+        };
         let frozen = Release::selected().frozen().join("plugins").join(name);
         let mut manifest: toml::Table = std::fs::read_to_string(frozen.join("avs.toml")).unwrap().parse().unwrap();
         manifest["version"] = version.into();
@@ -179,13 +187,17 @@ impl Avs {
             assert_eq!(self.chain.deploy(mock, &DEVELOPMENT_ACCOUNTS[1..3]), REGISTRY);
             self.chain.deploy("contracts/out/EcdsaStakeChecker.json", &[REGISTRY])
         };
+        let mut arguments = vec![checker];
         let contract = if let Some(source) = &self.source {
             assert_eq!(source.deploy("plugins/message-attestor/contracts/out/Outbox.json", &[]), OUTBOX);
             "plugins/message-attestor/contracts/out/Inbox.json"
+        } else if self.plugin == Plugin::Scores {
+            arguments.push(DEVELOPMENT_ACCOUNTS[0]);
+            "plugins/templates/scores/rust/contracts/out/Scores.json"
         } else {
             "plugins/onchain-squares/contracts/out/Squares.json"
         };
-        assert_eq!(self.chain.deploy(contract, &[checker]), SERVICE_MANAGER);
+        assert_eq!(self.chain.deploy(contract, &arguments), SERVICE_MANAGER);
         if self.plugin == Plugin::SlowSquares {
             self.register_with_a_join_signer();
         }
@@ -224,6 +236,12 @@ impl Avs {
                 None => self.chain.send(SERVICE_MANAGER, &askCall { number: U256::from(12) }.abi_encode()),
             }
         }
+    }
+
+    /// Awards points in [`Plugin::Scores`], and asks for the step that adds them.
+    pub fn award(&self, account: Address, points: u128) {
+        self.chain.send(SERVICE_MANAGER, &awardCall { account, points }.abi_encode());
+        self.chain.send(SERVICE_MANAGER, &advanceCall {}.abi_encode());
     }
 
     /// Keeps answers off the chain, or lets them through. Either the contract demands more than the operator's weight of 1, or the

@@ -15,6 +15,7 @@ mod ecdsa;
 mod node;
 mod oracle;
 mod questions;
+mod shared_map;
 mod shipping;
 
 use std::path::{Path, PathBuf};
@@ -23,7 +24,8 @@ use std::time::Duration;
 
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::{Finished, alone, finish, of_release};
-use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3, V0_4};
+use eigenshift_testing::releases::{self, Release, V0_1};
+use eigenshift_testing::test_each_release;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -171,44 +173,16 @@ fn goes_on(release: Release, archive: &str) {
     oracle.member.node.stop();
 }
 
-#[test]
-fn a_node_of_0_1_that_was_stopped_goes_on() {
-    goes_on(V0_1, "stopped.tar.gz");
+test_each_release!(V0_1.., a_node_that_was_stopped_goes_on);
+
+fn a_node_that_was_stopped_goes_on(release: Release) {
+    goes_on(release, "stopped.tar.gz");
 }
 
-#[test]
-fn a_node_of_0_1_that_was_killed_goes_on() {
-    goes_on(V0_1, "killed.tar.gz");
-}
+test_each_release!(V0_1.., a_node_that_was_killed_goes_on);
 
-#[test]
-fn a_node_of_0_2_that_was_stopped_goes_on() {
-    goes_on(V0_2, "stopped.tar.gz");
-}
-
-#[test]
-fn a_node_of_0_2_that_was_killed_goes_on() {
-    goes_on(V0_2, "killed.tar.gz");
-}
-
-#[test]
-fn a_node_of_0_3_that_was_stopped_goes_on() {
-    goes_on(V0_3, "stopped.tar.gz");
-}
-
-#[test]
-fn a_node_of_0_3_that_was_killed_goes_on() {
-    goes_on(V0_3, "killed.tar.gz");
-}
-
-#[test]
-fn a_node_of_0_4_that_was_stopped_goes_on() {
-    goes_on(V0_4, "stopped.tar.gz");
-}
-
-#[test]
-fn a_node_of_0_4_that_was_killed_goes_on() {
-    goes_on(V0_4, "killed.tar.gz");
+fn a_node_that_was_killed_goes_on(release: Release) {
+    goes_on(release, "killed.tar.gz");
 }
 
 /// The shape of the HTTP replies of a node that uses the features of `release`.
@@ -227,31 +201,13 @@ fn leaves_the_http_answers() {
     std::fs::write(release.frozen().join("answers.txt"), lines.join("\n") + "\n").unwrap();
 }
 
-fn compare_http_answers(release: Release) {
+test_each_release!(V0_1.., http_answers_keep_all_fields_and_metrics);
+
+fn http_answers_keep_all_fields_and_metrics(release: Release) {
     let before = std::fs::read_to_string(release.frozen().join("answers.txt")).unwrap();
     let now = http_answers(current(), release);
     let gone: Vec<&str> = before.lines().filter(|line| !answers::has(&now, line)).collect();
     assert!(gone.is_empty(), "programs that read the answers lose:\n{}", gone.join("\n"));
-}
-
-#[test]
-fn http_answers_have_all_fields_and_metrics_of_0_1() {
-    compare_http_answers(V0_1);
-}
-
-#[test]
-fn http_answers_have_all_fields_and_metrics_of_0_2() {
-    compare_http_answers(V0_2);
-}
-
-#[test]
-fn http_answers_have_all_fields_and_metrics_of_0_3() {
-    compare_http_answers(V0_3);
-}
-
-#[test]
-fn http_answers_have_all_fields_and_metrics_of_0_4() {
-    compare_http_answers(V0_4);
 }
 
 /// Copies a release's configuration into a folder, beside a link to its plugins. Returns the path of the file with every key.
@@ -285,24 +241,11 @@ fn a_configuration_with_every_key_of_0_1_is_valid_once_two_values_are_fixed() {
     assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
 }
 
-#[test]
-fn a_configuration_with_every_key_of_0_2_is_valid() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = copy_configuration(V0_2, folder.path());
-    assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
-}
+test_each_release!(V0_2.., a_configuration_with_every_key_is_valid);
 
-#[test]
-fn a_configuration_with_every_key_of_0_3_is_valid() {
+fn a_configuration_with_every_key_is_valid(release: Release) {
     let folder = tempfile::tempdir().unwrap();
-    let path = copy_configuration(V0_3, folder.path());
-    assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
-}
-
-#[test]
-fn a_configuration_with_every_key_of_0_4_is_valid() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = copy_configuration(V0_4, folder.path());
+    let path = copy_configuration(release, folder.path());
     assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
 }
 
@@ -330,45 +273,31 @@ fn leaves_the_results_of_its_plugins() {
     }
 }
 
-fn compare_plugins(release: Release) {
+test_each_release!(V0_1.., a_plugin_gives_the_same_answers_for_the_same_fuel);
+
+fn a_plugin_gives_the_same_answers_for_the_same_fuel(release: Release) {
     for plugin in plugins(release) {
         let before = std::fs::read_to_string(plugin.join("tested.txt")).unwrap();
         assert_eq!(tested(current(), &plugin), before, "{}", plugin.display());
     }
 }
 
-#[test]
-fn a_plugin_of_0_1_gives_the_same_answers_for_the_same_fuel() {
-    compare_plugins(V0_1);
-}
-
-#[test]
-fn a_plugin_of_0_2_gives_the_same_answers_for_the_same_fuel() {
-    compare_plugins(V0_2);
-}
-
-#[test]
-fn a_plugin_of_0_3_gives_the_same_answers_for_the_same_fuel() {
-    compare_plugins(V0_3);
-}
-
-#[test]
-fn a_plugin_of_0_4_gives_the_same_answers_for_the_same_fuel() {
-    compare_plugins(V0_4);
-}
-
 /// Folder, language and template of each new project.
-const PROJECTS: [(&str, &str, &str); 10] = [
+const PROJECTS: [(&str, &str, &str); 14] = [
     ("go", "go", "plain"),
     ("go-onchain-observe", "go", "onchain,observe"),
+    ("go-state", "go", "state"),
     ("js", "js", "plain"),
     ("js-onchain-observe", "js", "onchain,observe"),
+    ("js-state", "js", "state"),
     ("python", "python", "plain"),
     ("python-onchain-observe", "python", "onchain,observe"),
+    ("python-state", "python", "state"),
     ("rust", "rust", "plain"),
     ("rust-observe", "rust", "observe"),
     ("rust-onchain", "rust", "onchain"),
     ("rust-onchain-observe", "rust", "onchain,observe"),
+    ("rust-state", "rust", "state"),
 ];
 
 /// The stage `templates` builds and runs them.

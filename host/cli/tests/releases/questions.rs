@@ -4,7 +4,8 @@ use std::path::Path;
 
 use eigenshift_testing::nodes::Node;
 use eigenshift_testing::process::alone;
-use eigenshift_testing::releases::{self, Release, V0_3, V0_4};
+use eigenshift_testing::releases::{self, Release};
+use eigenshift_testing::test_each_release;
 use serde_json::{Value, json};
 
 use crate::ecdsa::{Avs, Plugin};
@@ -105,7 +106,7 @@ fn freeze(case: &Case) {
 }
 
 /// Loads the chains, and continues their clocks where they stopped: deadlines count in the chain's time.
-fn restore_chains(avs: &Avs, folder: &Path) {
+pub fn restore_chains(avs: &Avs, folder: &Path) {
     let chains = avs.chains();
     for (chain, file) in &chains {
         chain.load(&folder.join(file));
@@ -149,14 +150,10 @@ fn leaves_waiting_questions() {
     freeze(&WAITING);
 }
 
-#[test]
-fn questions_that_waited_in_0_3_are_answered() {
-    completes(V0_3, &WAITING);
-}
+test_each_release!(V0_3.., waiting_questions_are_answered);
 
-#[test]
-fn questions_that_waited_in_0_4_are_answered() {
-    completes(V0_4, &WAITING);
+fn waiting_questions_are_answered(release: Release) {
+    completes(release, &WAITING);
 }
 
 #[test]
@@ -165,14 +162,10 @@ fn leaves_a_pending_batch() {
     freeze(&BATCH);
 }
 
-#[test]
-fn the_answers_in_a_pending_batch_of_0_3_reach_the_chain() {
-    completes(V0_3, &BATCH);
-}
+test_each_release!(V0_3.., the_answers_in_a_pending_batch_reach_the_chain);
 
-#[test]
-fn the_answers_in_a_pending_batch_of_0_4_reach_the_chain() {
-    completes(V0_4, &BATCH);
+fn the_answers_in_a_pending_batch_reach_the_chain(release: Release) {
+    completes(release, &BATCH);
 }
 
 #[test]
@@ -181,14 +174,10 @@ fn leaves_questions_of_a_source_chain() {
     freeze(&SOURCE_CHAIN);
 }
 
-#[test]
-fn questions_of_a_source_chain_that_waited_in_0_3_are_answered() {
-    completes(V0_3, &SOURCE_CHAIN);
-}
+test_each_release!(V0_3.., waiting_questions_of_a_source_chain_are_answered);
 
-#[test]
-fn questions_of_a_source_chain_that_waited_in_0_4_are_answered() {
-    completes(V0_4, &SOURCE_CHAIN);
+fn waiting_questions_of_a_source_chain_are_answered(release: Release) {
+    completes(release, &SOURCE_CHAIN);
 }
 
 #[test]
@@ -197,7 +186,8 @@ fn leaves_questions_of_an_operator_set() {
     freeze(&OPERATOR_SET);
 }
 
-#[test]
-fn a_node_of_0_4_with_a_slow_bundle_two_publishers_and_a_delegated_join_answers_its_waiting_questions() {
-    completes(V0_4, &OPERATOR_SET);
+test_each_release!(V0_4.., a_node_with_a_slow_bundle_two_publishers_and_a_delegated_join_answers_its_waiting_questions);
+
+fn a_node_with_a_slow_bundle_two_publishers_and_a_delegated_join_answers_its_waiting_questions(release: Release) {
+    completes(release, &OPERATOR_SET);
 }

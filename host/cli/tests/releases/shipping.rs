@@ -6,6 +6,7 @@ use eigenshift_release::{Descriptor, Release as ReleaseFile, Shadow};
 use eigenshift_testing::process::{alone, finish, of_release};
 use eigenshift_testing::registry::{Server, digest};
 use eigenshift_testing::releases::{self, Release, V0_3, V0_4};
+use eigenshift_testing::test_each_release;
 use serde_json::Value;
 
 use crate::ecdsa::{Avs, Plugin};
@@ -26,13 +27,12 @@ struct Published {
     format: u32,
 }
 
-const PUBLISHED: [Published; 3] = [
-    Published { release: V0_3, format: 1 },
-    Published { release: V0_4, format: 1 },
-    Published { release: V0_4, format: 2 },
-];
-
 impl Published {
+    fn all() -> impl Iterator<Item = Self> {
+        let since = |first: Release, format| first.and_later().map(move |release| Self { release, format });
+        since(V0_3, 1).chain(since(V0_4, 2))
+    }
+
     fn plugin(self) -> Plugin {
         if self.format == 1 { Plugin::Squares } else { Plugin::SlowSquares }
     }
@@ -81,7 +81,7 @@ fn leaves_release_files_and_descriptors() {
 
 #[test]
 fn release_files_and_descriptors_are_read_and_written_unchanged() {
-    for published in PUBLISHED {
+    for published in Published::all() {
         let text = String::from_utf8(published.read("descriptor.toml")).unwrap();
         let descriptor = Descriptor::parse(text.as_bytes()).unwrap();
         assert_eq!(descriptor.to_toml(), text);
@@ -104,7 +104,7 @@ fn release_files_and_descriptors_are_read_and_written_unchanged() {
 
 #[test]
 fn a_descriptor_with_every_key_keeps_its_values() {
-    for release in [V0_3, V0_4] {
+    for release in V0_3.and_later() {
         let text = std::fs::read_to_string(release.frozen().join("config/every-key.descriptor.toml")).unwrap();
         let now: toml::Table = Descriptor::parse(text.as_bytes()).unwrap().to_toml().parse().unwrap();
         let mut before: toml::Table = text.parse().unwrap();
@@ -116,7 +116,7 @@ fn a_descriptor_with_every_key_keeps_its_values() {
 
 #[test]
 fn a_release_that_an_earlier_program_pushed_to_a_registry_is_pulled() {
-    for published in PUBLISHED {
+    for published in Published::all() {
         let registry = Server::registry();
         registry.put(MANIFEST_PATH, published.read("oci-manifest.json"));
         for file in ["oci-config.json", "release.wasm"] {
@@ -132,17 +132,11 @@ fn a_release_that_an_earlier_program_pushed_to_a_registry_is_pulled() {
     }
 }
 
-#[test]
-fn a_cluster_starts_with_a_release_file_of_0_3_and_activates_the_next_one() {
-    activates_the_next_version(Published { release: V0_3, format: 1 });
-}
+test_each_release!(V0_3.., a_cluster_starts_with_a_release_file_and_activates_the_next_one);
 
-#[test]
-fn a_cluster_starts_with_a_release_file_of_0_4_that_two_publishers_signed_and_activates_the_next_one() {
-    activates_the_next_version(Published { release: V0_4, format: 2 });
-}
-
-fn activates_the_next_version(published: Published) {
+fn a_cluster_starts_with_a_release_file_and_activates_the_next_one(release: Release) {
+    // In the newest format that the release knows.
+    let published = Published::all().filter(|published| published.release == release).last().unwrap();
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     for file in RELEASE_FILES {

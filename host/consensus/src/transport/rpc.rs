@@ -198,7 +198,8 @@ mod tests {
     use std::collections::BTreeMap;
     use std::process::Command;
 
-    use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3, V0_4};
+    use eigenshift_testing::releases::Release;
+    use eigenshift_testing::test_each_release;
     use eigenshift_types::frame;
     use serde::de::DeserializeOwned;
 
@@ -209,28 +210,10 @@ mod tests {
         frame::encode(WIRE_VERSION, &frame::decode::<T>(WIRE_VERSION, bytes, MAX_BODY_BYTES).unwrap())
     }
 
-    #[test]
-    fn messages_of_release_0_1_are_read_and_written_unchanged() {
-        check_messages(V0_1);
-    }
-
-    #[test]
-    fn messages_of_release_0_2_are_read_and_written_unchanged() {
-        check_messages(V0_2);
-    }
-
-    #[test]
-    fn messages_of_release_0_3_are_read_and_written_unchanged() {
-        check_messages(V0_3);
-    }
-
-    #[test]
-    fn messages_of_release_0_4_are_read_and_written_unchanged() {
-        check_messages(V0_4);
-    }
+    test_each_release!(V0_1.., messages_are_read_and_written_unchanged);
 
     /// A release's `messages.gz` has a line for each message of real nodes: its name, the request and the reply.
-    fn check_messages(release: Release) {
+    fn messages_are_read_and_written_unchanged(release: Release) {
         let file = release.frozen().join("messages.gz");
         let unpacked = Command::new("gzip").arg("-dc").arg(file).output().unwrap();
         let text = String::from_utf8(unpacked.stdout).unwrap();

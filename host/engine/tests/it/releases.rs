@@ -4,32 +4,16 @@ use std::process::Command;
 
 use eigenshift_engine::guard::{Guard, GuardError, GuardedTask, Owner, SignedResponse};
 use eigenshift_env::Env;
-use eigenshift_testing::releases::{Release, V0_1, V0_2, V0_3, V0_4};
+use eigenshift_testing::releases::{Release, V0_1};
+use eigenshift_testing::test_each_release;
 use eigenshift_types::{B256, NodeId, NodeKey, Service, TaskIndex};
 use serde_json::Value;
 
-#[test]
-fn no_response_that_release_0_1_signed_gets_a_second_digest() {
-    // The last of seven signatures was not in the audit trail when the node was killed.
-    refuses_second_digests(V0_1, 6);
-}
+test_each_release!(V0_1.., no_signed_response_gets_a_second_digest);
 
-#[test]
-fn no_response_that_release_0_2_signed_gets_a_second_digest() {
-    refuses_second_digests(V0_2, 7);
-}
-
-#[test]
-fn no_response_that_release_0_3_signed_gets_a_second_digest() {
-    refuses_second_digests(V0_3, 7);
-}
-
-#[test]
-fn no_response_that_release_0_4_signed_gets_a_second_digest() {
-    refuses_second_digests(V0_4, 7);
-}
-
-fn refuses_second_digests(release: Release, audited_signatures: usize) {
+fn no_signed_response_gets_a_second_digest(release: Release) {
+    // In release 0.1, the last of seven signatures was not in the audit trail when the node was killed.
+    let audited_signatures = if release == V0_1 { 6 } else { 7 };
     let folder = tempfile::tempdir().unwrap();
     let archive = release.frozen().join("killed.tar.gz");
     assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(folder.path()).status().unwrap().success());

@@ -167,7 +167,7 @@ mod tests {
             });
             serde_json::from_str(&member.to_string()).unwrap()
         };
-        let members = [(1, "0.4.0"), (2, "0.20.0"), (3, "0.3.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
+        let members = [(1, "0.5.0"), (2, "0.20.0"), (3, "0.4.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
         assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
         for (version, risk) in [(2, "expire a task"), (3, "expire a task"), (4, "evicts waiting questions")] {
             let warning = old_ledger_warning(version, &members).unwrap();

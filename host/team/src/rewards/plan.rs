@@ -208,10 +208,11 @@ mod tests {
         plan(Terms { exclude: operators.iter().copied().collect(), ..terms() })
     }
 
-    /// In the frozen plan, all operators have equal stakes on all days.
-    #[test]
-    fn the_terms_of_a_plan_of_0_4_give_the_same_bytes() {
-        let file = PlanFile::read(&eigenshift_testing::releases::V0_4.frozen().join("team/plan.json")).unwrap();
+    eigenshift_testing::test_each_release!(V0_4.., the_terms_of_a_frozen_plan_give_the_same_bytes);
+
+    /// In a frozen plan, all operators have equal stakes on all days.
+    fn the_terms_of_a_frozen_plan_give_the_same_bytes(release: eigenshift_testing::releases::Release) {
+        let file = PlanFile::read(&release.frozen().join("team/plan.json")).unwrap();
         let json: serde_json::Value = serde_json::from_str(&file.text).unwrap();
         let earners = json["operators"].as_object().unwrap().iter().map(|(operator, earner)| {
             let count = |key: &str| serde_json::from_value(earner["participation"][key].clone()).unwrap();

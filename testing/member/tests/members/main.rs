@@ -1,6 +1,6 @@
 //! Nodes of two releases run side by side. `cargo xtask mixed` runs this with the programs of both.
 //!
-//! A test with a release in its name, such as `_0_1`, runs only with that release.
+//! A test with a release in its name, such as `_0_1`, runs only with that release, and one with `_since_0_3` also with later ones.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -154,18 +154,8 @@ async fn a_cluster_goes_from_ledger_version_2_to_4_while_tasks_run_and_only_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
-async fn a_cluster_with_members_of_0_3_goes_from_ledger_version_2_to_4_while_tasks_run() {
-    upgrade_the_ledger_while_tasks_run().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
-async fn a_cluster_with_members_of_0_4_goes_from_ledger_version_2_to_5_while_tasks_run() {
-    upgrade_the_ledger_while_tasks_run().await;
-}
-
-async fn upgrade_the_ledger_while_tasks_run() {
+#[ignore = "needs the program of another release: `cargo xtask mixed`"]
+async fn a_cluster_with_members_since_0_3_goes_through_all_their_ledger_versions_while_tasks_run() {
     const ALL: [u8; 4] = [1, 2, 3, 4];
     let mut cluster = half_and_half(2).await;
     let load = cluster.start_load(3);
@@ -179,18 +169,8 @@ async fn upgrade_the_ledger_while_tasks_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
-async fn a_member_of_0_3_installs_a_snapshot_of_ledger_version_4() {
-    the_old_member_installs_a_snapshot().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
-async fn a_member_of_0_4_installs_a_snapshot_of_ledger_version_5() {
-    the_old_member_installs_a_snapshot().await;
-}
-
-async fn the_old_member_installs_a_snapshot() {
+#[ignore = "needs the program of another release: `cargo xtask mixed`"]
+async fn a_member_since_0_3_installs_a_snapshot_of_its_newest_ledger_version() {
     let mut cluster = all_but_one_upgraded().await;
     miss_the_upgrade(&mut cluster, Release::selected().ledger_version).await;
     cluster.until_voters(4).await;
@@ -241,4 +221,10 @@ async fn a_member_of_0_2_refuses_a_snapshot_of_ledger_version_4() {
 #[ignore = "needs the program of release 0.3: `cargo xtask test all-releases`"]
 async fn a_member_of_0_3_refuses_a_snapshot_of_ledger_version_5() {
     the_old_member_refuses_a_snapshot(5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.4: `cargo xtask test all-releases`"]
+async fn a_member_of_0_4_refuses_a_snapshot_of_ledger_version_6() {
+    the_old_member_refuses_a_snapshot(6).await;
 }

@@ -15,7 +15,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use eigenshift_testing::releases::{self, Release, V0_1, V0_2, V0_3, V0_4};
+use eigenshift_testing::releases::{self, Release, V0_4};
+use eigenshift_testing::test_each_release;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -88,14 +89,17 @@ fn covering_logs() -> Vec<Log> {
     panic!("the logs have only {:?} and {:?}", accepted(&kept), rules_of_version_3(&kept));
 }
 
-/// Returns a random log for each seed, and the ledger's frozen logs, which have the commands that only version 5 has. With every seed
-/// but 0, those lose some commands, so that the later ones meet other states.
-fn logs_of_version_5(seeds: Range<u64>) -> Vec<String> {
-    let mut texts: Vec<String> = logs(seeds.clone(), 500, 5).iter().map(Log::text).collect();
+/// Returns a random log for each seed, and the frozen logs of a release from 0.4 on, which have the commands of its ledger version. With
+/// every seed but 0, those lose some commands, so that the later ones meet other states.
+fn logs_of(release: Release, seeds: Range<u64>) -> Vec<String> {
+    let version = release.ledger_version;
+    let mut texts: Vec<String> = logs(seeds.clone(), 500, version).iter().map(Log::text).collect();
+    let files = release.frozen().join(format!("ledger-{version}")).read_dir().unwrap().map(|file| file.unwrap().path());
+    let files: BTreeSet<PathBuf> = files.filter(|path| path.extension().is_some_and(|end| end == "log")).collect();
     for seed in seeds {
         let mut dice = StdRng::seed_from_u64(seed);
-        for name in ["accounts", "bls", "durable", "ecdsa", "upgrade"] {
-            let frozen = std::fs::read_to_string(V0_4.frozen().join(format!("ledger-5/{name}.log"))).unwrap();
+        for file in &files {
+            let frozen = std::fs::read_to_string(file).unwrap();
             let entries = frozen.lines().enumerate().map(|(position, line)| {
                 let mut words: Vec<&str> = line.split(' ').take(5).collect();
                 if seed > 0 && position >= BOOTSTRAP_ENTRIES && words[3] == "command" && dice.random_ratio(1, 12) {
@@ -123,8 +127,8 @@ fn two_releases_make_the_same_of_random_and_damaged_commands() {
         all.extend(covering_logs());
     }
     let mut texts: Vec<String> = all.iter().map(Log::text).collect();
-    if Release::selected().ledger_version >= 5 {
-        texts.extend(logs_of_version_5(0..8));
+    for release in V0_4.and_later().filter(|release| release.ledger_version <= Release::selected().ledger_version) {
+        texts.extend(logs_of(release, 0..8));
     }
     for (number, text) in texts.iter().enumerate() {
         compare(&format!("log {number}"), text, &replay(&releases::program("replay"), text));
@@ -150,7 +154,7 @@ fn tar(arguments: &[&str], archive: &Path, folder: &Path) {
 fn leaves_a_log_and_the_answers_to_it() {
     let release = Release::selected();
     let folder = tempfile::tempdir().unwrap();
-    for (number, text) in logs_of_version_5(0..2).into_iter().enumerate() {
+    for (number, text) in logs_of(release, 0..2).into_iter().enumerate() {
         let answers = replay(&releases::program("replay"), &text).join("\n");
         std::fs::write(folder.path().join(format!("{number}.log")), text).unwrap();
         std::fs::write(folder.path().join(format!("{number}.answers")), answers).unwrap();
@@ -162,7 +166,9 @@ fn leaves_a_log_and_the_answers_to_it() {
     );
 }
 
-fn compare_frozen_logs(release: Release) {
+test_each_release!(V0_1.., frozen_logs_get_the_same_replies_and_digests);
+
+fn frozen_logs_get_the_same_replies_and_digests(release: Release) {
     let folder = tempfile::tempdir().unwrap();
     tar(&["-xzf"], &frozen(release), folder.path());
     let logs = std::fs::read_dir(folder.path()).unwrap().count() / 2;
@@ -172,24 +178,4 @@ fn compare_frozen_logs(release: Release) {
         let answers: Vec<String> = read("answers").lines().map(str::to_owned).collect();
         compare(&format!("log {number}"), &read("log"), &answers);
     }
-}
-
-#[test]
-fn the_log_of_0_1_has_the_answers_and_digests_of_0_1() {
-    compare_frozen_logs(V0_1);
-}
-
-#[test]
-fn the_log_of_0_2_has_the_answers_and_digests_of_0_2() {
-    compare_frozen_logs(V0_2);
-}
-
-#[test]
-fn the_log_of_0_3_has_the_answers_and_digests_of_0_3() {
-    compare_frozen_logs(V0_3);
-}
-
-#[test]
-fn the_log_of_0_4_has_the_answers_and_digests_of_0_4() {
-    compare_frozen_logs(V0_4);
 }

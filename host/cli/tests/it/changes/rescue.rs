@@ -63,8 +63,8 @@ async fn a_cluster_of_0_3_upgrades_to_ledger_version_5_while_tasks_run_and_a_fix
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.4: `cargo xtask mixed`"]
-async fn a_fix_answers_questions_that_waited_on_0_4_while_half_of_the_nodes_are_upgraded() {
+#[ignore = "needs the program of another release: `cargo xtask mixed`"]
+async fn a_fix_answers_questions_that_waited_on_nodes_since_0_4_while_half_of_them_are_upgraded() {
     let _alone = alone();
     let mut workspace = Workspace::new().await;
     workspace.set_program(&releases::program("eigenshift"));
@@ -79,6 +79,6 @@ async fn a_fix_answers_questions_that_waited_on_0_4_while_half_of_the_nodes_are_
         upgrade_node(&mut team, number).await;
     }
     team.ship(NO_BUG).await;
-    team.until_rescued("a trap on release 0.4, from the fix's activation").await;
+    team.until_rescued("a trap on the earlier release, from the fix's activation").await;
     assert_eq!(team.max_digests_per_task(), 1);
 }

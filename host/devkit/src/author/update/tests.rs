@@ -77,8 +77,8 @@ fn assert_refused(folder: &Path, code: &str) {
 
 #[test]
 fn the_projects_of_every_release_get_exactly_the_vendored_files_of_a_new_one() {
-    for release in ["0.1", "0.2", "0.3", "0.4"] {
-        let temp = released(release);
+    for release in eigenshift_testing::releases::RELEASES {
+        let temp = released(release.version);
         for folder in fs::read_dir(temp.path()).unwrap().map(|entry| entry.unwrap().path()) {
             let wanted = expected(&folder);
             update(&args(&folder)).unwrap();

@@ -1,6 +1,8 @@
 use std::future::{pending, ready};
 
 use eigenshift_env::Clock;
+use eigenshift_testing::releases::Release;
+use eigenshift_testing::test_each_release;
 use futures::FutureExt;
 
 use super::*;
@@ -190,4 +192,28 @@ async fn a_result_serves_a_question_that_only_seemed_settled() {
     test.advance(HOLD_TIMEOUT).await;
     test.calls.review(&BTreeMap::new(), |_| Demand::Gone);
     assert_eq!(test.hang(0).success(), None);
+}
+
+/// The store in a release's frozen folder, and what it holds.
+fn frozen_store(release: Release) -> (store::ResultStore, SavedResults) {
+    let env = Env::real();
+    let pool = env.threads.pool("disk", 1, 1).unwrap();
+    let responses = vec![Bytes::from_static(b"paid"), Bytes::new()];
+    let results = [(B256::repeat_byte(1), store::SavedResult { finished_at_ms: 1_700_000_000_000, responses })];
+    (store::ResultStore { env, pool, directory: release.frozen().join("long-results") }, results.into())
+}
+
+/// This checkout writes the file, so a release is frozen before the format changes.
+#[test]
+#[ignore = "`cargo xtask freeze` runs this"]
+fn leaves_the_result_of_a_long_call() {
+    let (store, results) = frozen_store(Release::selected());
+    futures::executor::block_on(store.update(&SavedResults::new(), &results)).unwrap();
+}
+
+test_each_release!(V0_5.., a_stored_result_is_read);
+
+fn a_stored_result_is_read(release: Release) {
+    let (store, results) = frozen_store(release);
+    assert_eq!(futures::executor::block_on(store.read()), results);
 }

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use eigenshift_testing::releases::{Release, V0_3, V0_4};
+use eigenshift_testing::releases::Release;
+use eigenshift_testing::test_each_release;
 
 use super::samples;
 use crate::peers::messages::RequestKind;
@@ -18,6 +19,9 @@ const HEADER: &str = "\
 #   refusal SOURCE CODE                   a refusal's code; its message is prose, and is not frozen
 ";
 
+/// The engine's kinds of requests, and one of the consensus crate. Later releases only add kinds.
+const KINDS_OF_0_3: usize = 32;
+
 fn path(release: Release) -> PathBuf {
     release.frozen().join("requests.txt")
 }
@@ -28,20 +32,11 @@ fn kinds<'a>(text: &'a str, part: &str) -> BTreeSet<&'a str> {
     lines.filter(|(_, rest)| rest.starts_with(&format!("{part} "))).map(|(kind, _)| kind).collect()
 }
 
-#[test]
-fn requests_and_replies_of_release_0_3_are_read_and_written_unchanged() {
-    compare(V0_3, 32);
-}
+test_each_release!(V0_3.., requests_and_replies_are_read_and_written_unchanged);
 
-#[test]
-fn requests_and_replies_of_release_0_4_are_read_and_written_unchanged() {
-    compare(V0_4, 38);
-}
-
-/// `frozen_kinds` counts the engine's kinds, and one of the consensus crate.
-fn compare(release: Release, frozen_kinds: usize) {
+fn requests_and_replies_are_read_and_written_unchanged(release: Release) {
     let frozen = std::fs::read_to_string(path(release)).unwrap();
-    assert_eq!(kinds(&frozen, "reply").len(), frozen_kinds);
+    assert!(kinds(&frozen, "reply").len() >= KINDS_OF_0_3);
     let current = samples::text();
     let frozen: BTreeSet<&str> = frozen.lines().filter(|line| !line.starts_with('#')).collect();
     let current: BTreeSet<&str> = current.lines().collect();
