@@ -46,6 +46,9 @@ pub struct AvsSetup {
     /// If true, the node signs only tasks that were triggered by contract events. As leader it rejects manual triggers, and a timer may
     /// only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
+    /// The lowest threshold in percent that this operator accepts for observers and served results, if the contract has no
+    /// `thresholdPercentage()`. `None` selects 67, or the cluster's lower threshold if this node has bootstrapped it.
+    pub min_threshold: Option<u8>,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
@@ -108,6 +111,7 @@ impl AvsSetup {
             settings_pause: settings::DEFAULT_COOLDOWN,
             statement: None,
             events_only: false,
+            min_threshold: None,
             deadline: Deadline::Default,
             first_bundle: None,
             publisher_threshold: 1,

@@ -255,7 +255,9 @@ mod tests {
     #[test]
     fn every_frozen_program_is_a_target_of_its_package() {
         for release in RELEASES {
-            for (sources, name) in SOURCES.iter().filter(|(_, name)| release.frozen().join("sources").join(name).exists()) {
+            for (sources, name) in
+                SOURCES.iter().filter(|(_, name)| release.frozen().join("sources").join(name).exists())
+            {
                 let path = eigenshift_testing::root().join(sources).with_file_name("Cargo.toml");
                 let manifest = std::fs::read_to_string(&path).unwrap();
                 let target = manifest.split_once(&format!("name = \"{name}-{}\"\n", release.version.replace('.', "-")));

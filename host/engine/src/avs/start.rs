@@ -25,6 +25,7 @@ use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
+use crate::chain::required_stake::{DEFAULT_MIN_THRESHOLD, RequiredStake};
 use crate::context::applications::ApplicationTasks;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
@@ -89,8 +90,12 @@ pub struct AvsOptions {
     pub bls: BlsKey,
     /// Its former keys, for the tasks whose operator sets still list them.
     pub retired_keys: Vec<BlsKey>,
-    /// The registry that the operator configured. An ECDSA key signs only in its domain.
+    /// The registry that the operator configured. Only its stakes count, and a key signs only in its domain.
     pub registry: eigenshift_types::Registry,
+    /// The lowest threshold in percent that the operator accepts if the contract states none.
+    pub min_threshold: Option<u8>,
+    /// Whether this node has just written the cluster's first settings.
+    pub is_bootstrap: bool,
     /// The operator's account.
     pub wallet: Arc<dyn Signer>,
     /// The account that signs transactions. It may be the operator's.
@@ -162,6 +167,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let fresh = options.fresh;
     let open_file = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
     let guard = io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??;
+    // A new member has its ledger from the leader. Any other node's first start with this release pins what it has stored.
+    let stored = replica.read(|state| state.settings.as_ref()?.quorums.thresholds.iter().copied().min());
+    let first = stored.filter(|_| options.is_bootstrap || !fresh).unwrap_or(u8::MAX).min(DEFAULT_MIN_THRESHOLD);
+    let pinning_guard = guard.clone();
+    let pinned = io_pool.run(move || pinning_guard.pin_threshold(first)).await.map_err(|_| GuardError::Closed)??;
+    let own_minimum = options.min_threshold.map_or(pinned, |configured| configured.min(pinned));
+    let required_stake =
+        RequiredStake::new(env.clone(), Arc::clone(&options.chain), service.service_manager, own_minimum);
     let evidence_env = env.clone();
     let evidence_path = options.evidence;
     let open_file = move || EvidenceStore::open(&evidence_env, &evidence_path);
@@ -183,7 +196,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let table_store =
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
     let delegations =
-        Delegations::new(env.clone(), Arc::clone(&options.source), replica.clone(), service.service_manager);
+        Delegations::new(env.clone(), Arc::clone(&options.source), replica.clone(), service.clone(), options.registry);
     let result_store =
         ResultStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("results") };
     let saved_results = result_store.read().await;
@@ -191,6 +204,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
+        registry: options.registry,
         identity,
         operator_id,
         ledger: LedgerClient::new(replica.clone(), group.clone(), env.clone(), node_key, identity),
@@ -204,6 +218,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
             table_store,
         ),
         delegations,
+        required_stake,
         chain: options.chain,
         guard: guard.clone(),
         // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
@@ -257,8 +272,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
-    let keys =
-        SigningKeys { registry: options.registry, bls: bls.clone(), id: operator_id, retired: retired.into(), guard };
+    let keys = SigningKeys { bls: bls.clone(), id: operator_id, retired: retired.into(), guard };
     let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let creator = TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone());

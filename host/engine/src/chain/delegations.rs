@@ -13,7 +13,7 @@ use eigenshift_chain::registry::permissions;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_env::Env;
 use eigenshift_ledger::State;
-use eigenshift_types::{Address, NodeId, NodePublicKey, Registry, SignedJoin};
+use eigenshift_types::{Address, NodeId, NodePublicKey, Registry, Service, SignedJoin};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -43,6 +43,15 @@ pub(crate) struct Credential {
     pub key: NodePublicKey,
     /// The account that signed the join.
     pub signer: Address,
+}
+
+impl Credential {
+    /// `None` unless the join is signed, and is for this AVS. The ledger has checked both, but it may be forged.
+    fn of(signed: &SignedJoin, service: &Service) -> Option<Self> {
+        let join = &signed.join;
+        let signer = signed.signer().filter(|_| join.service == *service)?;
+        Some(Self { operator: join.operator, key: join.node_key, signer })
+    }
 }
 
 /// Why this node asks whether a member counts.
@@ -114,16 +123,18 @@ pub(crate) struct Delegations {
     /// The chain on which operators register.
     source: Arc<dyn Chain>,
     replica: Replica,
-    service_manager: Address,
-    /// The recovered signer of each member's current join.
-    signers: Mutex<BTreeMap<NodeId, (SignedJoin, Address)>>,
+    service: Service,
+    /// The registry in the operator's own configuration.
+    registry: Registry,
+    /// Each member's current join, and what it says.
+    joins: Mutex<BTreeMap<NodeId, (SignedJoin, Option<Credential>)>>,
     /// Keyed by operator and signer.
     known: Cache<(Address, Address), Arc<Delegation>, MAX_CACHED>,
 }
 
 impl Delegations {
-    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service_manager: Address) -> Self {
-        Self { env, source, replica, service_manager, signers: Mutex::default(), known: Cache::default() }
+    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service: Service, registry: Registry) -> Self {
+        Self { env, source, replica, service, registry, joins: Mutex::default(), known: Cache::default() }
     }
 
     /// The credentials of all members, unverified. Reads the ledger, so do not call it within a ledger read.
@@ -132,22 +143,14 @@ impl Delegations {
     }
 
     fn credentials(&self, state: &State) -> BTreeMap<NodeId, Credential> {
-        let mut signers = self.signers.lock();
-        signers.retain(|node, (join, _)| state.members.get(node).is_some_and(|member| member.join == *join));
-        let may_be_delegated = state.rules().allows_delegated_joins();
+        let mut joins = self.joins.lock();
+        joins.retain(|node, (join, _)| state.members.get(node).is_some_and(|member| member.join == *join));
         let mut credentials = BTreeMap::new();
         for (node, member) in &state.members {
-            let operator = member.operator();
-            let recover = || (member.join.clone(), member.join.signer().unwrap_or_default());
-            let signer = if may_be_delegated { signers.entry(*node).or_insert_with(recover).1 } else { operator };
-            credentials.insert(*node, Credential { operator, key: *member.key(), signer });
+            let recover = || (member.join.clone(), Credential::of(&member.join, &self.service));
+            credentials.extend(joins.entry(*node).or_insert_with(recover).1.map(|credential| (*node, credential)));
         }
         credentials
-    }
-
-    fn registry(&self) -> Result<Registry, Error> {
-        let registry = self.replica.read(|state| state.settings.as_ref().map(|settings| settings.registry));
-        registry.ok_or_else(|| Error::InvalidInput("the ledger has no settings yet".to_owned()))
     }
 
     /// Whether `signer` may sign the operator's joins now. Bypasses the cache, which joins must not be able to fill.
@@ -156,16 +159,20 @@ impl Delegations {
         if signer == operator && !self.replica.read(|state| state.rules().allows_delegated_joins()) {
             return Ok(true);
         }
-        let registry = self.registry()?;
-        let read = permissions::may_sign_joins(self.source.as_ref(), registry, self.service_manager, operator, signer);
+        let read = permissions::may_sign_joins(
+            self.source.as_ref(),
+            self.registry,
+            self.service.service_manager,
+            operator,
+            signer,
+        );
         let outcome = self.env.timeout(READ_TIMEOUT, read).await;
         outcome.unwrap_or(Err(Error::Timeout { what: "reading the operator's permissions" }))
     }
 
     /// Lists the accounts that may sign the operator's joins now.
     pub async fn read_signers(&self, operator: Address) -> Result<Vec<Address>, Error> {
-        let registry = self.registry()?;
-        permissions::join_signers(self.source.as_ref(), registry, self.service_manager, operator).await
+        permissions::join_signers(self.source.as_ref(), self.registry, self.service.service_manager, operator).await
     }
 
     /// `None` if the operator signed the join.
@@ -298,6 +305,23 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_forged_join_does_not_speak_for_its_operator() {
+        let sim = eigenshift_testing::ledger::Sim::with(|_| {});
+        let mut joins = sim.state().members.values().map(|member| member.join.clone());
+        let genuine = joins.next().unwrap();
+        let service = genuine.join.service.clone();
+        let is_operators = |join: &SignedJoin, service: &Service| {
+            Credential::of(join, service).is_some_and(|credential| credential.signer == credential.operator)
+        };
+        assert!(is_operators(&genuine, &service));
+        let mut other_key = genuine.clone();
+        other_key.join.node_key = joins.next().unwrap().join.node_key;
+        assert!(!is_operators(&other_key, &service));
+        assert!(!is_operators(&SignedJoin { signature: Default::default(), ..genuine.clone() }, &service));
+        assert!(!is_operators(&genuine, &Service { service_manager: Address::repeat_byte(0xee), ..service }));
+    }
 
     #[test]
     fn a_leader_drops_a_revoked_signer_before_members_refuse_it() {

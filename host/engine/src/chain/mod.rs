@@ -6,4 +6,5 @@ pub(crate) mod feed;
 pub(crate) mod operator_sets;
 pub(crate) mod pace;
 pub(crate) mod pruned;
+pub(crate) mod required_stake;
 pub(crate) mod source_events;

@@ -25,6 +25,17 @@ const MAX_CACHED: usize = 32;
 /// assumption costs one attempt, whose certificate the contract refuses.
 const TABLE_RECHECK_SECONDS: u64 = 60;
 
+pub(crate) const OTHER_REGISTRY: &str =
+    "the cluster's registry is not the configured one: check registry, registry-kind, verifier and cluster-id";
+
+/// Whether both have the same operators and stakes. `registry-block` only says where the search for them begins.
+pub(crate) fn is_same_registry(one: &Registry, other: &Registry) -> bool {
+    match (one, other) {
+        (Registry::EcdsaStakeRegistry(one), Registry::EcdsaStakeRegistry(other)) => one.address == other.address,
+        _ => one == other,
+    }
+}
+
 /// Returns a message about the first quorum in which the combined stake of `operators` is below the threshold. None if they reach the
 /// threshold in every quorum.
 pub(crate) fn missing_stake(

@@ -18,7 +18,7 @@ use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
-use eigenshift_types::{Address, NodeId, OperatorId, Service, SigningDomain, TaskIndex, TaskSpec, logic};
+use eigenshift_types::{Address, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ use tracing::Span;
 use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
+use crate::chain::required_stake::RequiredStake;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
 use crate::context::slow::SlowWork;
@@ -127,6 +128,8 @@ impl Default for Timeouts {
 pub(crate) struct AvsContext {
     pub env: Env,
     pub service: Service,
+    /// The registry in the operator's own configuration. The ledger's may be forged.
+    pub registry: Registry,
     pub identity: Identity,
     /// Derived from the operator's BLS key.
     pub operator_id: OperatorId,
@@ -140,6 +143,7 @@ pub(crate) struct AvsContext {
     pub slow: SlowWork,
     pub operator_sets: OperatorSets,
     pub delegations: Delegations,
+    pub required_stake: RequiredStake,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
     /// Threads for calls that block on an fsync.
@@ -163,7 +167,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow, findings, history, delegations,
+    long_calls, slow, findings, history, delegations, registry, required_stake,
 );
 
 impl AvsContext {
@@ -238,7 +242,7 @@ impl AvsContext {
         Observed::decode(&spec.request).filter(|_| self.logic_of(spec).is_none_or(|logic| logic.observer().is_some()))
     }
 
-    /// A task's observations in the form that callbacks receive.
+    /// A task's observations in the form that callbacks receive. Their stakes are the ledger's, so use them only for dry runs.
     pub fn observations(&self, spec: &TaskSpec) -> Vec<logic::Observation> {
         let convert = |observed: Observed| {
             self.ledger.read(|state| Some(observed.seen(state.sets.get(&spec.set_digest)?, &spec.quorums)))

@@ -1,7 +1,7 @@
 //! Turns a task of the ledger into a [`TaskResult`].
 //!
-//! The ledger has verified that enough stake of the task's operator set signed each digest. It cannot know whether that set is genuine, or
-//! whether the digest belongs to the payload and the task. This node checks both before it hands out a proof.
+//! The ledger may be forged. Before this node hands out a proof, it checks that the operator set is genuine, that enough of its stake has
+//! signed the digest, and that the digest belongs to the payload and the task.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,16 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use eigenshift_aggregation::{ContractParts, contract_parts};
+use eigenshift_aggregation::{CertificateError, ContractParts, Operators, check_certificate, contract_parts};
 use eigenshift_env::Backoff;
 use eigenshift_ledger::{Phase, Settings, State, Task};
 use eigenshift_types::logic::{Blame, ProcessError};
-use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, Certificate, OperatorSet, Outcome, Quorums, SigningDomain, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::early::{ReplyWhen, early_result};
 use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
+use crate::chain::required_stake::{Requirement, RequirementError};
 use crate::context::AvsContext;
 use crate::logic::of_certified;
 use crate::tasks::certificates::certificate::certificate_fault;
@@ -92,6 +93,16 @@ fn unverified(spec: &TaskSpec, why: impl Display) -> ResultError {
 
 fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
     ResultError::Invalid { index: spec.index, why: why.to_string() }
+}
+
+/// Converts a certificate for a contract. `None` if its signature is invalid.
+fn verified_parts(
+    operators: &Operators,
+    quorums: &Quorums,
+    certificate: &Certificate,
+) -> Result<Option<ContractParts>, CertificateError> {
+    let is_valid = check_certificate(operators, quorums, certificate)?.verifies();
+    is_valid.then(|| contract_parts(operators, quorums, certificate)).transpose()
 }
 
 impl ResultReader {
@@ -271,11 +282,15 @@ impl ResultReader {
 
     async fn verify(&self, spec: &TaskSpec, certificates: &[Certificate]) -> Verdict {
         let _permit = self.verifications.acquire().await.map_err(|error| unverified(spec, error))?;
-        self.check_set(spec).await?;
+        let set = self.check_set(spec).await?;
+        let required = self.ctx.required_stake.of(&spec.quorums).await.map_err(|error| match error {
+            RequirementError::Chain(_) => unverified(spec, error),
+            RequirementError::OtherQuorums { .. } => invalid(spec, error),
+        })?;
         let mut verified = Vec::with_capacity(certificates.len());
         for certificate in certificates {
             let message = self.message(spec, certificate).await?;
-            let parts = self.parts(spec, certificate).await?;
+            let parts = self.parts(spec, &set, &required, certificate).await?;
             let proof = proof(&self.ctx, spec, parts, message).await.map_err(|error| unverified(spec, error))?;
             let Certificate { key, payload, digest, .. } = certificate.clone();
             verified.push(ResultCertificate { key, payload, message, digest, proof });
@@ -283,22 +298,25 @@ impl ResultReader {
         Ok(verified)
     }
 
-    /// Checks the task's operator set through this node's own endpoint.
-    async fn check_set(&self, spec: &TaskSpec) -> Result<(), ResultError> {
+    /// Reads the task's operator set through this node's own endpoint.
+    async fn check_set(&self, spec: &TaskSpec) -> Result<Arc<OperatorSet>, ResultError> {
         let ctx = &self.ctx;
         let why = match check_operator_set(ctx, spec).await {
-            Ok(_) => return Ok(()),
+            Ok(set) => return Ok(set),
             Err(NoResponse::Invalid(why)) => return Err(invalid(spec, why)),
             Err(NoResponse::Later(why, _)) => why,
             Err(NoResponse::Final(why)) => return Err(unverified(spec, why)),
             Err(_) => return Err(unverified(spec, "its chain endpoint does not know the reference block")),
         };
         // An endpoint may have pruned the state of an old block. A set that equals the current one is genuine all the same.
-        let settings = ctx.setting(|settings| Some(Settings { quorums: spec.quorums.clone(), ..settings.clone() }));
+        let settings = ctx.setting(|settings| {
+            Some(Settings { quorums: spec.quorums.clone(), registry: ctx.registry, ..settings.clone() })
+        });
         if let Some(settings) = settings
-            && ctx.operator_sets.newest(&settings).await.is_ok_and(|set| set.digest == spec.set_digest)
+            && let Ok(set) = ctx.operator_sets.newest(&settings).await
+            && set.digest == spec.set_digest
         {
-            return Ok(());
+            return Ok(set);
         }
         Err(unverified(spec, format!("cannot read the operators at the reference block: {why}")))
     }
@@ -309,7 +327,7 @@ impl ResultReader {
         let ctx = &self.ctx;
         // A replaced version is unloaded when its last task ends. The active version can confirm such a certificate, but not refute it.
         let logic = ctx.logic_of(spec).or_else(|| ctx.active_logic()).ok_or_else(|| unverified(spec, NOT_LOADED))?;
-        let domain = ctx.signing_domain(spec);
+        let domain = SigningDomain::of(&ctx.registry, spec.table_time);
         let derived = of_certified(logic.as_ref(), &ctx.task(spec), &certificate.payload).await;
         match derived {
             Ok(derived)
@@ -330,24 +348,44 @@ impl ResultReader {
         }
     }
 
-    async fn parts(&self, spec: &TaskSpec, certificate: &Certificate) -> Result<ContractParts, ResultError> {
+    async fn parts(
+        &self,
+        spec: &TaskSpec,
+        set: &Arc<OperatorSet>,
+        required: &Requirement,
+        certificate: &Certificate,
+    ) -> Result<ContractParts, ResultError> {
         let ctx = Arc::clone(&self.ctx);
-        let set_digest = spec.set_digest;
-        let quorums = spec.quorums.clone();
+        let set = Arc::clone(set);
+        let quorums = required.quorums.clone();
         let certificate = certificate.clone();
-        let work = move || -> Option<ContractParts> {
-            let set = ctx.ledger.read(|state| state.sets.get(&set_digest).cloned())?;
-            let operators = ctx.operator_sets.decoded(&set)?;
-            contract_parts(&operators, &quorums, &certificate).ok()
-        };
-        let parts = self.ctx.bls_pool.run(work).await.map_err(|error| unverified(spec, error))?;
-        parts.ok_or_else(|| unverified(spec, "the task's operator set is no longer retained"))
+        let work = move || Some(verified_parts(ctx.operator_sets.decoded(&set)?.as_ref(), &quorums, &certificate));
+        match self.ctx.bls_pool.run(work).await.map_err(|error| unverified(spec, error))? {
+            Some(Ok(parts)) => parts.ok_or_else(|| invalid(spec, "the signature of its certificate is invalid")),
+            Some(Err(error)) => Err(invalid(spec, format_args!("{error}{}", required.advice))),
+            None => Err(unverified(spec, "its endpoint returns an invalid operator set")),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_certificate_is_served_only_with_a_valid_signature_of_the_required_stake() {
+        let mut sim = eigenshift_testing::ledger::Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, false));
+        let operators = Operators::from_set(&sim.set).unwrap();
+        let quorums = sim.state().tasks[&0].spec.quorums.clone();
+        let is_served = |certificate| matches!(verified_parts(&operators, &quorums, &certificate), Ok(Some(_)));
+        let valid = sim.certificate(0, "key", &[0, 1, 2], 1);
+        let alone = sim.certificate(0, "key", &[0], 1);
+        assert!(is_served(valid.clone()));
+        assert!(!is_served(alone.clone()));
+        assert!(!is_served(Certificate { signers: valid.signers.clone(), ..alone }));
+        assert!(!is_served(Certificate { digest: B256::repeat_byte(9), ..valid }));
+    }
 
     #[test]
     fn a_failure_that_persists_is_cached_for_longer() {

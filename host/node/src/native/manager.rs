@@ -236,7 +236,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         let service = self.avs.service.clone();
         let chain = Arc::clone(&self.chain);
         let options = AvsOptions::new(service, entrance, self.keys.clone(), chain, logic);
-        match Self::add(&node, options).await {
+        match self.add(&node, options).await {
             Ok(handle) => {
                 *running = Some(RunningNode { node, handle });
                 Ok(())
@@ -249,14 +249,16 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }
     }
 
-    async fn add(node: &Node, options: AvsOptions) -> Result<AvsHandle, ManagerError> {
+    async fn add(&self, node: &Node, options: AvsOptions) -> Result<AvsHandle, ManagerError> {
         let has_no_join_urls = matches!(&options.entrance, Entrance::Join { urls, .. } if urls.is_empty());
         if has_no_join_urls && node.0.read_record(&options.service.avs).await?.is_none() {
             return Err(ManagerError::Order(
                 "the data directory has no cluster yet; bootstrap one, or call join_existing_operator_cluster",
             ));
         }
-        Ok(node.add(options).await?)
+        let mut setup = crate::AvsSetup::from(options);
+        setup.min_threshold = self.avs.settings.quorums.thresholds.iter().copied().min();
+        Ok(node.add(setup).await?)
     }
 
     async fn handle(&self) -> Result<AvsHandle, ManagerError> {

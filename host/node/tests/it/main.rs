@@ -61,6 +61,7 @@ mod skipping_clock;
 mod submissions;
 mod swap;
 mod tasks;
+mod thresholds;
 mod transactions;
 mod triggers;
 mod waiting;

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::Span;
 
-/// `[avs.cluster]`: the settings of a new cluster. Only the bootstrap node reads this section, during `eigenshift run --bootstrap`; the
+/// `[avs.cluster]`: the settings of a new cluster. The bootstrap node reads this section during `eigenshift run --bootstrap`; the
 /// other members receive the settings from it. `eigenshift cluster set` changes them later.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -24,7 +24,8 @@ pub struct ClusterConfig {
     /// Default: `[0]`.
     /// Example: `quorums = [0, 1]`
     quorums: Option<Vec<u8>>,
-    /// Share of the stake that must sign a result, in percent, one value for each quorum.
+    /// Share of the stake that must sign a result, in percent, one value for each quorum. On any node, a value below 67 is also the
+    /// operator's consent to that threshold, if the contract has no `thresholdPercentage()`.
     /// Default: `[67]`.
     /// Example: `thresholds = [67, 75]`
     thresholds: Option<Vec<u8>>,
@@ -251,6 +252,12 @@ pub enum ClusterError {
 }
 
 impl ClusterConfig {
+    /// The lowest of `thresholds`, if that key is set.
+    #[must_use]
+    pub fn lowest_threshold(&self) -> Option<u8> {
+        self.thresholds.iter().flatten().copied().min()
+    }
+
     pub fn deadline(&self) -> Deadline {
         let has_expiry = self.expiry.is_some() || self.expiry_blocks.is_some();
         self.deadline

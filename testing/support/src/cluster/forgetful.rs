@@ -59,6 +59,8 @@ struct Hidden {
 /// What an endpoint refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refuses {
+    /// Reads of this contract revert, as if it had no such functions.
+    Getters(Address),
     Estimates,
     Events,
     Transactions,
@@ -239,6 +241,7 @@ impl Chain for Forgetful {
     }
 
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        self.sight.check_refusal(Refuses::Getters(to)).map_err(|_| Error::Reverted(Bytes::new()))?;
         let at = self.sight.block_to_read(at, &data);
         let kept_states = self.sight.0.lock().kept_states;
         if let Some(kept) = kept_states

@@ -232,6 +232,27 @@ impl Guard {
         })
     }
 
+    /// Returns the minimum threshold in percent that the first call has stored. Unlike the ledger, no other member can change it.
+    pub fn pin_threshold(&self, first: u8) -> Result<u8, GuardError> {
+        let database = self.database.get().ok_or(GuardError::Closed)?;
+        if let Some(record) = database
+            .begin_read()
+            .map_err(storage)?
+            .open_table(OWNER)
+            .map_err(storage)?
+            .get("threshold")
+            .map_err(storage)?
+        {
+            return Ok(frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?);
+        }
+        database.write(|write| {
+            let mut table = write.open_table(OWNER).map_err(storage)?;
+            table.insert("threshold", frame::encode(VERSION, &first).as_slice()).map_err(storage)?;
+            Ok::<_, GuardError>(None)
+        })?;
+        Ok(first)
+    }
+
     /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {

@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use super::error::TriggerError;
 use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
+use crate::chain::required_stake::RequirementError;
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
@@ -48,6 +49,8 @@ pub(crate) enum GatherError {
     TooLarge { count: usize, max_request_bytes: usize, missing: String },
     #[error("the operators got {0} different results, and none has the threshold's stake")]
     Differ(usize),
+    #[error(transparent)]
+    Requirement(#[from] RequirementError),
     #[error("combine returned no result: {0}")]
     Combine(CallError),
     #[error("the operators are still observing")]
@@ -60,7 +63,7 @@ impl From<GatherError> for TriggerError {
     fn from(error: GatherError) -> Self {
         match error {
             GatherError::Pending => Self::Observing,
-            GatherError::QueueFull => Self::not_now(error),
+            GatherError::QueueFull | GatherError::Requirement(RequirementError::Chain(_)) => Self::not_now(error),
             GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
             _ => Self::NotObserved(error.to_string()),
         }
@@ -114,10 +117,10 @@ async fn observed_request(
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
+    let quorums = &ctx.required_stake.of(&spec.quorums).await?.quorums;
     let now = observation_service.time();
     let requires_agreement = observer.requires_agreement();
-    let rules =
-        Rules { question, set, quorums: &spec.quorums, max_bytes, requires_agreement, now, oldest: MAX_GATHERED_AGE };
+    let rules = Rules { question, set, quorums, max_bytes, requires_agreement, now, oldest: MAX_GATHERED_AGE };
     let entries = collect(ctx, observation_service, &query, &rules, wait).await?;
     combined_request(ctx, observer, trigger, spec, &rules, entries).await
 }

@@ -7,7 +7,7 @@ use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{Blame, CallError, PeerResponse, ProcessError, Signable};
-use eigenshift_types::{B256, BlockRef, NodeId, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, BlockRef, NodeId, OperatorSet, SigningDomain, TaskIndex, TaskSpec};
 use futures::FutureExt;
 use futures::future::{OptionFuture, try_join};
 
@@ -218,8 +218,13 @@ impl Responder {
         }
     }
 
-    /// Checks the task's index, stakes and origin. Every new signature needs this.
-    async fn checked_signer(&self, attempt: &Attempt<'_>, logic: &Arc<dyn Callbacks>) -> Result<TaskSigner, Unsigned> {
+    /// Checks the task's index, stakes and origin. Every new signature needs this. Also returns the operator set as this node has read it,
+    /// unless an earlier check of a long call still holds.
+    async fn checked_signer(
+        &self,
+        attempt: &Attempt<'_>,
+        logic: &Arc<dyn Callbacks>,
+    ) -> Result<(TaskSigner, Option<Arc<OperatorSet>>), Unsigned> {
         let ctx = &self.ctx;
         let task = attempt.task;
         let keys = attempt.keys.clone();
@@ -239,9 +244,11 @@ impl Responder {
         }
         let stakes = Box::pin(check_against_chain(ctx, task, keys.bls.scheme(), keys.id, self.account));
         let origin = Box::pin(self.origins.check(task, logic.as_ref(), attempt.creator));
+        let mut set = None;
         if is_new {
-            let ((), origin) = try_join(stakes, origin.map(Ok)).await?;
+            let (own, origin) = try_join(stakes, origin.map(Ok)).await?;
             origin?;
+            set = Some(own);
         } else if task.spec.table_time.is_some() {
             // An operator table may expire during a long call.
             stakes.await?;
@@ -258,7 +265,7 @@ impl Responder {
         if is_index_taken {
             return Err(Unsigned::Blocked(Blocker::IndexTaken));
         }
-        Ok(TaskSigner::new(Arc::clone(ctx), keys, task, Arc::clone(logic), attempt.other_blocks.clone()))
+        Ok((TaskSigner::new(Arc::clone(ctx), keys, task, Arc::clone(logic), attempt.other_blocks.clone()), set))
     }
 
     /// The digests that a node without its former guard may sign. Only a batch needs more signatures for them.
@@ -298,10 +305,13 @@ impl Responder {
         let question = QuestionId::of_task(task);
         // The checks read the chain concurrently. Their errors rank in the order in which they are examined.
         let is_open = OptionFuture::from(question.map(|id| Box::pin(self.check_question(id, task, logic.as_ref()))));
-        let (mut signer, is_open) = try_join(Box::pin(self.checked_signer(attempt, &logic)), is_open.map(Ok)).await?;
+        let ((mut signer, set), is_open) =
+            try_join(Box::pin(self.checked_signer(attempt, &logic)), is_open.map(Ok)).await?;
         signer.certified = certified;
+        let mut observations = Vec::new();
         if let Some(observer) = logic.observer() {
-            self.observing.check(task, observer, arrived).await?;
+            let set = set.ok_or_else(|| NoResponse::never("the task's operator set was not checked"))?;
+            observations = self.observing.check(task, observer, &set, arrived).await?;
         }
         is_open.transpose()?;
         ctx.findings.succeeded(&task.trigger, Step::Check);
@@ -312,7 +322,7 @@ impl Responder {
             let Some(responses) = ticket.success() else { return Err(Unsigned::Pending(ticket)) };
             catch_panic(logic.on_submit_task_to_leader(&input, &responses, &signer)).await
         } else {
-            answer(logic.as_ref(), &input, &ctx.observations(&task.spec), &signer).await
+            answer(logic.as_ref(), &input, &observations, &signer).await
         };
         self.note_result(task, plugin_output.as_ref().err());
         if let (Some(id), Err(CallError::InvalidTask(_))) = (question, &plugin_output) {
@@ -362,7 +372,7 @@ impl Responder {
                 if stored.conflicts_with(&answer) {
                     return Err(Unsigned::Blocked(blocker));
                 }
-                let mut signer = self.checked_signer(attempt, &logic).await?;
+                let (mut signer, _) = self.checked_signer(attempt, &logic).await?;
                 signer.former_domains = answer.domains;
                 if let Some(id) = QuestionId::of_task(task) {
                     self.check_question(id, task, logic.as_ref()).await?;

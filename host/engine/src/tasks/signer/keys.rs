@@ -7,6 +7,7 @@ use eigenshift_bls::Scheme;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, Bytes, OperatorId, OperatorSet, Registry, SigningDomain, TaskSpec};
 
+use crate::chain::operator_sets::OTHER_REGISTRY;
 use crate::context::AvsContext;
 use crate::signing::bls_key::BlsKey;
 use crate::signing::guard::Guard;
@@ -23,8 +24,6 @@ pub(crate) struct SigningKeys {
     /// The operator's former keys, with their ids.
     pub retired: Arc<[(OperatorId, BlsKey)]>,
     pub guard: Guard,
-    /// The registry in the operator's own configuration.
-    pub registry: Registry,
 }
 
 impl SigningKeys {
@@ -43,11 +42,10 @@ impl SigningKeys {
     /// Returns the domain of a task, if this key may sign in it.
     pub(crate) fn domain(&self, ctx: &AvsContext, spec: &TaskSpec) -> Result<SigningDomain, CallError> {
         let domain = ctx.signing_domain(spec);
-        if may_sign(self.bls.scheme(), &self.registry, domain, spec.table_time) {
+        if may_sign(self.bls.scheme(), &ctx.registry, domain, spec.table_time) {
             return Ok(domain);
         }
-        let why = "the cluster's registry is not the configured one: check registry-kind, verifier and cluster-id";
-        Err(CallError::Unavailable(why.to_owned()))
+        Err(CallError::Unavailable(OTHER_REGISTRY.to_owned()))
     }
 
     /// Signs a digest that the signing guard vouches for. An ECDSA key also needs `message`, the digest's preimage.
@@ -81,13 +79,10 @@ fn listed<K: Clone>(keys: &[(OperatorId, K)], set: &OperatorSet, account: Addres
     keys.iter().find(|(id, _)| *id == record.id).cloned()
 }
 
-/// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious bootstrap node chooses those settings, so an ECDSA
-/// key signs only in the domain of the registry that its own operator configured.
+/// Whether a key may sign in the `domain` that the ledger's settings imply. A malicious member can choose those settings, so a key signs
+/// only in the domain of the registry that its own operator configured.
 fn may_sign(key: Scheme, configured: &Registry, domain: SigningDomain, table_time: Option<u32>) -> bool {
-    match key {
-        Scheme::Ecdsa => domain.is_ecdsa() && domain == SigningDomain::of(configured, table_time),
-        Scheme::Bls(_) => !domain.is_ecdsa(),
-    }
+    domain == SigningDomain::of(configured, table_time) && domain.is_ecdsa() == (key == Scheme::Ecdsa)
 }
 
 #[cfg(test)]

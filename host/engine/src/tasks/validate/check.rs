@@ -11,6 +11,8 @@ use eigenshift_ledger::{Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
 use eigenshift_types::{Address, B256, BlockRef, OperatorId, OperatorSet, TaskSpec};
 
+use crate::chain::operator_sets::{OTHER_REGISTRY, is_same_registry};
+use crate::chain::required_stake::RequirementError;
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
 use crate::signing::guard::locks::Question;
@@ -46,6 +48,15 @@ impl NoResponse {
 
     pub fn invalid(why: impl std::fmt::Display) -> Self {
         Self::Invalid(why.to_string())
+    }
+}
+
+impl From<RequirementError> for NoResponse {
+    fn from(error: RequirementError) -> Self {
+        match error {
+            RequirementError::Chain(_) => Self::later(error),
+            RequirementError::OtherQuorums { .. } => Self::never(error),
+        }
     }
 }
 
@@ -111,22 +122,23 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
 }
 
 /// Checks the task's reference block and operator set against this node's own RPC endpoint, and that this operator is in the set. `account`
-/// is the operator's account, and `scheme` and `id` are those of its signing key.
+/// is the operator's account, and `scheme` and `id` are those of its signing key. Returns the set as this node has read it.
 pub(crate) async fn check_against_chain(
     ctx: &AvsContext,
     task: &Task,
     scheme: Scheme,
     id: OperatorId,
     account: Address,
-) -> Result<(), NoResponse> {
+) -> Result<Arc<OperatorSet>, NoResponse> {
     let cluster_scheme = ctx.setting(Settings::scheme);
     if cluster_scheme != scheme {
         return Err(NoResponse::Final(format!(
             "the cluster uses {cluster_scheme}, but this node's signing key uses {scheme}: configure the operator's key for the cluster's scheme"
         )));
     }
-    match check_attempt_set(ctx, task).await?.by_address(account) {
-        Some(record) if record.id == id => Ok(()),
+    let set = check_attempt_set(ctx, task).await?;
+    match set.by_address(account) {
+        Some(record) if record.id == id => Ok(set),
         Some(record) if scheme == Scheme::Ecdsa => Err(NoResponse::Final(format!(
             "at the task's block, the registry has a different signing key for this operator, {}: if it is a former key, add it to `retired-signing-keys`",
             record.g1
@@ -186,6 +198,9 @@ async fn settings_and_header(ctx: &AvsContext, spec: &TaskSpec) -> Result<(Setti
         |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
     let settings = ctx.ledger.read(settings_if_set_is_known);
     let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
+    if !is_same_registry(&settings.registry, &ctx.registry) {
+        return Err(NoResponse::never(OTHER_REGISTRY));
+    }
     // An open task keeps its quorums when the settings change.
     Ok((Settings { quorums: spec.quorums.clone(), ..settings }, header))
 }

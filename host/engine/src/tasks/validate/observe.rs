@@ -12,7 +12,7 @@ use std::time::Duration;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::logic::{CallError, Question};
+use eigenshift_types::logic::{CallError, Observation, Question};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
@@ -33,7 +33,7 @@ use crate::tasks::validate::slow_values::{SlowValues, record};
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
 pub(crate) use check::carry_over;
-use check::{Check, observing_bundles};
+use check::{Check, observing_bundles, shortfall};
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -377,12 +377,14 @@ impl ObservationService {
     }
 
     /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Proposes a complaint if they are invalid.
+    /// `set` must come from this node's own endpoint. Returns them with its stakes.
     pub(crate) async fn check(
         &self,
         task: &Task,
         observer: &dyn Observer,
+        set: &Arc<OperatorSet>,
         arrived: Duration,
-    ) -> Result<(), NoResponse> {
+    ) -> Result<Vec<Observation>, NoResponse> {
         let ctx = &self.ctx;
         let spec = task.spec.clone();
         let observed = Observed::decode(&spec.request);
@@ -393,8 +395,6 @@ impl ObservationService {
             ctx.counters.add(Counter::Observation, "left-out");
         }
         self.cache_member_keys();
-        let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned().map(Arc::new));
-        let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
         let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
         let first = times().min().unwrap_or_default();
@@ -415,22 +415,27 @@ impl ObservationService {
         let bundles =
             if is_retry { ctx.ledger.read(|state| observing_bundles(state, &spec)) } else { vec![spec.bundle_digest] };
         let request_hash = keccak256(&spec.request);
-        let fault = match observed {
+        let fault = match observed.clone() {
             Some(Observed { request, entries }) => {
                 let query = ObservationRequest::of(&task.trigger, &spec, request);
                 let check = Check {
                     are_signers_verified: is_retry && self.accepted.contains(&request_hash),
                     arrived: Some(arrived),
-                    ..Check::new(ctx, observer, query, bundles, &spec, &set, authors)
+                    ..Check::new(ctx, observer, query, bundles, &spec, set, authors)
                 };
                 check.fault(ctx, entries, Some(now)).await?
             }
             None => Some("there are none".to_owned()),
         };
-        let Some(why) = fault else {
+        if let (None, Some(observed)) = (&fault, observed) {
+            // The leader may be honest: it follows the cluster's thresholds, or has read the contract's earlier.
+            if let Some(why) = shortfall(ctx, set, &spec, &observed.entries).await? {
+                return Err(NoResponse::Final(why));
+            }
             self.accepted.put(request_hash, ());
-            return Ok(());
-        };
+            return Ok(observed.seen(set, &spec.quorums));
+        }
+        let why = fault.unwrap_or_default();
         let why = format!("the task's observations are invalid: {why}");
         if gets_retries && !ran_at_observation_time {
             return Err(NoResponse::Final(why));

@@ -9,6 +9,8 @@ use eigenshift_types::logic;
 use eigenshift_types::{B256, Bytes, NodeId, OperatorSet, Quorums, TaskSpec};
 
 use crate::chain::delegations::{Credential, Purpose};
+use crate::chain::operator_sets::missing_stake;
+use crate::chain::required_stake::Requirement;
 use crate::context::AvsContext;
 use crate::logic::observed::{
     Entry, InvalidObservations, MAX_LOGGED_AGE, ObservationError, ObservationRequest, Observed, Rules,
@@ -21,6 +23,18 @@ pub(super) fn observing_bundles(state: &State, spec: &TaskSpec) -> Vec<B256> {
     let others =
         state.former_bundles.iter().rev().chain([&state.bundle]).filter(|_| state.rules().has_durable_questions());
     [&spec.bundle_digest].into_iter().chain(others).copied().collect()
+}
+
+/// Says why valid entries have too little stake for this operator, whatever the task's thresholds are.
+pub(super) async fn shortfall(
+    ctx: &AvsContext,
+    set: &OperatorSet,
+    spec: &TaskSpec,
+    entries: &[Entry],
+) -> Result<Option<String>, NoResponse> {
+    let Requirement { quorums, advice } = ctx.required_stake.of(&spec.quorums).await?;
+    let observers = entries.iter().filter_map(|entry| Some(set.operators.get(entry.position)?.address));
+    Ok(missing_stake(set, &quorums, observers).map(|missing| format!("there are too few observers: {missing}{advice}")))
 }
 
 /// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
@@ -52,7 +66,9 @@ pub(crate) async fn carry_over(
     let observed = Observed { request: spec.request.clone(), entries };
     let query = ObservationRequest::of(&old.trigger, spec, spec.request.clone());
     let check = Check::new(ctx, observer, query, bundles, spec, set, authors);
-    if check.fault(ctx, observed.entries.clone(), None).await?.is_some() {
+    if check.fault(ctx, observed.entries.clone(), None).await?.is_some()
+        || shortfall(ctx, set, spec, &observed.entries).await?.is_some()
+    {
         return Ok(None);
     }
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
