@@ -26,8 +26,11 @@ pub fn refunded(logs: &[EventLog], contract: Address, sender: Address) -> U256 {
 }
 
 /// Why a transaction has cost its sender more than came back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum LossReason {
     #[error("the contract has refunded nothing")]
     NoRefund,
@@ -49,13 +52,7 @@ impl LossReason {
     /// Stable machine-readable name.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::NoRefund => "no-refund",
-            Self::ShortRefund => "short-refund",
-            Self::NotReceived => "not-received",
-            Self::Reverted => "reverted",
-            Self::Cancelled => "cancelled",
-        }
+        self.into_str()
     }
 }
 

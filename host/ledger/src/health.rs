@@ -9,9 +9,10 @@ use crate::settings::LEDGER_VERSION;
 
 /// Why a member cannot lead or aggregate even though it is up.
 // `Obstructive` and the variants after it exist from ledger version 4: see `on_version`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum HealthIssue {
     /// The operator is stopping the AVS on this node.
     Stopping,
@@ -90,19 +91,7 @@ impl HealthIssue {
     /// The serialized name, which is also the label in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Stopping => "stopping",
-            Self::ChainSilent => "chain-silent",
-            Self::ChainBehind => "chain-behind",
-            Self::NoFunds => "no-funds",
-            Self::NoBundle => "no-bundle",
-            Self::Unreachable => "unreachable",
-            Self::Obstructive => "obstructive",
-            Self::WrongClock => "wrong-clock",
-            Self::SignerFails => "signer-fails",
-            Self::EndpointRefuses => "endpoint-refuses",
-            Self::ConfigurationRefuses => "configuration-refuses",
-        }
+        self.into_str()
     }
 }
 

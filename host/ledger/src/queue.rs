@@ -123,9 +123,10 @@ pub struct Waiting {
 }
 
 /// Why a question ends without a result from this cluster. `apply` stores the `Display` text in the state, so it must not change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Closing {
     /// Someone else has answered the question on chain.
     Answered,
@@ -145,14 +146,7 @@ impl Closing {
     /// Stable machine-readable name.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Answered => "answered",
-            Self::Gone => "gone",
-            Self::Rejected => "rejected",
-            Self::Deadline => "deadline",
-            Self::Abandoned => "abandoned",
-            Self::Overflow => "overflow",
-        }
+        self.into_str()
     }
 
     /// Describes the reason for a slot or request.

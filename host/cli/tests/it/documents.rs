@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::Cause;
 use eigenshift_plugin::Manifest;
 use eigenshift_testing::docs::{command_line, markdown};
@@ -162,11 +163,7 @@ fn every_command_in_the_documents_exists() {
 #[test]
 fn every_counter_is_explained() {
     let page = std::fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
-    let source = std::fs::read_to_string(root().join("host/engine/src/telemetry/counters.rs")).unwrap();
-    let (_, rest) = source.split_once("\ncounters! {").unwrap();
-    let (table, _) = rest.split_once("\n}").unwrap();
-    let mut events: Vec<&str> = table.split('"').skip(1).step_by(2).collect();
-    assert!(events.len() > 25, "the counters were not seen: {events:?}");
+    let mut events: Vec<&str> = Counter::ALL.iter().map(|counter| counter.name()).collect();
     events.retain(|event| !page.contains(&format!("`{event}`")));
     assert!(events.is_empty(), "docs/reference/metrics.md does not explain {events:?}");
 }

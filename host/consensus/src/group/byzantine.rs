@@ -12,6 +12,7 @@ use eigenshift_types::{AvsId, B256, NodeId, NodePublicKey, frame};
 use futures::future::{BoxFuture, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
+use strum::VariantArray;
 
 use super::query::{Query, answer};
 use super::watermark::Watermark;
@@ -193,9 +194,9 @@ impl Attacker {
             Forgery::Query => {
                 let number = pick(dice, self.victims.iter().map(|victim| victim.0).chain([own, current.term]))?;
                 let body = Bytes::copy_from_slice(&number.to_be_bytes());
-                let asks = Query::ALL.map(|query| query.about(number));
+                let asks = Query::VARIANTS.iter().map(|query| query.about(number));
                 let others = [Call::Propose(body), Call::Probe, Call::Goodbye, Call::LastVote, Call::Approved];
-                pick(dice, asks.into_iter().chain(others))?
+                pick(dice, asks.chain(others))?
             }
         };
         self.send(call).await;

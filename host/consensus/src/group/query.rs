@@ -1,6 +1,7 @@
 //! The requests that this crate serves itself. They travel as [`Call::Ask`], so that a release which lacks one refuses it.
 
 use bytes::Bytes;
+use strum::VariantArray;
 
 use super::gate::{Charge, Sender};
 use crate::transport::CallError;
@@ -11,7 +12,7 @@ pub(super) const QUERIES: Charge = Charge::per_second("Raft queries", 1000);
 /// For calls that make the receiver call others, or hash its state.
 pub(super) const CHECKS: Charge = Charge::per_second("Raft checks", 50);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, VariantArray)]
 pub(super) enum Query {
     /// Whether the receiver reaches enough voters to be elected. Since release 0.2.
     ReachesVoters,
@@ -30,16 +31,6 @@ pub(super) enum Query {
 }
 
 impl Query {
-    pub(super) const ALL: [Self; 7] = [
-        Self::ReachesVoters,
-        Self::SuspectsLeader,
-        Self::IsVoter,
-        Self::IsAbsent,
-        Self::IsHalted,
-        Self::Watermark,
-        Self::Announce,
-    ];
-
     /// The name on the wire, who may send the query, and its charge.
     pub(super) const fn declaration(self) -> (&'static str, Sender, Charge) {
         match self {
@@ -54,7 +45,7 @@ impl Query {
     }
 
     pub(super) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|query| query.declaration().0 == name)
+        Self::VARIANTS.iter().copied().find(|query| query.declaration().0 == name)
     }
 
     pub(super) fn with(self, body: Bytes) -> Call {

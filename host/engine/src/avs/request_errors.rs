@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use eigenshift_types::logic::CallError;
+use strum::VariantArray;
 
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::create::TriggerError;
@@ -48,7 +49,7 @@ impl RequestError {
     /// Whether the same request may succeed later. A code that this release does not know counts as permanent.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        RequestCode::ALL.into_iter().any(|code| self.is(code) && code.is_transient())
+        RequestCode::VARIANTS.iter().any(|code| self.is(*code) && code.is_transient())
             || trigger_errors().any(|error| error.code() == self.code && error.is_transient())
     }
 

@@ -8,8 +8,11 @@ use utoipa::ToSchema;
 use super::reason;
 
 /// Who must act so that a question gets its answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Party {
     /// The AVS's developers.
     Team,
@@ -26,12 +29,7 @@ impl Party {
     /// Stable machine-readable name.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Team => "team",
-            Self::ThisOperator => "this-operator",
-            Self::OtherOperators => "other-operators",
-            Self::Nobody => "nobody",
-        }
+        self.into_str()
     }
 }
 

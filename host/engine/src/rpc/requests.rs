@@ -12,7 +12,7 @@ pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();
 /// Why a node rejects a request of its operator or of another member.
 ///
 /// A [`RequestError`] may also carry the code of another error type, or one from a later release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub(crate) enum RequestCode {
     /// The chain endpoint, the cluster or the node's disk is unavailable, or the node has not caught up yet. Retry.
     NotNow,
@@ -65,31 +65,6 @@ pub(crate) enum RequestCode {
 }
 
 impl RequestCode {
-    pub const ALL: [Self; 22] = [
-        Self::NotNow,
-        Self::NoLeader,
-        Self::Stopping,
-        Self::GroupStopped,
-        Self::BundleNotLoaded,
-        Self::NotObserved,
-        Self::InvalidTask,
-        Self::NotApproved,
-        Self::Malformed,
-        Self::TooLarge,
-        Self::Internal,
-        Self::UnknownRequest,
-        Self::UnknownQuestion,
-        Self::NoRecovery,
-        Self::Native,
-        Self::NoBundles,
-        Self::MalformedBundle,
-        Self::RevokedBundle,
-        Self::ChangedLag,
-        Self::UntrustedBundle,
-        Self::UnknownBundle,
-        Self::NoReason,
-    ];
-
     pub const fn code(self) -> &'static str {
         match self {
             Self::NotNow => "not-now",

@@ -7,87 +7,79 @@ use eigenshift_chain::refunds::LossReason;
 use eigenshift_ledger::queue::Closing;
 use eigenshift_types::Outcome;
 use parking_lot::Mutex;
+use strum::VariantArray;
 
-macro_rules! counters {
-    ($($variant:ident = $name:literal,)*) => {
-        /// What the engine counts.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum Counter {
-            $($variant,)*
-        }
-
-        impl Counter {
-            /// The event's stable name in metrics and in the status.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)*
-                }
-            }
-        }
-    };
-}
-
-counters! {
-    AggregationNotOpened = "aggregation-not-opened",
-    ApplicationRequest = "application-request",
-    Attempt = "attempt",
-    BacklogFailure = "backlog-failure",
-    Batch = "batch",
-    BundleActivation = "bundle-activation",
-    BundleCollection = "bundle-collection",
-    BundleFetch = "bundle-fetch",
-    BundleHandOver = "bundle-hand-over",
-    BundleLoad = "bundle-load",
-    BundleReady = "bundle-ready",
-    BundleRefused = "bundle-refused",
-    BundleWaiting = "bundle-waiting",
-    CertificateNotLogged = "certificate-not-logged",
-    ClosingFailure = "closing-failure",
-    Complaint = "complaint",
-    CursorFailure = "cursor-failure",
-    Disagreement = "disagreement",
-    Duty = "duty",
-    Equivocation = "equivocation",
-    EventDropped = "event-dropped",
-    EventIgnored = "event-ignored",
-    EventScan = "event-scan",
-    EventScanFailure = "event-scan-failure",
-    HandOver = "hand-over",
-    HealthIssue = "health-issue",
-    JoinRefused = "join-refused",
-    Leader = "leader",
-    Loss = "loss",
-    Membership = "membership",
-    NoAnswer = "no-answer",
-    Observation = "observation",
-    OperatorSet = "operator-set",
-    OwnResponse = "own-response",
-    Panic = "panic",
-    Payment = "payment",
-    Plan = "plan",
-    PlanFailure = "plan-failure",
-    Proof = "proof",
-    Question = "question",
-    QueueFailure = "queue-failure",
-    Reorg = "reorg",
-    Response = "response",
-    ResponseRefused = "response-refused",
-    ResponseUndelivered = "response-undelivered",
-    Rotation = "rotation",
-    Shadow = "shadow",
-    StateFetch = "state-fetch",
-    Submission = "submission",
-    SubmissionFailure = "submission-failure",
-    SweepFailure = "sweep-failure",
-    Task = "task",
-    Timer = "timer",
-    Transaction = "transaction",
-    TriggerGivenUp = "trigger-given-up",
+/// What the engine counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case", const_into_str)]
+#[non_exhaustive]
+pub enum Counter {
+    AggregationNotOpened,
+    ApplicationRequest,
+    Attempt,
+    BacklogFailure,
+    Batch,
+    BundleActivation,
+    BundleCollection,
+    BundleFetch,
+    BundleHandOver,
+    BundleLoad,
+    BundleReady,
+    BundleRefused,
+    BundleWaiting,
+    CertificateNotLogged,
+    ClosingFailure,
+    Complaint,
+    CursorFailure,
+    Disagreement,
+    Duty,
+    Equivocation,
+    EventDropped,
+    EventIgnored,
+    EventScan,
+    EventScanFailure,
+    HandOver,
+    HealthIssue,
+    JoinRefused,
+    Leader,
+    Loss,
+    Membership,
+    NoAnswer,
+    Observation,
+    OperatorSet,
+    OwnResponse,
+    Panic,
+    Payment,
+    Plan,
+    PlanFailure,
+    Proof,
+    Question,
+    QueueFailure,
+    Reorg,
+    Response,
+    ResponseRefused,
+    ResponseUndelivered,
+    Rotation,
+    Shadow,
+    StateFetch,
+    Submission,
+    SubmissionFailure,
+    SweepFailure,
+    Task,
+    Timer,
+    Transaction,
+    TriggerGivenUp,
 }
 
 impl Counter {
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The event's stable name in metrics and in the status.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.into_str()
+    }
+
     /// The codes that metrics show from the start: Prometheus misses the first increase of a counter that appears at 1.
     #[must_use]
     pub fn initial_codes(self) -> Vec<&'static str> {
@@ -215,7 +207,23 @@ fn add(counts: &mut Counts, event: &'static str, code: &str, has_capacity: bool)
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_ledger::command::HealthIssue;
+
     use super::*;
+    use crate::telemetry::times::Step;
+
+    /// These labels are derived from the names of variants. A renamed variant needs `#[strum(serialize = "...")]`.
+    #[test]
+    fn labels_in_metrics_are_stable() {
+        assert_eq!(Closing::ALL.map(Closing::name).join(" "), "answered gone rejected deadline abandoned overflow");
+        assert_eq!(Counter::Loss.initial_codes().join(" "), "no-refund short-refund not-received reverted cancelled");
+        assert_eq!(Step::ALL.map(Step::as_str).join(" "), "answer send confirm");
+        assert_eq!(
+            <HealthIssue as strum::VariantNames>::VARIANTS.join(" "),
+            "stopping chain-silent chain-behind no-funds no-bundle unreachable obstructive wrong-clock signer-fails \
+             endpoint-refuses configuration-refuses"
+        );
+    }
 
     #[test]
     fn foreign_codes_are_bounded_in_memory_and_in_metrics() {

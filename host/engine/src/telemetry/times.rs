@@ -36,7 +36,8 @@ pub struct TaskTimes {
 }
 
 /// A step of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Step {
     /// From task creation to the last certificate.
     Answer,
@@ -52,11 +53,7 @@ impl Step {
     /// The step's name in metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Answer => "answer",
-            Self::Send => "send",
-            Self::Confirm => "confirm",
-        }
+        self.into_str()
     }
 }
 

@@ -69,8 +69,9 @@ const MIB: u64 = 1024 * 1024;
 
 /// An interface that a plugin may import when the operator grants it. `Chain` reads the AVS's chain, and `Chains` its source chains.
 /// `Keyvalue` is each operator's own store, and `State` the map that they share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Import {
     Chain,
     Log,
@@ -89,16 +90,7 @@ impl Import {
     /// Returns the name in `avs.toml` and in the operator's grants.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Chain => "chain",
-            Self::Log => "log",
-            Self::Config => "config",
-            Self::Keyvalue => "keyvalue",
-            Self::Http => "http",
-            Self::Secrets => "secrets",
-            Self::Chains => "chains",
-            Self::State => "state",
-        }
+        self.into_str()
     }
 }
 

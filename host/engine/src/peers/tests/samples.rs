@@ -17,6 +17,7 @@ use eigenshift_types::{
     Address, B256, BlockRef, Bytes, ClusterId, Epoch, EventLog, Join, NodeId, NodePublicKey, NodeSignature, Quorums,
     Registry, ResponseEnvelope, ResponseKey, Service, SignedJoin, StakeRegistry, TableRegistry, TaskIndex, TaskSpec,
 };
+use strum::VariantArray;
 
 use crate::avs::join::{JoinError, Joined, MemberRecord};
 use crate::avs::statement::ProvenJoin;
@@ -389,7 +390,7 @@ fn settings_approvals(lines: &mut Lines) {
 fn refusals(lines: &mut Lines) {
     let refusal = RequestCode::UnknownRequest.refusal("a-later-kind");
     lines.push("refusal", "body", &encoded::<_, Canonical>(&refusal));
-    for error in RequestCode::ALL {
+    for error in RequestCode::VARIANTS {
         lines.push("refusal", "general", error.code());
     }
     for error in [
