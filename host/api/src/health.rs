@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{self, State};
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::AvsId;
+use eigenshift_types::{AvsId, CollectTree};
 use futures::future::{join, join_all};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -120,7 +120,7 @@ impl HealthChecker {
         let data_dir = Arc::clone(&self.data_dir);
         let (avss, disk) = join(join_all(checks), self.io_pool.run(move || disk.free(&data_dir))).await;
         let disk_free = disk.ok().and_then(Result::ok).flatten();
-        *last = HealthReport { avss: avss.into_iter().collect(), disk_free, at: self.env.clock.monotonic() };
+        *last = HealthReport { avss: avss.into_iter().collect_tree(), disk_free, at: self.env.clock.monotonic() };
         last.clone()
     }
 

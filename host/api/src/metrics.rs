@@ -11,8 +11,8 @@ use eigenshift_engine::counters::Counter;
 use eigenshift_engine::status::{AvsStatus, Cause, Party, StateStatus};
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
-use eigenshift_types::Amount;
 use eigenshift_types::logic::{Usage, UsageTotals};
+use eigenshift_types::{Amount, CollectTree};
 use prometheus_client::collector::Collector;
 pub(crate) use prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
 use prometheus_client::encoding::{
@@ -210,8 +210,9 @@ impl Collector for NodeMetrics {
             gauge(encoder, name, help, samples)?;
         }
         let stuck = statuses.iter().flat_map(|([avs], status)| {
+            let mut counts = BTreeMap::new();
             // One series always exists, so that dashboards have a line.
-            let mut counts = BTreeMap::from([((Cause::Unknown, Party::OtherOperators), 0)]);
+            counts.insert((Cause::Unknown, Party::OtherOperators), 0_u64);
             let incidents = status.questions.groups.iter().filter(|group| group.diagnosis.cause.is_incident());
             counts.extend(incidents.map(|group| ((group.diagnosis.cause, group.diagnosis.party), group.count as u64)));
             counts.into_iter().map(|((cause, party), count)| {
@@ -267,7 +268,8 @@ impl Collector for NodeMetrics {
         let counts: Vec<_> = handles.iter().map(|avs| (avs_label(avs), avs.counters().bounded())).collect();
         for (wanted, name, help, label) in DEDICATED_EVENT_METRICS {
             let samples = counts.iter().flat_map(|(avs, counts)| {
-                let mut own: BTreeMap<&str, u64> = wanted.initial_codes().into_iter().map(|code| (code, 0)).collect();
+                let mut own: BTreeMap<&str, u64> =
+                    wanted.initial_codes().into_iter().map(|code| (code, 0)).collect_tree();
                 let counted = counts.iter().filter(|((event, _), _)| *event == wanted.name());
                 own.extend(counted.map(|((_, code), count)| (code.as_str(), *count)));
                 own.into_iter().map(|(code, count)| ([avs.clone(), (label, code.to_owned())], count))

@@ -25,7 +25,7 @@ pub(crate) fn verdicts<K: Copy, S: Copy>(
         }
     }
     // Items with equal digests share a pairing. Sorting keeps them together when the batch is bisected.
-    items.sort_by_key(|item| item.digest);
+    items.sort_unstable_by_key(|item| (item.digest, item.position));
     let mut verdicts = vec![false; signatures.len()];
     check(&items, &all_valid, &mut verdicts);
     verdicts

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
-use eigenshift_types::{NodeId, NodePublicKey};
+use eigenshift_types::{CollectTree, NodeId, NodePublicKey};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +63,7 @@ impl PeerBook {
         if book.as_of.is_some_and(|known| known > as_of) {
             return false;
         }
-        let peers: BTreeMap<_, _> = peers.into_iter().map(|peer| (peer.node, peer)).collect();
+        let peers: BTreeMap<_, _> = peers.into_iter().map(|peer| (peer.node, peer)).collect_tree();
         let old = std::mem::replace(&mut book.peers, peers);
         for (node, peer) in old {
             if !book.peers.contains_key(&node) {
@@ -81,13 +81,13 @@ impl PeerBook {
     /// Overrides the URLs that the Raft log has for these members. TLS still verifies each member's key, so a wrong URL can only cause a
     /// failed call.
     pub fn redirect(&self, urls: &BTreeMap<NodeId, String>) {
-        self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect();
+        self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect_tree();
     }
 
     /// Makes this node use these members' new URLs before the leader has committed them to the membership. A malicious leader may never
     /// commit the new URLs, and electing another leader requires reaching these members.
     pub fn anticipate(&self, moved: &[Peer]) {
-        self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect();
+        self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect_tree();
     }
 
     /// Records the URL that a member has announced for itself. Returns false if it is malformed.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use eigenshift_types::NodeId;
+use eigenshift_types::{CollectTree, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{CommittedEntry, EntryPayload};
@@ -98,7 +98,7 @@ impl From<&Membership> for MembershipRecord {
     fn from(membership: &Membership) -> Self {
         Self {
             configs: membership.get_joint_config().clone(),
-            nodes: membership.nodes().map(|(id, member)| (*id, member.clone())).collect(),
+            nodes: membership.nodes().map(|(id, member)| (*id, member.clone())).collect_tree(),
         }
     }
 }
@@ -180,8 +180,8 @@ pub(crate) fn committed_entry(entry: &LogEntry) -> CommittedEntry {
         LogPayload::Blank => EntryPayload::Blank,
         LogPayload::Normal(command) => EntryPayload::Command(command.0.clone()),
         LogPayload::Membership(membership) => EntryPayload::Membership {
-            voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.non_write_voter_ids().map(NodeId).collect(),
+            voters: membership.voter_ids().map(NodeId).collect_tree(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect_tree(),
         },
     };
     let leader = entry.log_id.leader_id;

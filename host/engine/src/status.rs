@@ -17,8 +17,8 @@ use eigenshift_ledger::settings::Settings;
 use eigenshift_ledger::{Member, Phase, Publishers, State, Task, TriggerId};
 use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{
-    Address, B256, BlockRef, Bytes, Certificate, ClusterId, Epoch, NodeId, OperatorId, OperatorSet, Outcome, Quorums,
-    Service, TaskIndex, U256,
+    Address, B256, BlockRef, Bytes, Certificate, ClusterId, CollectTree, Epoch, NodeId, OperatorId, OperatorSet,
+    Outcome, Quorums, Service, TaskIndex, U256,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -383,12 +383,12 @@ impl BundlesStatus {
             former: state.former_bundles.iter().copied().collect(),
             proposed: state.proposals.iter().map(proposed).collect(),
             unapproved: self.asks.keys().copied().collect(),
-            no_answers: state.no_answers.iter().map(|(node, why)| (*node, one_line(why))).collect(),
+            no_answers: state.no_answers.iter().map(|(node, why)| (*node, one_line(why))).collect_tree(),
             active_why: self.active_why.as_deref().map(one_line),
             disagreements: dissents(state, |_| U256::from(1))
                 .into_iter()
                 .map(|(node, tasks)| (node, tasks.len()))
-                .collect(),
+                .collect_tree(),
             ..self
         }
     }

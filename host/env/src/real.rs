@@ -259,7 +259,7 @@ impl Disk for FileSystem {
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let Some(entries) = if_found(fs::read_dir(path))? else { return Ok(Vec::new()) };
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-        paths.sort();
+        paths.sort_unstable();
         Ok(paths)
     }
 

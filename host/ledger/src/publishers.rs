@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use alloy_primitives::{Address, B256, Signature, U256};
 use alloy_sol_types::{Eip712Domain, SolStruct};
-use eigenshift_types::Service;
+use eigenshift_types::{CollectTree, Service};
 
 use crate::command::{Publication, Shadow};
 use crate::settings::Settings;
@@ -174,7 +174,7 @@ impl Publishers {
     #[must_use]
     pub fn among(&self, signers: &[Address]) -> Vec<Address> {
         let listed: BTreeSet<Address> =
-            signers.iter().copied().filter(|signer| self.accounts.contains(signer)).collect();
+            signers.iter().copied().filter(|signer| self.accounts.contains(signer)).collect_tree();
         listed.into_iter().collect()
     }
 
@@ -192,7 +192,7 @@ impl Publishers {
     /// Whether the threshold is 1, or at most the number of distinct accounts. An empty list with threshold 1 allows no release.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        let distinct = self.accounts.iter().collect::<BTreeSet<_>>().len();
+        let distinct = self.accounts.iter().collect_tree::<BTreeSet<_>>().len();
         (1..=distinct.max(1)).contains(&(self.threshold as usize))
     }
 }

@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use alloy_primitives::{B256, keccak256};
-use eigenshift_types::{BlockRef, EventLog, NodeId, TaskIndex};
+use eigenshift_types::{BlockRef, CollectTree, EventLog, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::durable::{Durable, FormerAttempt, is_default};
@@ -240,7 +240,7 @@ impl Queue {
             .map(|(id, InheritedWaiting { time, task, attempts, reason, abandoned_by })| {
                 (id, Waiting { time, task, attempts, reason, abandoned_by, ..Waiting::default() })
             })
-            .collect();
+            .collect_tree();
         Ok(Self { deadline_ms, cursor, marks, waiting, releases, closed, closings, durable: Durable::default() })
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use alloy_primitives::{Address, B256, keccak256};
 use eigenshift_types::{
-    Certificate, ClusterId, Epoch, Join, NodeId, NodePublicKey, OperatorSet, Outcome, ResponseKey, Service, SignedJoin,
-    TaskIndex, TaskSpec, frame,
+    Certificate, ClusterId, CollectTree, Epoch, Join, NodeId, NodePublicKey, OperatorSet, Outcome, ResponseKey,
+    Service, SignedJoin, TaskIndex, TaskSpec, frame,
 };
 use serde::{Deserialize, Serialize};
 
@@ -368,7 +368,7 @@ impl State {
     pub fn restore(bytes: &[u8]) -> Result<Self, frame::FrameError> {
         let mut state: Self = frame::decode(SNAPSHOT_VERSION, bytes, MAX_SNAPSHOT_BYTES)?;
         let unsettled = state.tasks.iter().filter(|(_, task)| task.is_unsettled());
-        state.unsettled = unsettled.map(|(index, _)| *index).collect();
+        state.unsettled = unsettled.map(|(index, _)| *index).collect_tree();
         state.trigger_hashes = TriggerHashes::of(&state.triggers);
         Ok(state)
     }
@@ -399,7 +399,7 @@ impl State {
     /// Whether `nodes` includes a majority of the voters.
     #[must_use]
     pub fn is_majority<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
-        let voters: BTreeSet<&NodeId> = nodes.into_iter().filter(|node| self.voters.contains(node)).collect();
+        let voters: BTreeSet<&NodeId> = nodes.into_iter().filter(|node| self.voters.contains(node)).collect_tree();
         voters.len() >= majority(self.voters.len())
     }
 
@@ -474,7 +474,7 @@ impl State {
     #[must_use]
     pub fn approved_digest(&self) -> B256 {
         let joins: BTreeMap<NodeId, &SignedJoin> =
-            self.members.iter().map(|(node, member)| (*node, &member.join)).collect();
+            self.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree();
         let digest =
             keccak256(frame::canonical(&(&self.cluster, &self.settings, self.settings_revision, joins, self.bundle)));
         let pinned = self.members.iter().filter_map(|(node, member)| Some((*node, member.pinned_block?)));

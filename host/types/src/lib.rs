@@ -31,6 +31,7 @@ pub mod amount;
 pub mod block;
 pub mod bundle;
 pub mod chain;
+mod collect;
 pub mod domain;
 pub mod duration;
 pub mod frame;
@@ -48,6 +49,8 @@ pub use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 pub use amount::{Amount, InvalidAmount};
 pub use block::{BlockRef, EventLog, Service};
 pub use bundle::{Bundle, sha256};
+#[doc(hidden)]
+pub use collect::CollectTree;
 pub use domain::SigningDomain;
 pub use ids::{AvsId, ClusterId, CommandId, Epoch, NodeId, OperatorId, ResponseKey, Stake, TaskIndex};
 pub use join::{Join, SignedJoin};

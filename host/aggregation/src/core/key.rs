@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_bls::Signature;
-use eigenshift_types::{B256, Bytes, ResponseKey, Stake};
+use eigenshift_types::{B256, Bytes, CollectTree, ResponseKey, Stake};
 
 use super::AdmittedResponse;
 use crate::operators::Operator;
@@ -166,7 +166,7 @@ impl KeyState {
         let payload = self.groups.get(&winner).map(|group| group.payload.clone()).unwrap_or_default();
         self.mark_certified(winner);
         let of_winner = self.responses.iter().filter(|(_, counted)| counted.digest == winner);
-        (payload, of_winner.map(|(position, counted)| (*position, counted.signature)).collect())
+        (payload, of_winner.map(|(position, counted)| (*position, counted.signature)).collect_tree())
     }
 
     pub(super) fn progress(&self, key: ResponseKey, quorums: &TaskQuorums) -> KeyProgress {

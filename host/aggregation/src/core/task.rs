@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_bls::Signature;
-use eigenshift_types::{B256, Bitmap, Certificate, OperatorId, ResponseKey, Stake, TaskIndex};
+use eigenshift_types::{B256, Bitmap, Certificate, CollectTree, OperatorId, ResponseKey, Stake, TaskIndex};
 
 use super::key::{CountedResponse, KeyState};
 use super::{Admission, AdmittedResponse, MAX_INVALID_SIGNATURES, Precheck, Verdict};
@@ -50,7 +50,7 @@ impl Task {
             policy: task.policy,
             max_keys: task.max_keys,
             eligible_operators,
-            keys: task.certified.into_iter().map(|(key, digest)| (key, KeyState::certified(digest))).collect(),
+            keys: task.certified.into_iter().map(|(key, digest)| (key, KeyState::certified(digest))).collect_tree(),
             windows: BTreeSet::new(),
             keys_per_operator: BTreeMap::new(),
             invalid_signatures: BTreeMap::new(),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use alloy_primitives::{Address, B256};
-use eigenshift_types::EventLog;
+use eigenshift_types::{CollectTree, EventLog};
 
 use crate::LogFilter;
 
@@ -30,8 +30,9 @@ pub(super) struct Query {
 
 impl Query {
     pub fn of(filter: &LogFilter) -> Self {
-        let topics0 = filter.topics0.iter().copied().collect();
-        Self { addresses: BTreeSet::from([filter.address]), topics0, from: filter.from, to: filter.to }
+        let topics0 = filter.topics0.iter().copied().collect_tree();
+        let addresses = [filter.address].into_iter().collect_tree();
+        Self { addresses, topics0, from: filter.from, to: filter.to }
     }
 
     pub fn matches(&self, log: &EventLog) -> bool {
@@ -91,8 +92,8 @@ impl Scans {
         let wants_all = self.filters.keys().any(|(_, topics0)| topics0.is_empty());
         let topics0 = self.filters.keys().flat_map(|(_, topics0)| topics0).copied();
         Query {
-            addresses: self.filters.keys().map(|(address, _)| *address).collect(),
-            topics0: if wants_all { BTreeSet::new() } else { topics0.collect() },
+            addresses: self.filters.keys().map(|(address, _)| *address).collect_tree(),
+            topics0: if wants_all { BTreeSet::new() } else { topics0.collect_tree() },
             from: self.filters.values().map(|usage| usage.from).fold(head, u64::min),
             to: head,
         }

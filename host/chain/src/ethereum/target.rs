@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_env::Backoff;
 use eigenshift_env::http::Client;
+use eigenshift_types::CollectTree;
 use parking_lot::Mutex;
 
 use super::RpcUrl;
@@ -139,7 +140,7 @@ impl Target {
             url: self.url.to_string(),
             out: (record.failures > 0).then(|| record.why.clone()),
             behind_seconds: record.behind,
-            refuses: record.refused.iter().map(|(method, (why, _))| (method.clone(), why.clone())).collect(),
+            refuses: record.refused.iter().map(|(method, (why, _))| (method.clone(), why.clone())).collect_tree(),
         }
     }
 }

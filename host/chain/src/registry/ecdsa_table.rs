@@ -54,7 +54,8 @@ fn as_the_verifier_counts(entries: &[Entry]) -> Result<Vec<Entry>, Error> {
     if types > MAX_WEIGHTS {
         return Err(Error::TooLarge { max: MAX_WEIGHTS, unit: "types of weight" });
     }
-    let mut seen = BTreeSet::from([Address::ZERO]);
+    let mut seen = BTreeSet::new();
+    seen.insert(Address::ZERO);
     let mut counted = Vec::with_capacity(entries.len());
     let mut unusable: Option<Vec<Stake>> = None;
     for entry in entries {

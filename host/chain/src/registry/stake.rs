@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, B256, U256};
 use alloy_sol_types::{SolCall, SolEvent, sol};
-use eigenshift_types::{BlockRef, OperatorRecord, OperatorSet, StakeRegistry};
+use eigenshift_types::{BlockRef, CollectTree, OperatorRecord, OperatorSet, StakeRegistry};
 use tokio::sync::Mutex;
 
 use super::history::Past;
@@ -86,7 +86,7 @@ impl Checkpoints {
     /// Otherwise anybody could stop the cluster by registering many accounts with dust.
     fn records(&self) -> Vec<OperatorRecord> {
         let mut staked: Vec<_> = self.staked().collect();
-        staked.sort_by_key(|(account, operator)| (Reverse(operator.weight), **account));
+        staked.sort_unstable_by_key(|(account, operator)| (Reverse(operator.weight), **account));
         let lightest = staked.split_off(if staked.len() > MAX_OPERATORS { MAX_OPERATORS - 1 } else { staked.len() });
         let rest = lightest.into_iter().map(|(_, operator)| operator.weight).reduce(U256::saturating_add);
         let rows = staked.into_iter().map(|(account, operator)| (*account, operator.key, operator.weight));
@@ -215,7 +215,7 @@ impl Reader {
                 };
                 let accounts =
                     events.iter().filter_map(|event| event.topics.get(1)).map(|topic| Address::from_word(*topic));
-                found.read(chain, registry.address, &accounts.collect(), at.hash).await?;
+                found.read(chain, registry.address, &accounts.collect_tree(), at.hash).await?;
                 if found.staked().count() > MAX_STAKED_ACCOUNTS {
                     return Err(Error::TooLarge { max: MAX_STAKED_ACCOUNTS, unit: "operators" });
                 }

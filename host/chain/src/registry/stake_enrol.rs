@@ -4,7 +4,7 @@
 
 use alloy_primitives::{Address, B256, U256};
 use alloy_sol_types::{SolCall, sol};
-use eigenshift_types::Stake;
+use eigenshift_types::{CollectTree, Stake};
 
 use super::enrol::{abi as core, become_operator};
 use super::stake::Checkpoints;
@@ -67,7 +67,7 @@ impl StakeRegistryContracts<'_> {
 
     pub async fn registration_status(&self, operator: Address) -> Result<RegistrationStatus, Error> {
         let mut checkpoints = Checkpoints::default();
-        checkpoints.read(self.chain, self.registry, &[operator].into(), self.at).await?;
+        checkpoints.read(self.chain, self.registry, &[operator].into_iter().collect_tree(), self.at).await?;
         let own = checkpoints.accounts.get(&operator);
         Ok(RegistrationStatus {
             is_registered: self.query(self.registry, abi::operatorRegisteredCall { operator }).await?,

@@ -63,7 +63,8 @@ impl Allocations<'_> {
     /// Whether the endpoint honours a block number override in `eth_call`.
     async fn honours_block_override(&self, number: u64) -> Result<bool, Error> {
         let number = U256::from(number);
-        let state = BTreeMap::from([(READER, json!({ "code": Bytes::from(BLOCK_NUMBER) }))]);
+        let mut state = BTreeMap::new();
+        state.insert(READER, json!({ "code": Bytes::from(BLOCK_NUMBER) }));
         let params = json!([{ "to": READER }, "latest", state, { "number": number }]);
         let reply = match self.source.raw_request("eth_call", params).await {
             Err(Error::Refused { .. }) => return Ok(false),

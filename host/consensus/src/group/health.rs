@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_types::NodeId;
+use eigenshift_types::{CollectTree, NodeId};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -72,7 +72,7 @@ impl Group {
             leader: metrics.current_leader.map(NodeId),
             last_log: metrics.last_log_index,
             purged: metrics.purged.map(|id| id.index),
-            members: members.collect(),
+            members: members.collect_tree(),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Membership changes. Only the leader can make them, one at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_types::NodeId;
+use eigenshift_types::{CollectTree, NodeId};
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -60,7 +60,7 @@ impl Group {
         if metrics.membership_config.get_node(&peer.node.0).is_some() {
             return Err(MembershipError::AlreadyMember(peer.node));
         }
-        let changes = ChangeMembers::AddNodes(BTreeMap::from([(peer.node.0, peer.into())]));
+        let changes = ChangeMembers::AddNodes([(peer.node.0, peer.into())].into_iter().collect_tree());
         self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
@@ -83,7 +83,8 @@ impl Group {
         if !is_alive || behind > MAX_PROMOTION_LAG {
             return Err(MembershipError::NotCaughtUp { node, behind, silent_for });
         }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), RemovedVoter::StaysLearner, &metrics).await
+        let changes = ChangeMembers::AddVoterIds([node.0].into_iter().collect_tree());
+        self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
     /// Demotes a voter to learner. It must be outbound-only, or absent while a learner needs its seat.
@@ -93,14 +94,15 @@ impl Group {
         if metrics.membership_config.get_node(&node.0).is_none() {
             return Err(MembershipError::Unknown(node));
         }
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect_tree();
         if !voters.contains(&node.0) {
             return Err(MembershipError::AlreadyLearner(node));
         }
         if voters.len() == 1 {
             return Err(MembershipError::LastVoter(node));
         }
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([node.0])), RemovedVoter::StaysLearner, &metrics).await
+        let changes = ChangeMembers::RemoveVoters([node.0].into_iter().collect_tree());
+        self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
     /// Replaces the URL of a member. Its key must not change.
@@ -112,7 +114,7 @@ impl Group {
             Some(member) if member.key == peer.key => {}
             _ => return Err(MembershipError::Unknown(peer.node)),
         }
-        let changes = ChangeMembers::SetNodes(BTreeMap::from([(peer.node.0, peer.into())]));
+        let changes = ChangeMembers::SetNodes([(peer.node.0, peer.into())].into_iter().collect_tree());
         self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
@@ -123,8 +125,8 @@ impl Group {
         let Some(member) = metrics.membership_config.get_node(&node.0).cloned() else {
             return Err(MembershipError::Unknown(node));
         };
-        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let ids = BTreeSet::from([node.0]);
+        let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect_tree();
+        let ids: BTreeSet<u64> = [node.0].into_iter().collect_tree();
         let changes = if !voters.contains(&node.0) {
             ChangeMembers::RemoveNodes(ids)
         } else if voters.len() > 1 {
@@ -228,7 +230,7 @@ impl Group {
     pub async fn is_dispensable(&self) -> bool {
         let this = self.node().0;
         let others: BTreeSet<u64> =
-            self.metrics().membership_config.voter_ids().filter(|voter| *voter != this).collect();
+            self.metrics().membership_config.voter_ids().filter(|voter| *voter != this).collect_tree();
         let replies = join_all(others.iter().map(|voter| self.replies_to_probe(NodeId(*voter)))).await;
         replies.into_iter().filter(|replies| *replies).count() * 2 > others.len()
     }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use eigenshift_types::CollectTree;
+
 use crate::machine::ApprovedMembers;
 use crate::raft::Member;
 use crate::record::MembershipRecord;
@@ -61,7 +63,7 @@ pub(super) fn check(
         return Err(Violation::Ineligible(node));
     }
     let Some(ApprovedMembers { members, max_voters }) = approved else { return Ok(None) };
-    let members: BTreeMap<u64, Member> = members.iter().map(|peer| (peer.node.0, peer.clone().into())).collect();
+    let members: BTreeMap<u64, Member> = members.iter().map(|peer| (peer.node.0, peer.clone().into())).collect_tree();
     let mut changed = next.nodes.iter().filter(|(node, member)| before.nodes.get(node) != Some(member));
     if let Some((node, _)) = changed.find(|(node, member)| members.get(node) != Some(member)) {
         return Err(Violation::Addition(*node));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_types::NodeId;
+use eigenshift_types::{CollectTree, NodeId};
 
 /// Two refusals count as separate if they are this far apart. Concurrent calls share one dial.
 pub(super) const REDIAL_INTERVAL: Duration = Duration::from_millis(25);
@@ -29,7 +29,7 @@ impl Refusals {
         let is_evidence = |(first, last): (Duration, Duration)| {
             last.saturating_sub(first) >= REDIAL_INTERVAL && now.saturating_sub(last) < REFUSAL_TTL
         };
-        self.0.iter().filter(|(_, times)| is_evidence(**times)).map(|(node, _)| *node).collect()
+        self.0.iter().filter(|(_, times)| is_evidence(**times)).map(|(node, _)| *node).collect_tree()
     }
 }
 

@@ -86,7 +86,7 @@ impl Group {
             .filter_map(|(node, peer)| Some((peer.silent_for?, *node)))
             .filter(|(silent_for, _)| *silent_for <= max_silence)
             .collect();
-        others.sort();
+        others.sort_unstable();
         others.into_iter().map(|(_, node)| node).collect()
     }
 

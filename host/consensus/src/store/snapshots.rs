@@ -52,7 +52,7 @@ fn files(store: &Store, group: &AvsId) -> io::Result<Vec<(u64, PathBuf)>> {
     let index = |path: &Path| index_in(path.file_name()?.to_str()?, group);
     let paths = store.0.env.disk.list(&store.0.snapshots)?;
     let mut found: Vec<_> = paths.into_iter().filter_map(|path| Some((index(&path)?, path))).collect();
-    found.sort_by(|a, b| b.cmp(a));
+    found.sort_unstable_by(|a, b| b.cmp(a));
     Ok(found)
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::{Env, Stream};
-use eigenshift_types::{AvsId, NodePublicKey, frame};
+use eigenshift_types::{AvsId, CollectTree, NodePublicKey, frame};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use http_body_util::{BodyExt, Full, Limited};
@@ -274,7 +274,7 @@ impl Client {
             .iter()
             .filter(|(to, pooled)| to.lane == Lane::Control && pooled.is_used)
             .map(|(to, _)| to.key)
-            .collect();
+            .collect_tree();
         connections.retain(|to, pooled| {
             std::mem::take(&mut pooled.is_used) || (to.lane == Lane::Log && with_heartbeats.contains(&to.key))
         });

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use eigenshift_env::connections::{self, ConnectionLimiter, ConnectionPermit, Origin};
 use eigenshift_env::{Env, Listener, Stream};
 use eigenshift_types::frame::{self, FrameError};
-use eigenshift_types::{AvsId, NodePublicKey};
+use eigenshift_types::{AvsId, CollectTree, NodePublicKey};
 use futures::FutureExt;
 use futures::future::join_all;
 use http::{Method, StatusCode};
@@ -259,12 +259,13 @@ impl Server {
         heartbeats: Vec<Request>,
     ) -> BTreeMap<AvsId, CallResult> {
         let heartbeats = heartbeats.into_iter().filter(|request| request.call.is_heartbeat());
-        let by_group: BTreeMap<AvsId, Request> = heartbeats.map(|request| (request.group.clone(), request)).collect();
+        let by_group: BTreeMap<AvsId, Request> =
+            heartbeats.map(|request| (request.group.clone(), request)).collect_tree();
         let replies = by_group.into_iter().map(|(group, request)| async {
             let reply = self.env.timeout(BATCHED_HEARTBEAT_TIMEOUT, self.dispatch(key, request)).await?;
             Some((group, reply))
         });
-        join_all(replies).await.into_iter().flatten().collect()
+        join_all(replies).await.into_iter().flatten().collect_tree()
     }
 
     async fn dispatch(&self, key: Option<&NodePublicKey>, request: Request) -> CallResult {

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use eigenshift_ledger::durable::APPLICATION_PREFIX;
 use eigenshift_ledger::{State, TriggerId};
-use eigenshift_types::{Address, B256, OperatorId, frame, keccak256};
+use eigenshift_types::{Address, B256, CollectTree, OperatorId, frame, keccak256};
 
 use crate::rpc::requests::RequestError;
 
@@ -29,7 +29,7 @@ fn ledger_key(operator: OperatorId, key: B256) -> String {
 /// account, which outlives a signing key. Before, it derives from the signing key, so that a downgraded node finds it.
 pub(crate) fn request_key(state: &State, account: Address, operator: OperatorId, key: B256) -> String {
     let former_ids = state.sets.values().filter_map(|set| Some(set.by_address(account)?.id));
-    let ids: BTreeSet<OperatorId> = former_ids.chain([operator]).collect();
+    let ids: BTreeSet<OperatorId> = former_ids.chain([operator]).collect_tree();
     let mut keys = ids.into_iter().map(|id| ledger_key(id, key));
     let scope = if state.rules().retries_slots_and_requests() { OperatorId(account.into_word()) } else { operator };
     keys.find(|key| state.is_used(&TriggerId::Request { key: key.clone() })).unwrap_or_else(|| ledger_key(scope, key))

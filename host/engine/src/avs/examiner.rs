@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::queue::{QuestionId, Waiting};
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId, majority};
-use eigenshift_types::{Address, B256, NodeId, Quorums, TaskIndex};
+use eigenshift_types::{Address, B256, CollectTree, NodeId, Quorums, TaskIndex};
 use futures::future::join_all;
 
 use super::AvsHandle;
@@ -174,13 +174,13 @@ impl<'a> Examiner<'a> {
             window_ms: state.settings.as_ref().map_or(0, |settings| settings.window_ms),
         };
         let guarded = avs.ctx.guard.blocked.list(state).into_iter();
-        let guarded = guarded.map(|(task, blocker)| (task.spec.index, blocker)).collect();
+        let guarded = guarded.map(|(task, blocker)| (task.spec.index, blocker)).collect_tree();
         let mut examiner = Self { avs, state, local, circumstances, guarded, rosters: BTreeMap::new() };
         let senders = state.members.iter().filter(|(_, member)| !member.down).filter_map(|(node, member)| {
             let reported = examiner.node_report(*node).and_then(|report| report.sender.clone());
             Some((*node, reported.or_else(|| sender_fault(state, *member.obstacles.get(node)?))?))
         });
-        examiner.circumstances.senders = senders.collect();
+        examiner.circumstances.senders = senders.collect_tree();
         examiner
     }
 
@@ -225,7 +225,7 @@ impl<'a> Examiner<'a> {
         if !self.rosters.contains_key(&terms) {
             let set = self.state.sets.get(&digest)?;
             let members: BTreeMap<Address, _> =
-                self.state.members.iter().map(|(node, member)| (member.operator(), (*node, member))).collect();
+                self.state.members.iter().map(|(node, member)| (member.operator(), (*node, member))).collect_tree();
             let seats = set.operators.iter().map(|record| {
                 let member = members.get(&record.address);
                 let outage = member.and_then(|(node, member)| self.outage_of(*node, member));
@@ -376,7 +376,7 @@ impl AvsHandle {
         let local = self.local_state(Some(Arc::default()));
         let questions = self.read(|state| {
             let examiner = Examiner::new(self, state, &local);
-            let running: BTreeMap<_, _> = state.unsettled_tasks().map(|task| (&task.trigger, task)).collect();
+            let running: BTreeMap<_, _> = state.unsettled_tasks().map(|task| (&task.trigger, task)).collect_tree();
             let report = |(trigger, block): &(TriggerId, u64)| {
                 let id = QuestionId::of_trigger(trigger, *block);
                 let waiting = id.map_or(state.queue.durable.retries.get(trigger), |id| state.queue.waiting.get(&id));
@@ -453,7 +453,7 @@ impl AvsHandle {
                 let verdict = Verdict { is_confirmed: false, ..examiner.verdict(open) };
                 (verdict.party == Party::Team).then_some((open.waiting?.reason.clone(), verdict))
             });
-            precedents.collect()
+            precedents.collect_tree()
         })
     }
 }

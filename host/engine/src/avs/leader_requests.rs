@@ -9,7 +9,7 @@ use eigenshift_ledger::Command;
 use eigenshift_ledger::Rules;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_types::logic::MAX_CALL_TIME;
-use eigenshift_types::{Bytes, NodeId, SignedJoin, TaskIndex};
+use eigenshift_types::{Bytes, CollectTree, NodeId, SignedJoin, TaskIndex};
 use futures::future::join_all;
 use tracing::Instrument;
 
@@ -257,7 +257,7 @@ impl AvsHandle {
             };
             (node, record)
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(asked).await.into_iter().collect_tree()
     }
 
     /// Whether and how this operator responded to a task. The responses are withheld while the task is live, because other operators could

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId, short_reason};
 use eigenshift_ledger::{Command, State, TriggerId, majority};
-use eigenshift_types::B256;
+use eigenshift_types::{B256, CollectTree};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -254,7 +254,7 @@ impl AvsHandle {
         let (summary, Survey { total, open, triggers }) = self.survey_questions(MAX_OPEN);
         self.read(|state| {
             let tasks: BTreeMap<_, _> =
-                state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
+                state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect_tree();
             let request =
                 |id: &QuestionId| self.listed_request(&id.trigger(self.ctx.service.chain_id), tasks.get(id).copied());
             let closed = latest_closings(&state.queue.closed).into_iter();

@@ -8,7 +8,7 @@ use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::Group;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Publishers;
-use eigenshift_types::{Amount, B256, NodeKey, Service, SignedJoin};
+use eigenshift_types::{Amount, B256, CollectTree, NodeKey, Service, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -252,7 +252,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         trust: Mutex::new(Trust {
             publishers: options.publishers,
             first_bundle: options.first_bundle,
-            configured: configured.into_iter().collect(),
+            configured: configured.into_iter().collect_tree(),
         }),
         waiting: Mutex::default(),
         shadows: Shadows::new(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
-use eigenshift_types::{B256, NodeId, Outcome, TaskIndex};
+use eigenshift_types::{B256, CollectTree, NodeId, Outcome, TaskIndex};
 use futures::future::{OptionFuture, join};
 
 use super::AvsHandle;
@@ -49,7 +49,7 @@ impl<'a> Entry<'a> {
         let open = Open::all(state, chain_id).into_iter();
         let mut all: Vec<Self> =
             open.map(|question| Self { question, state: QuestionState::Open, closing: None, reason: None }).collect();
-        let open_tasks: BTreeSet<TaskIndex> = all.iter().filter_map(|entry| entry.question.index()).collect();
+        let open_tasks: BTreeSet<TaskIndex> = all.iter().filter_map(|entry| entry.question.index()).collect_tree();
         let mut ended: BTreeMap<TriggerId, Self> = BTreeMap::new();
         for task in state.tasks.values().filter(|task| !open_tasks.contains(&task.spec.index)) {
             ended.insert(task.trigger.clone(), Self::of_ended(task));
@@ -375,7 +375,7 @@ impl AvsHandle {
     ) -> Story {
         let Open { trigger, id, task, time, .. } = &entry.question;
         let signers: BTreeSet<_> =
-            task.and_then(|task| Signers::of(state, task)).iter().flat_map(Signers::accounts).collect();
+            task.and_then(|task| Signers::of(state, task)).iter().flat_map(Signers::accounts).collect_tree();
         let has_operators = task.is_some() || entry.state == QuestionState::Open;
         let seats = rows.examiner.roster(*task).filter(|_| has_operators).map_or(&[][..], |roster| &roster.seats);
         let types = self.ctx.versions.types(task.map_or(state.bundle, |task| task.spec.bundle_digest));

@@ -7,7 +7,7 @@ use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Phase, Rules, Settings, State, majority};
 use eigenshift_types::logic::{self, NewTask, TriggerPlan};
-use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, BlockRef, CollectTree, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +93,7 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
             ..Waiting::default()
         };
     }
-    queue.marks = queue.marks.range((cursor.block, cursor.log_index, 0)..).take(MAX_MARKS).copied().collect();
+    queue.marks = queue.marks.range((cursor.block, cursor.log_index, 0)..).take(MAX_MARKS).copied().collect_tree();
     queue
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::logic::{self, Observation, Usage};
-use eigenshift_types::{B256, Bytes, TaskIndex};
+use eigenshift_types::{B256, Bytes, CollectTree, TaskIndex};
 use futures::future::join3;
 use tracing::Instrument;
 
@@ -187,7 +187,7 @@ impl AvsHandle {
             hand_over_due: state.rotation.due,
             live_tasks: state.live_tasks().count(),
             ended_tasks: state.ended.len(),
-            counters: counters.iter().map(|((event, code), count)| (format!("{event}/{code}"), *count)).collect(),
+            counters: counters.iter().map(|((event, code), count)| (format!("{event}/{code}"), *count)).collect_tree(),
             questions,
             halted,
             spending,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use eigenshift_ledger::apply::bundles as rules;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_ledger::{Command, Refusal, State};
-use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
+use eigenshift_types::{B256, CollectTree, NodeId, NodeSignature, OperatorSet};
 
 use super::attendance::down_members;
 use super::clean_up::{CleanUp, References};
@@ -184,7 +184,7 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     // This comes last: the voters may still reach a member that is marked as down, and their objection must not block a rollback.
     let ready_without_down_members = || {
         let down = state.members.iter().filter(|(node, member)| member.down && **node != local.node);
-        let down: BTreeSet<NodeId> = down.map(|(node, _)| *node).collect();
+        let down: BTreeSet<NodeId> = down.map(|(node, _)| *node).collect_tree();
         candidates().find(|digest| local.loaded.contains(digest) && rules::is_ready_without(state, *digest, set, &down))
     };
     match ready.or_else(roll_back).or_else(ready_without_down_members) {
@@ -343,7 +343,7 @@ impl Driver {
             node: ctx.identity.node,
             leads: ctx.leads(),
             caught_up,
-            loaded: ctx.versions.digests().into_iter().collect(),
+            loaded: ctx.versions.digests().into_iter().collect_tree(),
             loading: self.loads.digests().clone(),
             refused: self.refused.clone(),
             waiting,
@@ -395,10 +395,10 @@ impl Driver {
         // This runs after each change of the ledger, so only the signatures of waiting bundles are hashed.
         let is_waiting = |digest: &B256| bundles.waiting.lock().get(*digest).is_some();
         let signatures: BTreeMap<B256, _> =
-            wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature_hash(digest))).collect();
+            wanted.into_iter().filter(is_waiting).map(|digest| (digest, bundles.signature_hash(digest))).collect_tree();
         let before = last_approved(bundles, self.store.as_ref());
         let held = |digest: B256| Some((digest, obstacle(&self.ctx, digest)?.to_string()));
-        let held: BTreeMap<B256, String> = self.ctx.ledger.read(proposed).into_iter().filter_map(held).collect();
+        let held: BTreeMap<B256, String> = self.ctx.ledger.read(proposed).into_iter().filter_map(held).collect_tree();
         let mut waiting = bundles.waiting.lock();
         waiting.retain(&signatures, before);
         waiting.hold(held);

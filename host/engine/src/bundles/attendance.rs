@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_ledger::apply::bundles as rules;
-use eigenshift_types::{B256, NodeId, OperatorSet};
+use eigenshift_types::{B256, CollectTree, NodeId, OperatorSet};
 use futures::future::join_all;
 
 use crate::context::AvsContext;
@@ -20,7 +20,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Returns the members that do not reply to this node. Returns none of them if they cannot decide whether the bundle is activated.
 pub(super) async fn down_members(ctx: &AvsContext, digest: B256, set: &OperatorSet) -> BTreeSet<NodeId> {
     let (members, unready, is_decisive) = ctx.ledger.read(|state| {
-        let members: BTreeSet<NodeId> = state.members.keys().copied().collect();
+        let members: BTreeSet<NodeId> = state.members.keys().copied().collect_tree();
         let unready =
             state.bundle_reports.get(&digest).map_or_else(|| members.clone(), |reports| &members - &reports.ready);
         let is_decisive = state.proposals.contains_key(&digest)
@@ -42,5 +42,5 @@ pub(super) async fn down_members(ctx: &AvsContext, digest: B256, set: &OperatorS
 async fn silent_members(ctx: &AvsContext, mut members: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     members.remove(&ctx.identity.node);
     let probes = members.into_iter().map(async |node: NodeId| (!reaches(&ctx.group, node).await).then_some(node));
-    join_all(probes).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect_tree()
 }

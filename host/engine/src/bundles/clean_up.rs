@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_ledger::State;
-use eigenshift_types::B256;
+use eigenshift_types::{B256, CollectTree};
 
 /// The bundles that a state of the ledger refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,8 +24,8 @@ impl References {
     pub fn of(state: &State) -> Self {
         let tasks = state.tasks.values().map(|task| task.spec.bundle_digest);
         let used_by_tasks =
-            std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect();
-        Self { applied: state.applied, used_by_tasks, proposed: state.proposals.keys().copied().collect() }
+            std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect_tree();
+        Self { applied: state.applied, used_by_tasks, proposed: state.proposals.keys().copied().collect_tree() }
     }
 }
 
@@ -44,7 +44,7 @@ impl CleanUp {
     ///
     /// The log begins after the entry `purged`. The newest snapshot is never older than that entry.
     pub fn deletable(&mut self, on_disk: &[B256], references: &References, purged: Option<u64>) -> Vec<B256> {
-        let used_by_tasks = self.used_by_tasks.get_or_insert_with(|| on_disk.iter().copied().collect());
+        let used_by_tasks = self.used_by_tasks.get_or_insert_with(|| on_disk.iter().copied().collect_tree());
         used_by_tasks.extend(&references.used_by_tasks);
         used_by_tasks.retain(|digest| on_disk.contains(digest) || references.used_by_tasks.contains(digest));
         let is_referenced =

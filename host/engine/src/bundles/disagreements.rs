@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use eigenshift_ledger::{Command, Phase, State, Task};
-use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
+use eigenshift_types::{B256, CollectTree, Outcome, ResponseKey, TaskIndex};
 
 use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
@@ -33,7 +33,7 @@ impl EndedTask {
         let Phase::Closed(outcome) = &task.phase else { return None };
         let certified = task.certificates.iter().map(|(key, certificate)| (key.clone(), certificate.digest));
         let expired = *outcome == Outcome::Expired;
-        Some(Self { task: GuardedTask::of(task), certified: certified.collect(), expired })
+        Some(Self { task: GuardedTask::of(task), certified: certified.collect_tree(), expired })
     }
 }
 

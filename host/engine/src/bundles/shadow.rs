@@ -10,7 +10,7 @@ use std::sync::Arc;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Shadow;
 use eigenshift_types::logic::{CallError, Observation, Signable, Task};
-use eigenshift_types::{B256, ResponseKey, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, CollectTree, ResponseKey, SigningDomain, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -81,17 +81,17 @@ impl Shadows {
     }
 
     pub fn digests(&self) -> BTreeSet<B256> {
-        self.running.lock().keys().copied().collect()
+        self.running.lock().keys().copied().collect_tree()
     }
 
     pub fn progress(&self) -> BTreeMap<B256, ShadowStatus> {
-        self.running.lock().iter().map(|(digest, shadow)| (*digest, shadow.status.clone())).collect()
+        self.running.lock().iter().map(|(digest, shadow)| (*digest, shadow.status.clone())).collect_tree()
     }
 
     /// The verdicts on shadows that have finished.
     pub fn verdicts(&self) -> BTreeMap<B256, Verdict> {
         let running = self.running.lock();
-        running.iter().filter_map(|(digest, shadow)| Some((*digest, verdict(&shadow.status)?))).collect()
+        running.iter().filter_map(|(digest, shadow)| Some((*digest, verdict(&shadow.status)?))).collect_tree()
     }
 
     /// Queues a task for comparison, if any shadow run is still unfinished.
@@ -99,7 +99,7 @@ impl Shadows {
         if self.unfinished().is_empty() {
             return;
         }
-        let responses = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
+        let responses = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect_tree();
         let domain = ctx.signing_domain(spec);
         let bundle = spec.bundle_digest;
         let sample = Sample { task: ctx.task(spec), seen: ctx.observations(spec), domain, bundle, responses };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_ledger::{Rules, State, Task, TriggerId};
-use eigenshift_types::{B256, TaskIndex};
+use eigenshift_types::{B256, CollectTree, TaskIndex};
 
 use super::Bundles;
 use crate::chain::feed::bounds;
@@ -47,7 +47,7 @@ pub(super) enum Obstacle {
 fn lags(logic: &dyn Callbacks) -> Lags {
     let has_triggers = |id: u64| logic.source().is_some_and(|source| !source.chain_event_filters(id).is_empty());
     let chains = logic.source_chains().iter().filter(|chain| has_triggers(chain.id()));
-    chains.map(|chain| (chain.id(), chain.lag())).collect()
+    chains.map(|chain| (chain.id(), chain.lag())).collect_tree()
 }
 
 fn compare(new: &Lags, active: &Lags, ledger_version: u32) -> Option<Obstacle> {

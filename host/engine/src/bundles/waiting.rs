@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eigenshift_types::B256;
+use eigenshift_types::{B256, CollectTree};
 
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::Fault;
@@ -63,7 +63,7 @@ impl Waiting {
     /// Replaces the bundles that are loaded but held back, each with its reason.
     pub(super) fn hold(&mut self, reasons: BTreeMap<B256, String>) {
         self.held =
-            reasons.into_iter().map(|(digest, why)| (digest, Wait { asks: None, missing: Some(why) })).collect();
+            reasons.into_iter().map(|(digest, why)| (digest, Wait { asks: None, missing: Some(why) })).collect_tree();
     }
 
     pub(super) fn retry_all(&mut self) {
@@ -87,7 +87,7 @@ impl Waiting {
     /// Applies `part` to each waiting or held bundle, and omits those for which it returns None.
     pub fn collect<T>(&self, part: impl Fn(&Wait) -> Option<T>) -> BTreeMap<B256, T> {
         let unloaded = self.bundles.iter().map(|(digest, (_, wait))| (digest, wait));
-        unloaded.chain(&self.held).filter_map(|(digest, wait)| Some((*digest, part(wait)?))).collect()
+        unloaded.chain(&self.held).filter_map(|(digest, wait)| Some((*digest, part(wait)?))).collect_tree()
     }
 }
 

@@ -11,7 +11,7 @@ use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{Chain, Error, Header, registry};
 use eigenshift_env::Env;
 use eigenshift_ledger::{Rules, Settings, State};
-use eigenshift_types::{Address, B256, OperatorSet, Quorums, Registry, Stake, TableRegistry};
+use eigenshift_types::{Address, B256, CollectTree, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
 use self::tables::TableStore;
@@ -43,7 +43,7 @@ pub(crate) fn missing_stake(
     quorums: &Quorums,
     operators: impl Iterator<Item = Address>,
 ) -> Option<String> {
-    let operators: BTreeSet<Address> = operators.collect();
+    let operators: BTreeSet<Address> = operators.collect_tree();
     quorums.numbers.iter().zip(&quorums.thresholds).find_map(|(number, threshold)| {
         let Some((position, quorum)) = set.quorums.iter().enumerate().find(|(_, quorum)| quorum.number == *number)
         else {

@@ -18,7 +18,9 @@ use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Backoff, Env, Pool};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, Settings, State};
-use eigenshift_types::{Address, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic};
+use eigenshift_types::{
+    Address, CollectTree, NodeId, OperatorId, Registry, Service, SigningDomain, TaskIndex, TaskSpec, logic,
+};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -292,7 +294,7 @@ impl AvsContext {
         };
         self.ledger.read(|state| {
             let reachable = state.members.iter().filter(|(node, member)| !member.down || is_responsive(**node));
-            reachable.map(|(_, member)| member.operator()).collect()
+            reachable.map(|(_, member)| member.operator()).collect_tree()
         })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{DEFAULT_CALL_TIME, MAX_CALL_TIME};
-use eigenshift_types::{B256, TaskSpec};
+use eigenshift_types::{B256, CollectTree, TaskSpec};
 
 use super::AvsContext;
 use crate::telemetry::times::millis;
@@ -103,7 +103,7 @@ impl AvsContext {
         let mut bundles = self.versions.digests();
         bundles.extend(self.slow.fetched.lock().iter().map(|(bundle, _)| *bundle));
         let times = bundles.into_iter().map(|bundle| (bundle, self.extra_time(bundle)));
-        times.filter(|(_, extra)| !extra.is_zero()).collect()
+        times.filter(|(_, extra)| !extra.is_zero()).collect_tree()
     }
 
     /// How much longer the creation of a task may take. Zero unless the bundle is slow and may observe.

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eigenshift_types::{NodeId, OperatorRecord, OperatorSet, Quorums, Stake};
+use eigenshift_types::{CollectTree, NodeId, OperatorRecord, OperatorSet, Quorums, Stake};
 
 use super::reason;
 use crate::chain::operator_sets::missing_stake;
@@ -212,7 +212,7 @@ impl<'a> Roster<'a> {
     /// The main cause, if the members without a fault have too little stake.
     fn blocking<'b>(&'b self, fault_of: impl Fn(&'b Seat<'a>) -> Option<&'b Fault>) -> Option<Verdict> {
         let faults: BTreeMap<NodeId, &Fault> =
-            self.seats.iter().filter_map(|seat| Some((seat.node?, fault_of(seat)?))).collect();
+            self.seats.iter().filter_map(|seat| Some((seat.node?, fault_of(seat)?))).collect_tree();
         let is_able = |seat: &Seat<'_>| seat.node.is_some_and(|node| !faults.contains_key(&node));
         if self.can_certify(is_able) {
             return None;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::{MembershipError, Peer, PeerBook, PeerHealth};
 use eigenshift_ledger::{State, majority};
-use eigenshift_types::NodeId;
+use eigenshift_types::{CollectTree, NodeId};
 
 use crate::context::AvsContext;
 use crate::replication::replica::peer;
@@ -153,7 +153,7 @@ pub(super) fn missing_changes(state: &State, group: &Group, long_down_voter: Opt
         return Vec::new();
     }
     let raft = &group.members;
-    let known_peers: BTreeMap<NodeId, &Peer> = group.peers.iter().map(|known| (known.node, known)).collect();
+    let known_peers: BTreeMap<NodeId, &Peer> = group.peers.iter().map(|known| (known.node, known)).collect_tree();
     let mut changes = Vec::new();
     for (node, member) in &state.members {
         let peer = peer(*node, member);

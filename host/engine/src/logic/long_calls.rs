@@ -20,7 +20,7 @@ use std::time::Duration;
 use eigenshift_env::{Backoff, Env};
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{CallError, DEFAULT_CALL_TIME, MAX_CALL_TIME};
-use eigenshift_types::{B256, BlockRef, Bytes, TaskIndex, frame, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, CollectTree, TaskIndex, frame, keccak256};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -464,7 +464,7 @@ impl LongCalls {
         let mut restored = self.restored.lock();
         restored.retain(|_, saved| self.age_of(saved) < HOLD_TIMEOUT);
         let in_demand = calls.values().filter(|call| call.demand != Demand::Gone);
-        restored.clone().into_iter().chain(in_demand.filter_map(|call| call.saved.clone())).collect()
+        restored.clone().into_iter().chain(in_demand.filter_map(|call| call.saved.clone())).collect_tree()
     }
 
     /// How long a new call needs if `ahead` calls share `capacity` slots before it. If it must wait, the estimate has a reserve,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_ledger::State;
 use eigenshift_types::logic::{CallError, EventFilter, Observation, Signable, Subscription, Task};
-use eigenshift_types::{B256, Bytes, schemas};
+use eigenshift_types::{B256, Bytes, CollectTree, schemas};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +93,7 @@ impl LoadedVersions {
 
     /// The names of the versions that have one.
     pub fn names(&self) -> BTreeMap<B256, String> {
-        self.loaded.read().iter().filter_map(|(digest, logic)| Some((*digest, logic.name()?))).collect()
+        self.loaded.read().iter().filter_map(|(digest, logic)| Some((*digest, logic.name()?))).collect_tree()
     }
 
     pub fn digests(&self) -> Vec<B256> {

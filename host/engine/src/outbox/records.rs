@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use eigenshift_chain::SignedTransaction;
 use eigenshift_ledger::{Phase, State};
-use eigenshift_types::{Address, B256, NodeId};
+use eigenshift_types::{Address, B256, CollectTree, NodeId};
 
 use super::AllowedCall;
 
@@ -70,7 +70,7 @@ impl Records {
     pub fn add(&mut self, state: &State, record: TxRecord) -> Arc<TxRecord> {
         let record = Arc::new(record);
         let intent_txs = state.unsettled_tasks().flat_map(|task| &task.intents).map(|intent| intent.tx);
-        let tracked: BTreeSet<B256> = intent_txs.chain(state.plans.values().map(|plan| plan.latest.tx)).collect();
+        let tracked: BTreeSet<B256> = intent_txs.chain(state.plans.values().map(|plan| plan.latest.tx)).collect_tree();
         self.tracked.retain(|tx, known| Arc::strong_count(known) > 1 || tracked.contains(tx));
         self.tracked.insert(record.signed.hash, Arc::clone(&record));
         record
@@ -88,7 +88,7 @@ pub(super) fn wanted_transactions(state: &State, node: NodeId, is_blocked: bool)
     let tasks = state.unsettled_tasks().filter(|task| task.phase != Phase::Open);
     let count = |aggregator: NodeId| if aggregator == node { usize::MAX } else { usize::from(!is_blocked) };
     let intents = tasks.flat_map(|task| task.intents.iter().rev().take(count(task.aggregator)));
-    intents.map(|intent| intent.tx).chain(state.plans.values().map(|plan| plan.latest.tx)).collect()
+    intents.map(|intent| intent.tx).chain(state.plans.values().map(|plan| plan.latest.tx)).collect_tree()
 }
 
 /// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. That node may have sent these
@@ -97,7 +97,7 @@ pub(super) fn intent_nonces(state: &State, node: NodeId, account: Address) -> BT
     let tasks = state.live_tasks().filter(|task| task.aggregator == node && task.phase != Phase::Open);
     let own =
         tasks.flat_map(|task| task.intents.iter().filter(|intent| intent.assignment_epoch == task.assignment_epoch));
-    own.filter(|intent| intent.sender == account).map(|intent| intent.nonce).collect()
+    own.filter(|intent| intent.sender == account).map(|intent| intent.nonce).collect_tree()
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use eigenshift_ledger::queue::{Intake, MAX_CHANGES, QuestionId, QueueChange};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task};
-use eigenshift_types::TaskIndex;
+use eigenshift_types::{CollectTree, TaskIndex};
 
 use super::finality::Answer;
 use super::schedule::{Load, NEGLECT_TIMEOUT, Subject, scan_interval};
@@ -251,7 +251,7 @@ impl Pass<'_> {
             subject.event().is_none_or(|id| checks::is_over(state, &id, *time, view.head_time))
         });
         local.overdue =
-            over.map(|(subject, _)| subject).filter(|subject| !local.next_checks.contains_key(subject)).collect();
+            over.map(|(subject, _)| subject).filter(|subject| !local.next_checks.contains_key(subject)).collect_tree();
     }
 
     /// Failures go first, because the intake waits for them. One check is left for the others.

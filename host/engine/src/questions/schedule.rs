@@ -9,7 +9,7 @@ use std::time::Duration;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::queue::{QuestionId, Waiting};
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::TaskIndex;
+use eigenshift_types::{CollectTree, TaskIndex};
 
 use super::next::View;
 use crate::logic::refusals::Refusal;
@@ -284,7 +284,7 @@ impl Schedule {
         }
         self.keep_retrying(now);
         let idle = self.entries.iter().filter(|(_, entry)| !entry.is_running);
-        self.order = idle.map(|(subject, entry)| (entry.lane, entry.due, *subject)).collect();
+        self.order = idle.map(|(subject, entry)| (entry.lane, entry.due, *subject)).collect_tree();
         self.neglected = self.find_neglected(state, view);
     }
 

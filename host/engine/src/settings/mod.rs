@@ -20,7 +20,7 @@ use eigenshift_consensus::AskError;
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Member, Settings, State, majority};
-use eigenshift_types::{B256, ClusterId, NodeId, QuorumRecord};
+use eigenshift_types::{B256, ClusterId, CollectTree, NodeId, QuorumRecord};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -222,7 +222,7 @@ impl Ballot {
             Some(node)
         };
         let others: Vec<NodeId> = members.into_iter().filter(|node| *node != own).collect();
-        join_all(others.into_iter().map(ask)).await.into_iter().flatten().chain([own]).collect()
+        join_all(others.into_iter().map(ask)).await.into_iter().flatten().chain([own]).collect_tree()
     }
 
     /// The release that a member last reported.
@@ -387,8 +387,9 @@ impl Ballot {
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), UpgradeBlocker> {
         let replied = self.survey().await.into_iter();
         let supports_version = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
-        let support_by_member =
-            replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version))).collect();
+        let support_by_member = replied
+            .map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version)))
+            .collect_tree();
         let set = self.ctx.operator_sets.newest(&upgrade.settings).await?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &support_by_member)) {
             return Err(why);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
 use eigenshift_types::logic::{EventFilter, Subscription};
-use eigenshift_types::{Address, B256, NodeId, schemas};
+use eigenshift_types::{Address, B256, CollectTree, NodeId, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -129,7 +129,7 @@ impl ProposedStatus {
             };
             (*node, readiness)
         };
-        let members = state.members.iter().map(readiness).collect();
+        let members = state.members.iter().map(readiness).collect_tree();
         let stakes = ready_stakes(state, digest);
         Self { digest, by, ready: reports.ready.into_iter().collect(), refused: reports.refused, stakes, members }
     }
@@ -147,7 +147,7 @@ impl ProposedStatus {
         }
         // Release 0.2 lists only the refusals.
         let refusals = self.refused.iter().map(|(node, why)| (*node, Readiness::Refused { why: why.clone() }));
-        let members: BTreeMap<NodeId, Readiness> = refusals.chain(self.members.clone()).collect();
+        let members: BTreeMap<NodeId, Readiness> = refusals.chain(self.members.clone()).collect_tree();
         parts.extend(members.into_iter().filter_map(|(node, readiness)| readiness.describe(node)));
         parts.join("; ")
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_ledger::{Member, State, Task};
-use eigenshift_types::{Address, B256, Quorums, schemas};
+use eigenshift_types::{Address, B256, CollectTree, Quorums, schemas};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -41,7 +41,7 @@ pub(crate) fn needed_operators<'a>(state: &'a State, backlog: usize) -> Vec<Need
     if let Some((set, settings)) = state.latest_set.zip(state.settings.as_ref()).filter(|_| unknown > 0) {
         count(set, &settings.quorums, unknown);
     }
-    let members: BTreeSet<Address> = state.members.values().map(Member::operator).collect();
+    let members: BTreeSet<Address> = state.members.values().map(Member::operator).collect_tree();
     let mut all = BTreeMap::new();
     for ((set, ..), (quorums, questions)) in counts {
         let Some(set) = state.sets.get(&set) else { continue };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::{NodeId, ResponseKey, TaskIndex};
+use eigenshift_types::{CollectTree, NodeId, ResponseKey, TaskIndex};
 
 use crate::tasks::certificates::new_certificates::NewCertificates;
 use crate::util::since::Since;
@@ -69,7 +69,7 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
         let may_sign = joined.is_some_and(|joined| task.first_created_at > joined || state.rules().locks_answers());
         if task.is_live() && local.caught_up && may_sign {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
-            let certified = task.certificates.keys().cloned().collect();
+            let certified = task.certificates.keys().cloned().collect_tree();
             duties.respond.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });
         }
         if aggregator != local.node {

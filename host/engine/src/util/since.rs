@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_types::CollectTree;
+
 /// The conditions (facts) that currently hold, each with the monotonic time at which it began to hold.
 #[derive(Clone)]
 pub(crate) struct Since<Fact>(BTreeMap<Fact, Duration>);
@@ -23,7 +25,7 @@ impl<Fact: Ord> Since<Fact> {
                 let since = before.remove(&fact).unwrap_or(now);
                 (fact, since)
             })
-            .collect();
+            .collect_tree();
     }
 
     /// When a fact began. None if it does not hold.

@@ -134,8 +134,8 @@ fn install_seccomp_filter() -> io::Result<()> {
             let condition = SeccompCondition::new(argument, Qword, SeccompCmpOp::Eq, value)?;
             Ok::<_, seccompiler::BackendError>(vec![SeccompRule::new(vec![condition])?])
         };
-        let mut rules: BTreeMap<i64, Vec<SeccompRule>> =
-            ALLOWED_SYSCALLS.iter().map(|call| (*call, Vec::new())).collect();
+        let mut rules: BTreeMap<i64, Vec<SeccompRule>> = BTreeMap::new();
+        rules.extend(ALLOWED_SYSCALLS.iter().map(|call| (*call, Vec::new())));
         // Allow reading a resource limit, but not setting one.
         rules.insert(libc::SYS_prlimit64, only_if(2, 0)?);
         // Allow signals to the process itself: `abort` sends one.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{B256, U256};
-use eigenshift_types::{NodeId, NodeSignature, OperatorSet, Outcome, ResponseKey, Stake, TaskIndex};
+use eigenshift_types::{CollectTree, NodeId, NodeSignature, OperatorSet, Outcome, ResponseKey, Stake, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use super::members::check_approvals;
@@ -311,7 +311,7 @@ impl QuorumStakes {
                 number: *number,
                 threshold: *threshold,
                 total: set.quorums.get(position)?.total_stake,
-                members: members.filter_map(|(node, member)| Some((*node, stake(member)?))).collect(),
+                members: members.filter_map(|(node, member)| Some((*node, stake(member)?))).collect_tree(),
             })
         };
         quorums.map(of_quorum).collect()
@@ -398,7 +398,7 @@ pub fn known_set(state: &State) -> Option<&OperatorSet> {
 /// [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
 #[must_use]
 pub fn active_bundle_fails(state: &State, set: &OperatorSet) -> bool {
-    fails_for_a_third(state, set, &state.no_answers.keys().copied().collect())
+    fails_for_a_third(state, set, &state.no_answers.keys().copied().collect_tree())
 }
 
 /// Like [`active_bundle_fails`], but from version 5 on, a failure counts only with a [`FailureReport`] that has not
@@ -409,7 +409,7 @@ pub fn active_bundle_fails_at(state: &State, set: &OperatorSet, unix_ms: u64) ->
         return active_bundle_fails(state, set);
     }
     let current = state.trial.failures.iter().filter(|(_, (_, report))| report.counts_at(unix_ms));
-    fails_for_a_third(state, set, &current.map(|(node, _)| *node).collect())
+    fails_for_a_third(state, set, &current.map(|(node, _)| *node).collect_tree())
 }
 
 fn fails_for_a_third(state: &State, set: &OperatorSet, reporters: &BTreeSet<NodeId>) -> bool {
@@ -418,7 +418,7 @@ fn fails_for_a_third(state: &State, set: &OperatorSet, reporters: &BTreeSet<Node
     let reaches_one_third = |stakes: QuorumStakes| {
         let dissents = dissents(state, |node| stakes.weigh(node));
         let differing = dissents.iter().filter(|(_, tasks)| tasks.len() >= needed).map(|(node, _)| node);
-        let failed: BTreeSet<&NodeId> = differing.chain(reporters).collect();
+        let failed: BTreeSet<&NodeId> = differing.chain(reporters).collect_tree();
         let failed = stakes.sum(failed);
         failed > U256::ZERO && failed.saturating_mul(U256::from(3)) >= stakes.total.get()
     };

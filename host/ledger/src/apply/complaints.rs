@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eigenshift_types::{NodeId, Outcome, TaskIndex};
+use eigenshift_types::{CollectTree, NodeId, Outcome, TaskIndex};
 
 use super::tasks::{reject, reopen};
 use super::{ACCEPTED, Context, check_text, legacy, replace_leader};
@@ -94,7 +94,7 @@ fn enforce_quota(state: &mut State, author: NodeId) {
 /// Whether a majority of voters has made this complaint about a task, counted across all Raft terms.
 fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
-    let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
+    let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect_tree();
     if state.rules().has_binding_complaints() { state.is_majority(by) } else { legacy::is_upheld(state, &by) }
 }
 

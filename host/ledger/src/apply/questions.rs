@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use eigenshift_types::{NodeId, NodeSignature, Outcome, TaskIndex};
+use eigenshift_types::{CollectTree, NodeId, NodeSignature, Outcome, TaskIndex};
 
 use super::members::check_approvals;
 use super::{ACCEPTED, Context, retention, retries, sweep};
@@ -202,7 +202,7 @@ fn is_full(state: &State) -> bool {
     };
     state.queue.waiting.len() > state.settings.as_ref().map_or(0, Settings::max_waiting)
         || tasks().map(bytes).sum::<usize>() > MAX_WAITING_BYTES
-        || tasks().map(|task| task.spec.set_digest).collect::<BTreeSet<_>>().len() > MAX_WAITING_SETS
+        || tasks().map(|task| task.spec.set_digest).collect_tree::<BTreeSet<_>>().len() > MAX_WAITING_SETS
 }
 
 fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
@@ -322,10 +322,10 @@ fn is_abandoned(state: &State, id: &QuestionId) -> bool {
 
 /// Inherits the open questions of a predecessor cluster that lost its majority.
 pub(super) fn inherit(state: &mut State, settings: &Settings, queue: &Queue) {
-    let marks = queue.marks.iter().take(settings.max_marks()).copied().collect();
+    let marks = queue.marks.iter().take(settings.max_marks()).copied().collect_tree();
     let entry = |(id, waiting): (&QuestionId, &Waiting)| {
         (*id, Waiting { time: waiting.time, reason: short_reason(&waiting.reason), ..Waiting::default() })
     };
-    let waiting = queue.waiting.iter().map(entry).collect();
+    let waiting = queue.waiting.iter().map(entry).collect_tree();
     state.queue = Queue { deadline_ms: queue.deadline_ms, cursor: queue.cursor, marks, waiting, ..Queue::default() };
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use alloy_primitives::B256;
-use eigenshift_types::{Outcome, TaskIndex};
+use eigenshift_types::{CollectTree, Outcome, TaskIndex};
 
 use super::{ACCEPTED, Context};
 use crate::durable::RECORD_BYTES;
@@ -43,12 +43,12 @@ pub(super) fn free_set(state: &mut State) -> Result<(), Refusal> {
 /// Drops the set that costs the fewest evictions, or changes nothing. A waiting task's next attempt brings it back.
 fn drop_oldest_set(state: &mut State) {
     let evictable: Vec<&Task> = evictable(state).map(|(_, task)| task).collect();
-    let indexes: BTreeSet<TaskIndex> = evictable.iter().map(|task| task.spec.index).collect();
+    let indexes: BTreeSet<TaskIndex> = evictable.iter().map(|task| task.spec.index).collect_tree();
     let pins = |task: &&Task| {
         task.is_unsettled() || !(indexes.contains(&task.spec.index) || state.queue.waiting_for(task).is_some())
     };
     let pinned: BTreeSet<B256> =
-        state.tasks.values().filter(pins).map(|task| task.spec.set_digest).chain(state.latest_set).collect();
+        state.tasks.values().filter(pins).map(|task| task.spec.set_digest).chain(state.latest_set).collect_tree();
     let cost = |digest: B256| evictable.iter().rposition(|task| task.spec.set_digest == digest).map_or(0, |at| at + 1);
     let others = state.sets.keys().filter(|digest| !pinned.contains(*digest));
     let Some((count, digest)) = others.map(|digest| (cost(*digest), *digest)).min() else { return };

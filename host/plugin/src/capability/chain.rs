@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, CollectTree, EventLog};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -209,7 +209,7 @@ impl Access {
         source_chains: &[u64],
     ) -> Self {
         let own = BoundReader { reader, bound, runtime: Handle::try_current().ok(), hint, source: None };
-        let sources = source_chains.iter().map(|id| (*id, None)).collect();
+        let sources = source_chains.iter().map(|id| (*id, None)).collect_tree();
         Self { own: Some(own), is_own_listed, sources, reads: 0 }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) mod wasi;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use eigenshift_types::{Amount, U256};
+use eigenshift_types::{Amount, CollectTree, U256};
 use wasmtime::component::{HasSelf, Linker};
 
 use crate::error::LoadError;
@@ -81,7 +81,7 @@ impl Grants {
 
 impl FromIterator<Import> for Grants {
     fn from_iter<I: IntoIterator<Item = Import>>(imports: I) -> Self {
-        Self { imports: imports.into_iter().collect(), ..Self::default() }
+        Self { imports: imports.into_iter().collect_tree(), ..Self::default() }
     }
 }
 

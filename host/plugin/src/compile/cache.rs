@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use eigenshift_env::{Clock, Disk, Env};
-use eigenshift_types::B256;
+use eigenshift_types::{B256, CollectTree};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use wasmtime::Engine;
@@ -176,7 +176,7 @@ impl Cache {
         let mut file = Vec::with_capacity(TAG_BYTES + code.len());
         file.extend_from_slice(&mac.finalize().into_bytes());
         file.extend_from_slice(code);
-        let in_use: BTreeSet<PathBuf> = in_use.iter().map(|used| self.directory.join(self.name(*used))).collect();
+        let in_use: BTreeSet<PathBuf> = in_use.iter().map(|used| self.directory.join(self.name(*used))).collect_tree();
         if !self.evict_for(file.len() as u64, &in_use) {
             tracing::warn!(path = %path.display(), "the compiled code does not fit into the cache");
             return;
@@ -202,7 +202,7 @@ impl Cache {
                 CachedFile { used_ms, len, path }
             })
             .collect();
-        code.sort();
+        code.sort_unstable();
         let mut count = code.len();
         let mut bytes = code.iter().map(|file| file.len).sum::<u64>();
         let is_full =

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use eigenshift_env::Pool;
-use eigenshift_types::{B256, sha256};
+use eigenshift_types::{B256, CollectTree, sha256};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use wasmtime::component::Component;
@@ -112,7 +112,7 @@ impl Components {
 
     /// Returns the components that a loaded plugin uses or that are being loaded.
     fn in_use(&self) -> BTreeSet<B256> {
-        self.known.lock().iter().filter(|(_, shared)| is_in_use(shared)).map(|(digest, _)| *digest).collect()
+        self.known.lock().iter().filter(|(_, shared)| is_in_use(shared)).map(|(digest, _)| *digest).collect_tree()
     }
 }
 

@@ -38,7 +38,7 @@ use std::time::Duration;
 use eigenshift_types::logic::{
     ApplicationSettings, BatchSettings, DEFAULT_CALL_TIME, MAX_CALL_TIME, Numbering, ObserveSettings, Subscription,
 };
-use eigenshift_types::{B256, Bytes, TaskIndex};
+use eigenshift_types::{B256, Bytes, CollectTree, TaskIndex};
 use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
@@ -279,7 +279,7 @@ fn config<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String,
     if keys.len() > 64 {
         return Err(D::Error::custom(format_args!("{} keys are too many: write at most 64", keys.len())));
     }
-    Ok(keys.into_iter().map(|(ConfigName(name), key)| (name, key)).collect())
+    Ok(keys.into_iter().map(|(ConfigName(name), key)| (name, key)).collect_tree())
 }
 
 /// `[[golden]]`: a task with a known result.

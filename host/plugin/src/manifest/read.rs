@@ -164,7 +164,7 @@ fn normalize_schema(value: Value) -> Value {
     match value {
         Value::Object(members) => {
             let mut members: Vec<_> = members.into_iter().filter(|(_, value)| !value.is_null()).collect();
-            members.sort_by(|(a, _), (b, _)| a.cmp(b));
+            members.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
             Value::Object(members.into_iter().map(|(name, value)| (name, normalize_schema(value))).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(normalize_schema).collect()),

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::{B256, Bytes, frame};
+use eigenshift_types::{B256, Bytes, CollectTree, frame};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
@@ -43,7 +43,7 @@ impl ResultStore {
                 let bytes = env.disk.read(&path, MAX_FILE_BYTES as u64).ok()??;
                 Some((digest_of(&path)?, frame::decode(VERSION, &bytes, MAX_FILE_BYTES).ok()?))
             };
-            env.disk.list(&directory).unwrap_or_default().into_iter().filter_map(read).collect()
+            env.disk.list(&directory).unwrap_or_default().into_iter().filter_map(read).collect_tree()
         };
         self.pool.run(read_all).await.unwrap_or_default()
     }
@@ -51,7 +51,7 @@ impl ResultStore {
     /// Makes the directory hold `new` instead of `old`.
     pub async fn update(&self, old: &SavedResults, new: &SavedResults) -> io::Result<()> {
         let Self { env, directory, .. } = self.clone();
-        let kept: BTreeSet<B256> = new.keys().copied().collect();
+        let kept: BTreeSet<B256> = new.keys().copied().collect_tree();
         let changed = new.iter().filter(|(digest, result)| old.get(*digest) != Some(*result));
         let changed: Vec<_> = changed.map(|(digest, result)| (*digest, result.clone())).collect();
         let write = move || {

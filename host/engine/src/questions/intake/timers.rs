@@ -6,6 +6,7 @@ use std::time::Duration;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::state::MIN_SLOT_TIME_MS;
 use eigenshift_ledger::{Command, State, TriggerId};
+use eigenshift_types::CollectTree;
 use eigenshift_types::logic::CallError;
 
 use crate::context::{AvsContext, Timeouts};
@@ -65,7 +66,7 @@ async fn free_slots_after(ctx: &AvsContext, after: u64) {
 /// The active logic's timers, followed by this node's own. If names collide, the logic's timer or schedule wins.
 fn all_timers(mut timers: Vec<Timer>, schedules: &[Schedule], own: &[Timer]) -> Vec<Timer> {
     let timer_names = timers.iter().map(|timer| timer.name.as_str());
-    let names: BTreeSet<String> = timer_names.chain(schedules.iter().map(name_of)).map(str::to_owned).collect();
+    let names: BTreeSet<String> = timer_names.chain(schedules.iter().map(name_of)).map(str::to_owned).collect_tree();
     timers.extend(own.iter().filter(|timer| !names.contains(&timer.name)).cloned());
     timers
 }

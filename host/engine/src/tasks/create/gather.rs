@@ -7,7 +7,7 @@ use eigenshift_env::Backoff;
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{self, CallError, ObserveSettings};
-use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec};
+use eigenshift_types::{Bytes, CollectTree, NodeId, OperatorSet, TaskSpec};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
@@ -164,7 +164,7 @@ fn agreed(rules: &Rules<'_>, entries: &[Entry]) -> Result<Vec<Entry>, GatherErro
 /// The members that are up, in the set, and whose observations count, with their positions.
 pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
     let counted = ctx.delegations.counted(Purpose::Propose).await;
-    let positions: BTreeMap<_, _> = set.operators.iter().map(|record| record.address).zip(0..).collect();
+    let positions: BTreeMap<_, _> = set.operators.iter().map(|record| record.address).zip(0..).collect_tree();
     ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));
         up.filter_map(|(node, member)| {
@@ -186,7 +186,7 @@ async fn collect(
     let clock = &ctx.env.clock;
     let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =
-        members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
+        members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect_tree();
     let ask = async |member: (NodeId, usize, Author), mut backoff: Option<Backoff>| {
         if let Some(backoff) = &mut backoff {
             clock.sleep(backoff.next_delay()).await;

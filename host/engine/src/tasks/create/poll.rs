@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_env::Backoff;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::ObserveSettings;
-use eigenshift_types::{Address, Bytes, NodeId, OperatorSet, Quorums, TaskSpec};
+use eigenshift_types::{Address, Bytes, CollectTree, NodeId, OperatorSet, Quorums, TaskSpec};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
@@ -179,7 +179,7 @@ impl Round<'_> {
 
     fn failure(&self) -> GatherError {
         let others = self.members.iter().filter(|(_, member)| !member.has_given());
-        let reasons = format_reasons(&others.map(|(node, member)| (*node, member.reason.clone())).collect());
+        let reasons = format_reasons(&others.map(|(node, member)| (*node, member.reason.clone())).collect_tree());
         if self.is_rejected() {
             return GatherError::Rejected { reasons };
         }

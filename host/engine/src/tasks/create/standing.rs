@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
-use eigenshift_types::{Address, NodeId, OperatorSet, Quorums};
+use eigenshift_types::{Address, CollectTree, NodeId, OperatorSet, Quorums};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
@@ -150,7 +150,7 @@ impl Poll {
     }
 
     pub fn unlocked_tables(&self) -> BTreeSet<u32> {
-        self.replies.values().filter_map(|standing| standing.unlocked_table).collect()
+        self.replies.values().filter_map(|standing| standing.unlocked_table).collect_tree()
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_types::B256;
+use eigenshift_types::{B256, CollectTree};
 
 use crate::context::AvsContext;
 use crate::logic::long_calls::store::{ResultStore, SavedResults};
@@ -22,7 +22,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
         }
         ctx.env.clock.sleep(REVIEW_INTERVAL).await;
         let limits_of = |digest: B256| Some((digest, Limits::of(ctx.versions.get(digest)?.as_ref())));
-        let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect();
+        let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect_tree();
         ctx.ledger.read(|state| ctx.long_calls.review(&limits, |key| demand(state, key)));
         let results = ctx.long_calls.results();
         if results != saved

@@ -11,7 +11,7 @@ use eigenshift_bls::Scheme;
 use eigenshift_chain::batch::Statement;
 use eigenshift_ledger::state::MAX_BATCH_SIZE;
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::{Address, B256, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_types::{Address, B256, CollectTree, NodeId, Quorums, SigningDomain, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -52,7 +52,7 @@ fn newest(tasks: &[Task]) -> Option<&Task> {
 
 fn is_within_limits(entries: &[BatchEntry]) -> bool {
     (1..=MAX_BATCH_SIZE as usize).contains(&entries.len())
-        && entries.iter().map(|entry| entry.task.0).collect::<BTreeSet<_>>().len() == entries.len()
+        && entries.iter().map(|entry| entry.task.0).collect_tree::<BTreeSet<_>>().len() == entries.len()
         && entries.iter().all(|entry| !entry.digests.is_empty())
         && entries.iter().map(|entry| entry.digests.len()).sum::<usize>() <= MAX_DIGESTS
 }

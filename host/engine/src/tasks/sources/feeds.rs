@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eigenshift_chain::source::SourceChain;
-use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{BlockRef, CollectTree};
 use futures::future::join_all;
 
 use crate::chain::feed::{Event, Feed};
@@ -81,7 +81,7 @@ pub(crate) fn source_chain(ctx: &AvsContext, chain_id: u64) -> Option<Arc<Source
 
 /// The ids of the active logic's source chains. None while that logic is not loaded.
 fn source_ids(ctx: &AvsContext) -> Option<BTreeSet<u64>> {
-    Some(ctx.active_logic()?.source_chains().iter().map(|chain| chain.id()).collect())
+    Some(ctx.active_logic()?.source_chains().iter().map(|chain| chain.id()).collect_tree())
 }
 
 /// Runs `work` for each source chain of the active logic, concurrently, so that no chain waits for another. When that set of chains

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use eigenshift_types::CollectTree;
 use zeroize::Zeroizing;
 
 use crate::error::LoadError;
@@ -112,7 +113,7 @@ impl fmt::Debug for Secrets {
 
 impl FromIterator<(String, SecretValue)> for Secrets {
     fn from_iter<I: IntoIterator<Item = (String, SecretValue)>>(secrets: I) -> Self {
-        Self(Arc::new(secrets.into_iter().collect()))
+        Self(Arc::new(secrets.into_iter().collect_tree()))
     }
 }
 

@@ -58,7 +58,7 @@ fn encodings(value: &[u8]) -> Vec<Vec<u8>> {
 /// Returns the byte patterns that give these values away, longest first.
 pub(super) fn needles(values: &[Zeroizing<Vec<u8>>]) -> Vec<Zeroizing<Vec<u8>>> {
     let mut needles: Vec<_> = values.iter().flat_map(|value| encodings(value)).map(Zeroizing::new).collect();
-    needles.sort_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
+    needles.sort_unstable_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
     needles.dedup();
     needles
 }

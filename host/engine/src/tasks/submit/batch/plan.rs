@@ -38,7 +38,7 @@ struct Draft {
 /// Returns the batches that must leave now, each as positions in `waiting`, ascending by reference block.
 pub(super) fn due_batches(waiting: &[Candidate<'_>], limits: Limits) -> Vec<Vec<usize>> {
     let mut sorted: Vec<(usize, &Candidate<'_>)> = waiting.iter().enumerate().collect();
-    sorted.sort_by_key(|(_, candidate)| (candidate.spec.reference_block.number, candidate.spec.index));
+    sorted.sort_unstable_by_key(|(at, candidate)| (candidate.spec.reference_block.number, candidate.spec.index, *at));
     // Each draft is stored with its first task.
     let mut drafts: Vec<(&TaskSpec, Draft)> = Vec::new();
     for (position, candidate) in sorted {

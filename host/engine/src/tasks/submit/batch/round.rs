@@ -8,7 +8,7 @@ use eigenshift_aggregation::operators::Operator;
 use eigenshift_aggregation::{Operators, TaskQuorums};
 use eigenshift_bls::Signature;
 use eigenshift_ledger::State;
-use eigenshift_types::{B256, Bitmap, Bytes, NodeId, TaskIndex, TaskSpec};
+use eigenshift_types::{B256, Bitmap, Bytes, CollectTree, NodeId, TaskIndex, TaskSpec};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::plan::tasks_to_drop;
@@ -98,7 +98,8 @@ impl<'a> Round<'a> {
 
     /// The members whose signatures count, with their positions in the operator set.
     fn members(&self, state: &State) -> Vec<(NodeId, usize)> {
-        let nodes: BTreeMap<_, _> = state.members.iter().map(|(node, member)| (member.operator(), *node)).collect();
+        let nodes: BTreeMap<_, _> =
+            state.members.iter().map(|(node, member)| (member.operator(), *node)).collect_tree();
         let member = |(position, operator): (usize, &Operator)| {
             let counts = operator.can_sign() && self.quorums.multiplicity(operator) > 0;
             Some((*nodes.get(&operator.account).filter(|_| counts)?, position))
@@ -157,7 +158,7 @@ impl<'a> Round<'a> {
             }
             Some(BatchReply::Lacks(tasks)) => {
                 let listed = entries.iter().map(|entry| entry.task.0);
-                let tasks: BTreeSet<TaskIndex> = listed.filter(|index| tasks.contains(index)).collect();
+                let tasks: BTreeSet<TaskIndex> = listed.filter(|index| tasks.contains(index)).collect_tree();
                 if tasks.is_empty() { Vote::Missing } else { Vote::Lacks(tasks) }
             }
             None => Vote::Missing,
