@@ -6,12 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent};
-use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::Intents;
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::Policy;
 use eigenshift_ledger::{Command, Task};
-use eigenshift_node::local::setup;
 use eigenshift_types::B256;
 use eigenshift_types::logic::BatchSettings;
 use futures::FutureExt;
@@ -20,9 +18,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::adversary::batches::{self, Batch, Forgery};
 use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, until};
-use crate::contract::{TaskAnswered, is_failed_call};
+use crate::contract::{TaskAnswered, is_failed_call, logs};
 use crate::endpoint::Health;
-use crate::questions::{Answered, Asked, Style, answerCall, askManyCall};
+use crate::questions::{Answered, Asked, answerCall, askManyCall};
 use crate::registry;
 use crate::replacements::REPLACED_ONCE;
 use crate::report::{fail, untested};
@@ -57,9 +55,8 @@ pub struct Mined {
 
 impl Mined {
     pub async fn read(cluster: &Cluster) -> Self {
-        let to = cluster.chain.heads().borrow().block.number;
-        let filter = LogFilter { address: cluster.service.service_manager, topics0: Vec::new(), from: 0, to };
-        let events = match cluster.chain.logs(&filter).await {
+        let to = cluster.head().number;
+        let events = match logs(&cluster.chain, cluster.service.service_manager, Vec::new(), to).await {
             Ok(events) => events,
             Err(error) => fail("the chain is readable", format_args!("{error}")),
         };
@@ -208,7 +205,7 @@ pub fn find(name: &str) -> Option<&'static Case> {
 
 impl Case {
     pub fn cluster(&self) -> Attack {
-        Attack { rotation: Some((Mode::Assignment, self.policy)), is_scripted: true, ..Attack::honest(Style::Ignores) }
+        Attack::scripted(self.policy)
     }
 
     /// Returns a summary.
@@ -225,8 +222,7 @@ impl Case {
 }
 
 pub async fn send(cluster: &Cluster, data: Vec<u8>) {
-    let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-    if let Err(error) = owner.send(cluster.service.service_manager, data).await {
+    if let Err(error) = cluster.send(data).await {
         untested(&format!("the contract accepts the owner's transaction: {error}"));
     }
 }
@@ -331,17 +327,16 @@ async fn bad_replies(cluster: &Arc<Cluster>) {
 
 /// A batch's transaction does not reach the chain until it has been replaced.
 async fn stuck(cluster: &Cluster) {
-    let set = |health| cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
     let signed =
         || cluster.operators.iter().map(|operator| operator.endpoint.replacements.lock().of_batches()).sum::<usize>();
-    set(Health::DropsTransactions);
+    cluster.set_endpoints(Health::DropsTransactions);
     ask(cluster, 3).await;
     until(REPLACED_ONCE, ANSWER_TIMEOUT, || (signed() == 0).then(|| "it has none".to_owned())).await;
     sleep(BLOCK_INTERVAL * 3).await;
     if signed() > 1 {
         fail(REPLACED_ONCE, format_args!("{} replacements were signed", signed()));
     }
-    set(Health::Healthy);
+    cluster.set_endpoints(Health::Healthy);
 }
 
 /// A third party submits one of the waiting answers.
@@ -395,9 +390,8 @@ async fn forged(cluster: &Cluster) {
 /// A stake changes between the questions of one aggregator, which then asks for a single batch.
 async fn across_sets(cluster: &Cluster) {
     let [first, ..] = cluster.operators.as_slice() else { return };
-    let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
     ask(cluster, 2).await;
-    if let Err(error) = registry::raise_stake(&owner, cluster.settings.registry, &first.keys).await {
+    if let Err(error) = registry::raise_stake(&cluster.by_owner(), cluster.settings.registry, &first.keys).await {
         untested(&format!("a stake changes: {error}"));
     }
     ask(cluster, 2).await;

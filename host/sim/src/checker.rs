@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_chain::{Chain, Error, Header, LogFilter, registry};
+use eigenshift_chain::{Chain, Error, Header, registry};
 use eigenshift_engine::{AvsHandle, source_question_id};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::ComplaintKind;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::batches;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Forgery, Operator, until};
+use crate::contract::logs;
 use crate::fees::faults;
 use crate::questions::{self, ELSEWHERE, IGNORED, INVALID, Request, Response, TRAPS, URGENT, askManyCall};
 use crate::report::fail;
@@ -207,7 +208,7 @@ impl Checker {
 
     /// Records that these operators are losing their signing guards.
     pub fn note_loss(&self, operators: impl Iterator<Item = u64>) {
-        let block = self.cluster.chain.heads().borrow().block.number;
+        let block = self.cluster.head().number;
         let answered = self.record().answers.keys().copied().collect();
         *self.loss.lock() = Loss { without_guard: operators.collect(), block, answered };
     }
@@ -260,9 +261,7 @@ impl Checker {
         if let Some(source) = &cluster.source {
             record.questions = source_questions(source, chain, header, &before).await?;
         }
-        let filter =
-            LogFilter { address: cluster.service.service_manager, topics0: Vec::new(), from: 0, to: head.number };
-        for event in chain.logs(&filter).await? {
+        for event in logs(chain, cluster.service.service_manager, Vec::new(), head.number).await? {
             if let Some(request) = questions::asked(&event) {
                 let time = match before.questions.iter().find(|known| known.event.block == event.block) {
                     Some(known) => known.time,
@@ -429,9 +428,7 @@ impl Checker {
         let Some(since) = seen.take_if(|_| is_given_up).filter(|_| state.version() >= 4) else { return };
         let is_early = match self.cluster.settings.expiry {
             Expiry::Ms(ms) => since.elapsed() + MAX_LAG < Duration::from_millis(ms),
-            Expiry::Blocks(blocks) => {
-                self.cluster.chain.heads().borrow().block.number < task.spec.reference_block.number + blocks
-            }
+            Expiry::Blocks(blocks) => self.cluster.head().number < task.spec.reference_block.number + blocks,
         };
         // No attempt can succeed with another question's certificate, so the voters may end it. The question still needs its answer.
         let is_of_another = |question: &Question| {
@@ -566,7 +563,7 @@ async fn source_questions(
 ) -> Result<Vec<Question>, Error> {
     let to = source.chain.heads().borrow().block.number;
     let mut questions: Vec<Question> = Vec::new();
-    for log in source.chain.logs(&LogFilter { address: source.contract, topics0: Vec::new(), from: 0, to }).await? {
+    for log in logs(&source.chain, source.contract, Vec::new(), to).await? {
         let Some(request) = questions::asked(&log) else { continue };
         let mut location = None;
         if let Some(known) = before.questions.iter().find(|known| known.source_block == Some(log.block)) {

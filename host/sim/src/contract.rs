@@ -1,4 +1,4 @@
-//! The price oracle's contract, which accepts one answer to each task.
+//! The price oracle's contract, which accepts one answer to each task. [`is_answered`] and [`logs`] fit the other test contracts too.
 
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use eigenshift_chain::{Chain, Error, LogFilter, deploy::Setup};
@@ -72,9 +72,14 @@ pub async fn is_answered(chain: &dyn Chain, contract: Address, index: TaskIndex,
     isAnsweredCall::abi_decode_returns(&answer).map_err(|error| Error::Malformed(error.to_string()))
 }
 
+/// A contract's events up to the block `to`, of any kind if `topics0` is empty.
+pub async fn logs(chain: &dyn Chain, address: Address, topics0: Vec<B256>, to: u64) -> Result<Vec<EventLog>, Error> {
+    chain.logs(&LogFilter { address, topics0, from: 0, to }).await
+}
+
 async fn events(chain: &dyn Chain, contract: Address, signature: B256) -> Result<Vec<EventLog>, Error> {
     let to = chain.head().await?.block.number;
-    chain.logs(&LogFilter { address: contract, topics0: vec![signature], from: 0, to }).await
+    logs(chain, contract, vec![signature], to).await
 }
 
 /// The indices of all tasks on chain.

@@ -12,7 +12,7 @@ use eigenshift_chain::{
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, U256, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::limits::{Limits, WITHIN_LIMITS};
 use crate::contract::{is_failed_call, submitBatchCall};
@@ -154,6 +154,13 @@ impl Endpoint {
     pub fn set(&self, health: Health) {
         *self.health.lock() = health;
         *self.dead_since.lock() = (health == Health::Dead).then(Instant::now);
+    }
+
+    /// Injects a fault, and repairs it after `length`.
+    pub async fn set_for(&self, health: Health, length: Duration) {
+        self.set(health);
+        sleep(length).await;
+        self.set(Health::Healthy);
     }
 
     pub fn limit_logs(&self, max: usize) {

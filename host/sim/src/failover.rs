@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{Cluster, Order, until};
 use crate::report::fail;
 use crate::rounds;
-use crate::scenarios::{elected, wait_for};
+use crate::scenarios::{elected, until_elected, wait_for};
 use crate::storm::{Acknowledged, isolate, recover, request};
 
 pub const OPERATORS: u64 = 4;
@@ -62,7 +62,7 @@ pub async fn leader_killed(cluster: Arc<Cluster>) {
 pub async fn aggregator_silent(cluster: Arc<Cluster>) {
     const RULE: &str = "a reassigned task is certified promptly";
     let [first, second, _] = cluster.settled().await;
-    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let leader = until_elected(&cluster).await;
     let victim = if leader.number == first.number { second } else { first };
     let node = victim.avs().identity().node;
     let leader = leader.avs();
@@ -88,7 +88,7 @@ async fn keep_requesting(cluster: Arc<Cluster>) {
 /// The leader's connections are reset again and again, first on fast links and then on slow ones.
 pub async fn connections_reset(cluster: Arc<Cluster>) {
     cluster.settled().await;
-    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let leader = until_elected(&cluster).await;
     let term = leader.avs().group().health().term;
     for link in [0, 100].map(Duration::from_millis) {
         cluster.world.slow_down(leader.number, Slowness { link, ..Slowness::default() });

@@ -8,7 +8,7 @@ use alloy_sol_types::SolCall;
 use eigenshift_chain::{Bid, Chain, TransactionRequest};
 use eigenshift_engine::AvsHandle;
 use eigenshift_ledger::State;
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::Policy;
 use eigenshift_node::local::setup;
 use eigenshift_types::{Amount, Bytes, NodeId, TaskIndex, U256};
 use futures::FutureExt;
@@ -21,11 +21,11 @@ use crate::cluster::{Attack, Cluster, Operator, Order, until};
 use crate::endpoint::{Endpoint, Health};
 use crate::fees::{cheap_bid, required, send_foreign, set_base_fee};
 use crate::neighbour::SecondAvs;
-use crate::questions::{COSTLY, Style, askCall};
+use crate::questions::{COSTLY, askCall};
 use crate::registry;
 use crate::report::{fail, untested};
 use crate::scenarios::wait_for;
-use crate::storm::{RECOVERY_TIMEOUT, isolate};
+use crate::storm::{RECOVERY_TIMEOUT, isolate_all};
 
 const ANSWERED: &str = "each question gets its answer";
 const NAMES_CAUSE: &str = "status says why a node does not pay";
@@ -38,11 +38,7 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(420);
 const SMALL_FUNDS: u64 = ETHER / 20;
 
 /// Four honest operators that aggregate in turn.
-pub const CLUSTER: Attack = Attack {
-    rotation: Some((Mode::Assignment, Policy::AfterTask)),
-    is_scripted: true,
-    ..Attack::honest(Style::Ignores)
-};
+pub const CLUSTER: Attack = Attack::scripted(Policy::AfterTask);
 
 const USUAL: FeeSettings = FeeSettings::with(Limits::gwei(50));
 const FAST: FeeSettings = FeeSettings { block_interval: Duration::from_millis(250), ..USUAL };
@@ -191,7 +187,7 @@ async fn until_named(cluster: &Cluster, code: &str, count: usize) {
 
 /// Describes why some operator is unhealthy, or does not pay.
 fn health_issue(cluster: &Cluster) -> Option<String> {
-    let mut reasons = cluster.operators.iter().filter_map(Operator::handle).map(|avs| unpaid(&avs));
+    let mut reasons = cluster.handles().map(|avs| unpaid(&avs));
     reasons.find(|why| !why.is_empty()).or_else(|| cluster.problem())
 }
 
@@ -387,7 +383,7 @@ async fn lost_while_indexing(cluster: &Cluster) {
     ask(cluster, 4).await;
     next_broadcast(cluster).await;
     blocks(cluster, 3).await;
-    cluster.endpoints().for_each(|endpoint| endpoint.set(Health::Healthy));
+    cluster.set_endpoints(Health::Healthy);
     mined_within(cluster, "a lost transaction is rebroadcast without its receipt", 5).await;
     answered_within(cluster, ANSWERED, PROMPT_TIMEOUT).await;
     cluster.endpoints().for_each(|endpoint| endpoint.missing.lock().index = false);
@@ -397,16 +393,14 @@ async fn lost_while_indexing(cluster: &Cluster) {
 /// Questions wait until no endpoint has their state. The latest state has other stakes.
 async fn pruned_outage(cluster: &Cluster) {
     let Some(first) = cluster.operators.first() else { return };
-    let cut = |cut| cluster.operators.iter().for_each(|operator| isolate(cluster, operator.number, 0, cut));
-    cluster.endpoints().for_each(|endpoint| endpoint.set(Health::Pruned));
-    cut(true);
+    cluster.set_endpoints(Health::Pruned);
+    isolate_all(cluster, true);
     // A node that still leads would read the stakes while they are recent.
     sleep(Duration::from_secs(10)).await;
     ask(cluster, 5).await;
-    let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-    required(registry::raise_stake(&owner, cluster.settings.registry, &first.keys).await);
+    required(registry::raise_stake(&cluster.by_owner(), cluster.settings.registry, &first.keys).await);
     blocks(cluster, 140).await;
-    cut(false);
+    isolate_all(cluster, false);
     answered_within(cluster, "a full node is enough", RECOVERY_TIMEOUT).await;
     check_no_reverts(cluster).await;
 }

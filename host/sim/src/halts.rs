@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, Operator, Order, until};
 use crate::report::{fail, untested};
 use crate::rounds::task;
-use crate::scenarios::{elected, wait_for};
+use crate::scenarios::until_elected;
 use crate::storm::recover;
 
 /// Scenarios with this prefix have four voters.
@@ -20,7 +20,7 @@ const DETECTION_TIME: Duration = Duration::from_secs(15);
 
 async fn leader_and_followers(cluster: &Arc<Cluster>) -> (&Operator, Vec<&Operator>) {
     cluster.until_seats_are_taken().await;
-    let leader = wait_for("an operator leads", || elected(cluster, None)).await;
+    let leader = until_elected(cluster).await;
     request(leader, 0).await;
     recover(cluster).await;
     (leader, cluster.operators.iter().filter(|operator| operator.number != leader.number).collect())

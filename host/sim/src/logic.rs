@@ -14,12 +14,13 @@ use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_types::logic::{
-    AggregateKey, BatchSettings, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable,
-    SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, BatchSettings, CallError, EventFilter, PeerResponse, ProcessError, Signable, SubmissionCertificate,
+    SubmissionDecision, Task, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, ResponseKey, TaskIndex, U256, keccak256};
 use parking_lot::Mutex;
 
+use crate::callbacks::{bad_output, event_filter, malformed, new_task, signable, transaction, trap, unavailable};
 use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
 use crate::notes::{Folder, Host};
 use crate::observer::ObserverMode;
@@ -63,10 +64,6 @@ fn key() -> Result<ResponseKey, CallError> {
     ResponseKey::new(SOURCE.to_vec()).map_err(|error| CallError::Internal(error.to_string()))
 }
 
-fn unusable(error: impl std::fmt::Display) -> CallError {
-    CallError::BadOutput(error.to_string())
-}
-
 /// Matches the contract's `responseDigest`.
 fn digest(task: &Task, response: &Response) -> B256 {
     let domain = (U256::from(task.service.chain_id), task.service.service_manager, keccak256(&task.request));
@@ -84,15 +81,14 @@ pub enum Fault {
 }
 
 fn sign(task: &Task, response: &Response) -> Result<Signable, CallError> {
-    let digest = digest(task, response);
-    Ok(Signable { key: key()?, payload: response.abi_encode().into(), digest, extension: Bytes::new() })
+    Ok(signable(key()?, response.abi_encode().into(), digest(task, response)))
 }
 
 impl Oracle {
     async fn response(&self, task: &Task) -> Result<Response, CallError> {
         let has = |fault: Fault| self.digest == version(fault as u8).digest();
         if has(Fault::Traps) {
-            return Err(CallError::Trap("unreachable".to_owned()));
+            return Err(trap());
         }
         if has(Fault::OutOfFuel) {
             return Err(CallError::OutOfFuel);
@@ -115,7 +111,7 @@ impl Oracle {
 }
 
 pub fn response(task: TaskIndex, price: u64) -> Result<Response, CallError> {
-    let price = price.try_into().map_err(unusable)?;
+    let price = price.try_into().map_err(bad_output)?;
     Ok(Response { taskIndex: task, source: SOURCE, price, roundId: Default::default(), updatedAt: 0 })
 }
 
@@ -139,7 +135,7 @@ impl Callbacks for Oracle {
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
-        let sign = |payload: &Bytes| sign(task, &Response::abi_decode(payload).map_err(unusable)?);
+        let sign = |payload: &Bytes| sign(task, &Response::abi_decode(payload).map_err(bad_output)?);
         responses.iter().map(sign).collect()
     }
 
@@ -148,8 +144,7 @@ impl Callbacks for Oracle {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        let response = Response::abi_decode(&response.payload)
-            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })?;
+        let response = Response::abi_decode(&response.payload).map_err(malformed)?;
         Ok(AggregateKey { task_index: response.taskIndex, key: key()?, digest: digest(task, &response) })
     }
 
@@ -177,24 +172,21 @@ impl TaskSource for Oracle {
     }
 
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
-        let filter = |address| EventFilter { address, topics0: vec![TaskCreated::SIGNATURE_HASH] };
+        let filter = |address| event_filter(address, TaskCreated::SIGNATURE_HASH);
         Ok(self.contract.map(filter).into_iter().collect())
     }
 
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
-        let create = |index, request| TriggerPlan::Create(NewTask { index, request, keys_expected: 1 });
         Ok(match (trigger, self.contract.filter(|_| self.creates_on_chain)) {
             // Create no more tasks, because all tasks must have ended by the end of the run.
             (Trigger::Timer { .. }, _) if self.calm.load(Ordering::Relaxed) => TriggerPlan::Ignore("calm".to_owned()),
             (Trigger::Event(log), _) => {
                 let task = contract::created(log).ok_or(CallError::InvalidTrigger("another event".to_owned()))?;
-                create(Some(task.index), task.abi_encode().into())
+                new_task(Some(task.index), task.abi_encode())
             }
-            (_, Some(to)) => {
-                TriggerPlan::Transact(Transaction { to, data: contract::create_task(), value: U256::ZERO })
-            }
-            (Trigger::Request(request), None) => create(None, request.clone()),
-            (Trigger::Timer { slot, .. }, None) => create(None, slot.to_be_bytes().into()),
+            (_, Some(to)) => TriggerPlan::Transact(transaction(to, contract::create_task())),
+            (Trigger::Request(request), None) => new_task(None, request.clone()),
+            (Trigger::Timer { slot, .. }, None) => new_task(None, slot.to_be_bytes()),
         })
     }
 }
@@ -209,13 +201,13 @@ impl TaskSubmission for Oracle {
         _: BlockRef,
     ) -> Result<SubmissionDecision, CallError> {
         let Some(certificate) = certificates.first() else { return Ok(SubmissionDecision::NotYet) };
-        let response = Response::abi_decode(&certificate.payload).map_err(unusable)?;
+        let response = Response::abi_decode(&certificate.payload).map_err(bad_output)?;
         let call = contract::respondToTaskCall {
-            task: contract::Task::abi_decode(&task.request).map_err(unusable)?,
+            task: contract::Task::abi_decode(&task.request).map_err(bad_output)?,
             submitted: vec![Answer { response, proof: certificate.proof.clone() }],
         };
         let to = self.contract.ok_or(CallError::Unsupported)?;
-        Ok(SubmissionDecision::Submit(Transaction { to, data: call.abi_encode().into(), value: U256::ZERO }))
+        Ok(SubmissionDecision::Submit(transaction(to, call.abi_encode())))
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
@@ -223,8 +215,7 @@ impl TaskSubmission for Oracle {
         if !self.creates_on_chain {
             return Ok(true);
         }
-        let answered = contract::is_answered(self.chain.as_ref(), to, task.index, block.hash).await;
-        answered.map_err(|error| CallError::Unavailable(error.to_string()))
+        contract::is_answered(self.chain.as_ref(), to, task.index, block.hash).await.map_err(unavailable)
     }
 }
 

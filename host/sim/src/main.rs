@@ -6,7 +6,7 @@
 //! # Layout
 //! - `entropy`: random bytes and time for libraries that ask the operating system.
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
-//!   contract. `registry`: the registry of each signature scheme. `logic`: the AVS's logic.
+//!   contract. `registry`: the registry of each signature scheme. `logic`: the AVS's logic. `callbacks`: what all test AVSs share.
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
@@ -30,6 +30,7 @@
 
 mod adversary;
 mod batches;
+mod callbacks;
 mod changes;
 mod checker;
 mod cluster;
@@ -76,6 +77,7 @@ mod versions;
 mod votes;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use eigenshift_bls::Scheme;
@@ -94,6 +96,7 @@ use truth::Truth;
 
 const NEIGHBOUR_NEEDS_BLS: &str = "two AVSs share a signing key, which only BLS allows";
 
+#[derive(Default)]
 struct Options {
     seed: u64,
     nodes: u64,
@@ -162,29 +165,7 @@ impl Options {
 }
 
 fn options() -> Option<Options> {
-    let mut options = Options {
-        seed: 0,
-        nodes: 3,
-        scheme: Scheme::default(),
-        batch: false,
-        source_chain: false,
-        fees: false,
-        scenario: None,
-        adversary: false,
-        outages: false,
-        row: None,
-        slow: None,
-        state: None,
-        script: None,
-        rounds: None,
-        rotation: None,
-        traffic: false,
-        versions: None,
-        observes: false,
-        slow_operator: None,
-        limit: 900,
-        verbose: false,
-    };
+    let mut options = Options { nodes: 3, limit: 900, ..Options::default() };
     let mut scheme = None;
     let mut has_changes = false;
     let mut has_slow_calls = false;
@@ -267,6 +248,33 @@ fn options() -> Option<Options> {
     Some(options).filter(|options| !(options.source_chain && options.batch))
 }
 
+/// The last line that a seed prints.
+fn last_line(seed: u64, world: &World, summary: &str) -> String {
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
+    format!("seed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+}
+
+/// Starts the cluster of a mode with a plan and a judge of its own. `name` is the command that reproduces the run.
+async fn start_planned(
+    options: &Options,
+    name: String,
+    attack: Attack,
+    scheme: Scheme,
+    nodes: u64,
+    truth: Truth,
+) -> Arc<Cluster> {
+    let world = World::rough(options.seed);
+    recorder::start(name, &world, &truth, false, options.verbose);
+    // Thousands of answers cost more than the default limit.
+    let fees = FeeSettings::with(Limits::daily(u64::MAX));
+    let features = match attack.manifest {
+        Some(manifest) => Features { batch: manifest.batch, fees, ..Features::NONE },
+        None => Features::NONE,
+    };
+    Cluster::start(Kind::Attacked(attack), scheme, features, options.seed, nodes, world, truth).await
+}
+
 /// Simulates one cluster with malicious members, or with outages. Returns what the run prints.
 async fn attack(options: &Options) -> String {
     let has_outages = options.outages || options.script.is_some_and(|name| outages::NAMES.contains(&name));
@@ -322,67 +330,43 @@ async fn attack(options: &Options) -> String {
     fees::check_daily_limits(&cluster).await;
     let summary = format!("{summary}{}", batches::summary(&cluster).await);
     let version = cluster.settings.ledger_version;
-    let simulated = world.age().as_secs_f64();
-    let fingerprint = world.fingerprint();
-    format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    last_line(seed, &world, &format!("version {version}, {summary}"))
 }
 
 /// Simulates one cluster with changes. Returns what the run prints.
 async fn change(options: &Options, row: Row) -> String {
     let seed = options.seed;
-    let world = World::rough(seed);
     let truth = Truth::default();
     truth.expect_unlocks();
     let scheme = if row.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
     let how =
         options.script.map_or_else(|| format!("--changes --scheme {scheme}"), |name| format!("--scenario {name}"));
     let name = format!("cargo xtask sim --seed {seed} {how} --verbose\n  {row:?}");
-    recorder::start(name, &world, &truth, false, options.verbose);
-    // Thousands of answers cost more than the default limit.
-    let fees = FeeSettings::with(Limits::daily(u64::MAX));
-    let features = Features { observes: false, batch: row.manifest.batch, has_source_chain: false, fees };
-    let kind = Kind::Attacked(row.cluster());
-    let cluster = Cluster::start(kind, row.scheme, features, seed, changes::OPERATORS, world.clone(), truth).await;
+    let cluster = start_planned(options, name, row.cluster(), row.scheme, changes::OPERATORS, truth).await;
     let summary = changes::run(&cluster, row, Dice::new(seed ^ 0xbad)).await;
-    let simulated = world.age().as_secs_f64();
-    let fingerprint = world.fingerprint();
-    format!("{row:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    format!("{row:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
 /// Simulates one cluster with slow calls. Returns what the run prints.
 async fn call_slowly(options: &Options, how: &str, plan: Plan) -> String {
     let seed = options.seed;
-    let world = World::rough(seed);
-    let truth = Truth::default();
     let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };
     let name = format!("cargo xtask sim --seed {seed} {how}{scheme} --verbose\n  {plan:?}");
-    recorder::start(name, &world, &truth, false, options.verbose);
-    let fees = FeeSettings::with(Limits::daily(u64::MAX));
-    let features = Features { observes: false, batch: plan.manifest.batch, has_source_chain: false, fees };
-    let kind = Kind::Attacked(plan.cluster());
-    let cluster = Cluster::start(kind, options.scheme, features, seed, changes::OPERATORS, world.clone(), truth).await;
+    let cluster =
+        start_planned(options, name, plan.cluster(), options.scheme, changes::OPERATORS, Truth::default()).await;
     let summary = slow::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
-    let simulated = world.age().as_secs_f64();
-    let fingerprint = world.fingerprint();
-    format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
 /// Simulates one cluster with shared state. Returns what the run prints.
 async fn share_state(options: &Options, plan: state::Plan) -> String {
     let seed = options.seed;
-    let world = World::rough(seed);
-    let truth = Truth::default();
     let scheme = if plan.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
     let adversary = if options.adversary { " --adversary" } else { "" };
     let name = format!("cargo xtask sim --seed {seed} --state{adversary} --scheme {scheme} --verbose\n  {plan:?}");
-    recorder::start(name, &world, &truth, false, options.verbose);
-    let features = Features { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
-    let kind = Kind::Attacked(plan.cluster());
-    let cluster = Cluster::start(kind, plan.scheme, features, seed, plan.operators, world.clone(), truth).await;
+    let cluster = start_planned(options, name, plan.cluster(), plan.scheme, plan.operators, Truth::default()).await;
     let summary = state::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
-    let simulated = world.age().as_secs_f64();
-    let fingerprint = world.fingerprint();
-    format!("{plan:?}\nseed {seed}: {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
 /// Simulates one cluster without faults. Returns its traffic.
@@ -392,9 +376,8 @@ async fn count_traffic(options: &Options) -> String {
     let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };
     let name = format!("eigenshift-sim --traffic --seed {} --nodes {}{scheme} --verbose", options.seed, options.nodes);
     recorder::start(name, &world, &truth, false, options.verbose);
-    let features = Features { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
     let cluster =
-        Cluster::start(Kind::Large, options.scheme, features, options.seed, options.nodes, world, truth).await;
+        Cluster::start(Kind::Large, options.scheme, Features::NONE, options.seed, options.nodes, world, truth).await;
     traffic::measure(&cluster).await
 }
 
@@ -415,35 +398,33 @@ async fn simulate(options: &Options) -> String {
     if options.adversary || options.outages || options.source_chain || options.script.is_some() {
         return attack(options).await;
     }
+    let scenario_name = options.scenario.map_or("", |(name, _)| name);
     let measures = options.rounds.or(options.rotation).is_some();
     let world = if measures { World::steady(rounds::ONE_WAY_DELAY) } else { World::rough(options.seed) };
     let truth = Truth::default();
     let name = options.command(options.nodes);
-    let has_neighbour = options.scenario.is_some_and(|(name, _)| name == "shared-account");
+    let has_neighbour = scenario_name == "shared-account";
     if has_neighbour && options.scheme == Scheme::Ecdsa {
         report::untested(NEIGHBOUR_NEEDS_BLS);
     }
     let name = options.scenario.map_or(name.clone(), |(scenario, _)| format!("{name} --scenario {scenario}"));
     recorder::start(name, &world, &truth, has_neighbour, options.verbose);
-    let is_about_observations = options.scenario.is_some_and(|(name, _)| name.starts_with("observed-"));
+    let is_about_observations = scenario_name.starts_with("observed-");
     let nodes = if is_about_observations { observations::OPERATORS } else { options.nodes };
     let steady = options.rounds.or((options.versions.is_some() || is_about_observations).then_some(Mode::Assignment));
     let drawn = if has_neighbour { Kind::Shared } else { Kind::Drawn };
     let kind = options.rotation.map(Kind::Rotating).or(steady.map(Kind::Steady)).unwrap_or(drawn);
-    let (kind, nodes) = if options.scenario.is_some_and(|(name, _)| name.starts_with("outbound-only")) {
+    let (kind, nodes) = if scenario_name.starts_with("outbound-only") {
         let mode = if options.seed.is_multiple_of(2) { Mode::Assignment } else { Mode::Leadership };
         (Kind::OutboundOnly(mode), ports::OPERATORS)
-    } else if options.scenario.is_some_and(|(name, _)| name == "activation-with-a-member-down") {
+    } else if scenario_name == "activation-with-a-member-down" {
         (Kind::Steady(Mode::Assignment), rollouts::OPERATORS)
-    } else if options.scenario.is_some_and(|(name, _)| name == "failover-with-rotation") {
+    } else if scenario_name == "failover-with-rotation" {
         (Kind::Rotating(Mode::Leadership), failover::OPERATORS)
-    } else if options
-        .scenario
-        .is_some_and(|(name, _)| name.starts_with("failover-") || name.starts_with(halts::SCENARIO_PREFIX))
-    {
+    } else if scenario_name.starts_with("failover-") || scenario_name.starts_with(halts::SCENARIO_PREFIX) {
         (Kind::Steady(Mode::Assignment), failover::OPERATORS)
     } else if options.has_tables() {
-        let observes = options.scenario.is_some_and(|(name, _)| name == adversary::delegation::SCENARIO);
+        let observes = scenario_name == adversary::delegation::SCENARIO;
         (Kind::Attacked(Attack { observes, ..tables::CLUSTER }), tables::OPERATORS)
     } else {
         (kind, nodes)
@@ -473,10 +454,7 @@ async fn simulate(options: &Options) -> String {
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
     fees::check_daily_limits(&cluster).await;
     let batches = batches::summary(&cluster).await;
-    let seed = options.seed;
-    let simulated = world.age().as_secs_f64();
-    let fingerprint = world.fingerprint();
-    format!("seed {seed}: {tasks} tasks{batches}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+    last_line(options.seed, &world, &format!("{tasks} tasks{batches}"))
 }
 
 fn main() -> ExitCode {

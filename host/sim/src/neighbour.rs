@@ -24,7 +24,7 @@ use crate::endpoint::{Endpoint, Health};
 use crate::logic::Oracle;
 use crate::report::{fail, untested};
 use crate::rounds::task;
-use crate::storm::{self, Acknowledged, RECOVERY_TIMEOUT, isolate};
+use crate::storm::{self, Acknowledged, RECOVERY_TIMEOUT, isolate_for};
 use crate::truth::Truth;
 
 pub const NAME: &str = "neighbour";
@@ -156,21 +156,13 @@ impl SecondAvs {
                 victim.order(Order::Kill);
             }
             // The victim falls so far behind that it needs a snapshot.
-            3 => {
-                isolate(cluster, victim.number, 0, true);
-                sleep(Duration::from_secs(25)).await;
-                isolate(cluster, victim.number, 0, false);
-            }
+            3 => isolate_for(cluster, victim.number, 0, Duration::from_secs(25)).await,
             4 => {
                 if let Err(error) = cluster.chain.reorganise(LATE_FINALITY_DEPTH - 4).await {
                     untested(&format!("the chain replaces 60 blocks: {error}"));
                 }
             }
-            _ => {
-                self.endpoint(victim).set(Health::NoGas);
-                sleep(seconds(dice, 10)).await;
-                self.endpoint(victim).set(Health::Healthy);
-            }
+            _ => self.endpoint(victim).set_for(Health::NoGas, seconds(dice, 10)).await,
         }
     }
 
@@ -223,9 +215,9 @@ impl SecondAvs {
             }
         };
         // The pool's pending nonce would prevent most collisions, and hide a node that does not coordinate its AVSs.
-        cluster.endpoints().for_each(|endpoint| endpoint.set(Health::HidesPool));
+        cluster.set_endpoints(Health::HidesPool);
         futures::join!(first, second);
-        cluster.endpoints().for_each(|endpoint| endpoint.set(Health::Healthy));
+        cluster.set_endpoints(Health::Healthy);
         until("every task ends in time", RECOVERY_TIMEOUT, || self.unfinished()).await;
         storm::recover(cluster).await;
         for operator in &cluster.operators {

@@ -17,12 +17,13 @@ use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_env::sim::{Dice, SimDisk};
 use eigenshift_env::{Disk, Env, Pool};
 use eigenshift_types::logic::{
-    AggregateKey, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable, SubmissionCertificate,
-    SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, CallError, EventFilter, PeerResponse, ProcessError, Signable, SubmissionCertificate,
+    SubmissionDecision, Task, Trigger, TriggerPlan,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, U256, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 use parking_lot::Mutex;
 
+use crate::callbacks::{event_filter, invalid_task, malformed, new_task, signable, transaction, trap, view};
 use crate::questions::{isAnsweredCall, key};
 
 sol! {
@@ -132,13 +133,9 @@ pub struct Folder {
     state: SharedState,
 }
 
-fn invalid(error: impl std::fmt::Display) -> CallError {
-    CallError::InvalidTask(error.to_string())
-}
-
 fn question(task: &Task) -> Result<(Question, Step), CallError> {
     let Envelope { index, createdBlock, deadline, consumer, callbackGas, step, .. } =
-        Envelope::abi_decode(&task.request).map_err(invalid)?;
+        Envelope::abi_decode(&task.request).map_err(invalid_task)?;
     Ok((Question { index, createdBlock, deadline, consumer, callbackGas, request: step.abi_encode().into() }, step))
 }
 
@@ -147,7 +144,7 @@ impl Folder {
         let Shape { seed, is_large, starts_small } = host.shape;
         let dice = Dice::new(seed ^ ((u64::from(serial) + 1) << 48));
         let ballast = if is_large { u64::from(BALLAST_KEYS) * (6 + 32 * BALLAST_WORDS as u64) } else { 0 };
-        let filter = |topic| EventFilter { address: host.contract, topics0: vec![topic] };
+        let filter = |topic| event_filter(host.contract, topic);
         let settings = Settings {
             bytes: ballast + if starts_small && serial == 0 { 300 } else { 1000 },
             events_per_step: 4 + dice.below(9) as u32,
@@ -169,11 +166,11 @@ impl Folder {
                 .map_err(|error| stop("folds on a full map", CallError::Guest(error.to_string())))
         };
         if self.serial == BROKEN_RELEASE {
-            return Err(stop("traps", CallError::Trap("unreachable".to_owned())));
+            return Err(stop("traps", trap()));
         }
         let mut heavy = 0;
         for event in events {
-            let number = u64::abi_decode(&event.data).map_err(invalid)?;
+            let number = u64::abi_decode(&event.data).map_err(invalid_task)?;
             heavy += u32::from(number & HEAVY != 0);
             if heavy > MAX_HEAVY_EVENTS {
                 return Err(stop("folds out of fuel", CallError::OutOfFuel));
@@ -200,22 +197,18 @@ impl Folder {
     /// The digest is that of `AvsBase`.
     fn signable(&self, task: &Task, payload: &Bytes) -> Result<Signable, CallError> {
         let (question, step) = question(task)?;
-        let root = Checkpoint::abi_decode_validate(payload).map_err(invalid)?.root;
+        let root = Checkpoint::abi_decode_validate(payload).map_err(invalid_task)?.root;
         let question = keccak256(question.abi_encode());
         let digest = keccak256((task.service.chain_id, self.host.contract, question, keccak256(payload)).abi_encode());
         if root != step.start.root {
             self.host.notebook.lock().roots.insert(digest, root);
         }
-        Ok(Signable { key: key()?, payload: payload.clone(), digest, extension: Bytes::new() })
-    }
-
-    fn transaction(&self, call: &impl SolCall) -> Transaction {
-        Transaction { to: self.host.contract, data: call.abi_encode().into(), value: U256::ZERO }
+        Ok(signable(key()?, payload.clone(), digest))
     }
 
     async fn holds(&self, call: Vec<u8>, block: BlockRef) -> Result<bool, CallError> {
-        let reply = self.host.chain.call(self.host.contract, call.into(), block.hash).await;
-        bool::abi_decode(&reply.map_err(|error| CallError::Unavailable(error.to_string()))?).map_err(invalid)
+        let reply = view(self.host.chain.as_ref(), self.host.contract, call, block).await?;
+        bool::abi_decode(&reply).map_err(invalid_task)
     }
 }
 
@@ -251,9 +244,7 @@ impl Callbacks for Folder {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        let Signable { key, digest, .. } = self
-            .signable(task, &response.payload)
-            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })?;
+        let Signable { key, digest, .. } = self.signable(task, &response.payload).map_err(malformed)?;
         Ok(AggregateKey { task_index: task.index, key, digest })
     }
 
@@ -288,21 +279,21 @@ impl TaskSource for Folder {
     }
 
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
-        Ok(vec![EventFilter { address: self.host.contract, topics0: vec![Asked::SIGNATURE_HASH] }])
+        Ok(vec![event_filter(self.host.contract, Asked::SIGNATURE_HASH)])
     }
 
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         let Trigger::Event(log) = trigger else {
             return Ok(match self.holds(isStepDueCall {}.abi_encode(), block).await? {
-                true => TriggerPlan::Transact(self.transaction(&advanceCall {})),
+                true => TriggerPlan::Transact(transaction(self.host.contract, advanceCall {}.abi_encode())),
                 false => TriggerPlan::Ignore("no step is due".to_owned()),
             });
         };
         let asked = decode::<Asked>(log).ok_or_else(|| CallError::InvalidTrigger("another event".to_owned()))?;
         let Question { index, createdBlock, deadline, consumer, callbackGas, request } = asked.question;
-        let step = Step::abi_decode(&request).map_err(invalid)?;
+        let step = Step::abi_decode(&request).map_err(invalid_task)?;
         let envelope = Envelope { from: log.address, index, createdBlock, deadline, consumer, callbackGas, step };
-        Ok(TriggerPlan::Create(NewTask { index: Some(index), request: envelope.abi_encode().into(), keys_expected: 1 }))
+        Ok(new_task(Some(index), envelope.abi_encode()))
     }
 }
 
@@ -319,7 +310,7 @@ impl TaskSubmission for Folder {
             return Ok(SubmissionDecision::NotYet);
         };
         let call = answerCall { question: question(task)?.0, response: payload.clone(), proof: proof.clone() };
-        Ok(SubmissionDecision::Submit(self.transaction(&call)))
+        Ok(SubmissionDecision::Submit(transaction(self.host.contract, call.abi_encode())))
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {

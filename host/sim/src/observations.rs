@@ -10,12 +10,11 @@ use eigenshift_engine::observed::{Entry, ObservationRequest, Observed};
 use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_ledger::command::{ComplaintKind, CreateTask};
 use eigenshift_ledger::{Command, TriggerId};
-use eigenshift_node::local::setup;
-use eigenshift_types::{Bytes, TaskIndex, TaskSpec, frame};
+use eigenshift_types::{B256, Bytes, NodeId, TaskIndex, TaskSpec, frame};
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, Operator, until};
+use crate::cluster::{Cluster, until};
 use crate::contract::{self, Response};
 use crate::observer::{HONEST_BOUND, ObserverMode, number};
 use crate::report::{fail, untested};
@@ -44,7 +43,7 @@ async fn leader(cluster: &Cluster) -> AvsHandle {
     let leads = |avs: &AvsHandle| {
         avs.leads() && avs.read(|state| !state.rotation.is_moving() && state.voters.len() == state.members.len())
     };
-    let find = || cluster.operators.iter().filter_map(Operator::handle).find(leads);
+    let find = || cluster.handles().find(leads);
     until("somebody leads", STEP_TIMEOUT, || find().is_none().then(String::new)).await;
     find().unwrap_or_else(|| untested("somebody leads"))
 }
@@ -63,6 +62,19 @@ async fn honest_task(avs: &AvsHandle, key: String) -> (u64, Vec<u64>) {
     let Ok(Triggered::Task { index }) = asked else { fail(ANSWERED, format_args!("{asked:?}")) };
     let Some(answer) = answer(avs, index).await else { fail(ANSWERED, format_args!("{:?}", avs.task(index))) };
     (answer, avs.observations(index).iter().filter_map(|seen| number(&seen.value)).collect())
+}
+
+/// The other members in an operator set, each with its position in that set.
+pub fn other_observers(avs: &AvsHandle, set_digest: B256) -> Vec<(NodeId, usize)> {
+    let mut nodes: Vec<(NodeId, usize)> = avs.read(|state| {
+        let operators = state.sets.get(&set_digest).into_iter().flat_map(|set| &set.operators);
+        operators
+            .zip(0..)
+            .filter_map(|(record, position)| Some((state.member_of(record.address)?.0, position)))
+            .collect()
+    });
+    nodes.retain(|(node, _)| *node != avs.identity().node);
+    nodes
 }
 
 /// A leader that requests observations and proposes tasks arbitrarily.
@@ -90,15 +102,8 @@ impl ByzantineLeader {
             reference_time,
             bundle,
         };
-        let nodes: Vec<_> = self.avs.read(|state| {
-            let operators = state.sets.get(&set_digest).into_iter().flat_map(|set| &set.operators);
-            operators
-                .zip(0..)
-                .filter_map(|(record, position)| Some((state.member_of(record.address)?.0, position)))
-                .collect()
-        });
         let mut entries = Vec::new();
-        for (node, position) in nodes.into_iter().filter(|(node, _)| *node != self.avs.identity().node) {
+        for (node, position) in other_observers(&self.avs, set_digest) {
             let answer = self.avs.group().ask(node, "observe", frame::canonical(&asked).into(), STEP_TIMEOUT).await;
             let given = answer.ok().and_then(|answer| frame::from_canonical(&answer).ok());
             entries.extend(given.map(|given| Entry { node, position, given }));
@@ -268,7 +273,7 @@ pub async fn slow_service(cluster: Arc<Cluster>) {
     let slow = contract::tasks(&cluster.chain, contract).await.unwrap_or_default().last().map_or(0, |last| last + 1);
     set_from(&cluster, 0, ObserverMode::SlowFor(slow));
     for _ in 0..2 {
-        if setup(&cluster.chain, &cluster.env, &cluster.owner).send(contract, contract::create_task()).await.is_err() {
+        if cluster.send(contract::create_task()).await.is_err() {
             untested("a task is created on chain");
         }
     }

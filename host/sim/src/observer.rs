@@ -10,6 +10,7 @@ use eigenshift_node::native::{Observed, median};
 use eigenshift_types::logic::{CallError, Observation, Question, Task};
 use eigenshift_types::{Bytes, TaskIndex};
 
+use crate::callbacks::trap;
 use crate::contract;
 use crate::logic::{Oracle, price, response};
 
@@ -71,7 +72,7 @@ impl Observer for Oracle {
         let seen: Vec<_> = seen.iter().filter_map(read).collect();
         let middle = median(&seen, |value| *value).ok_or_else(|| CallError::Guest("no value".to_owned()))?;
         let answer = match *self.observer_mode.lock() {
-            ObserverMode::Traps => return Err(CallError::Trap("unreachable".to_owned())),
+            ObserverMode::Traps => return Err(trap()),
             ObserverMode::Crooked => HONEST_BOUND,
             // The check of on-chain answers expects one correct price for each task.
             _ if self.creates_on_chain => price(task.index) + middle / HONEST_BOUND,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Closing;
-use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
+use eigenshift_ledger::settings::{LEDGER_VERSION, Policy};
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +19,7 @@ use crate::fees::faults;
 use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS, URGENT};
 use crate::report::{fail, untested};
 use crate::source_faults;
-use crate::storm::{isolate, leader};
+use crate::storm::{cut_link, isolate, isolate_all, isolate_for, leader};
 
 /// The maximum number of events in an endpoint's reply, unless they are all in one block.
 const MAX_LOGS: usize = 24;
@@ -73,11 +73,7 @@ pub const LEADER_WITHOUT_STAKE: &str = "leader-without-stake";
 
 /// Returns the cluster and the outage of a scenario.
 pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
-    let usual = Attack {
-        rotation: Some((Mode::Assignment, Policy::AfterTask)),
-        is_scripted: true,
-        ..Attack::honest(Style::Ignores)
-    };
+    let usual = Attack::scripted(Policy::AfterTask);
     let (cluster, outage) = match name {
         "flood" => (usual, Outage::Flood(40)),
         "empty-accounts" => (usual, Outage::EmptyAccounts(Duration::from_secs(100))),
@@ -98,9 +94,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         }
         "response-window" => (Attack { deadline: Some(3 * MINUTE), ..usual }, Outage::WindowMissed),
         "too-many-waiting" => (Attack { version: 4, observes: true, retention: 4, ..usual }, Outage::Overflow),
-        LEADER_WITHOUT_STAKE => {
-            (Attack { rotation: Some((Mode::Assignment, Policy::Sticky)), ..usual }, Outage::LeaderWithoutStake)
-        }
+        LEADER_WITHOUT_STAKE => (Attack::scripted(Policy::Sticky), Outage::LeaderWithoutStake),
         _ => return None,
     };
     Some((cluster, vec![outage]))
@@ -159,20 +153,12 @@ pub async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
     match dice.below(6) {
         0 => victim.order(Order::Crash),
         1 => victim.order(Order::Restart),
-        2 => {
-            isolate(cluster, victim.number, 0, true);
-            sleep(seconds(dice, 15)).await;
-            isolate(cluster, victim.number, 0, false);
-        }
+        2 => isolate_for(cluster, victim.number, 0, seconds(dice, 15)).await,
         // With this contract's digest, a signature stays valid for a different question that gets the same index after a reorg. So reorgs
         // are only injected if the nodes wait for finality.
         3 if cluster.settings.confirmations.is_none() => drop(cluster.chain.reorganise(3).await),
         _ => {}
     }
-}
-
-fn set_endpoints(cluster: &Cluster, health: Health) {
-    cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
 }
 
 async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Outage) {
@@ -185,10 +171,10 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
             }
         }
         Outage::EmptyAccounts(length) => {
-            set_endpoints(cluster, Health::NoGas);
+            cluster.set_endpoints(Health::NoGas);
             checker.ask(0, 3).await;
             sleep(length).await;
-            set_endpoints(cluster, Health::Healthy);
+            cluster.set_endpoints(Health::Healthy);
         }
         Outage::ServiceDown(service, length) => {
             *cluster.web_service.lock() = service;
@@ -197,12 +183,11 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
             *cluster.web_service.lock() = Service::Up;
         }
         Outage::ClusterDown(length) => {
-            let cut = |cut| cluster.operators.iter().for_each(|operator| isolate(cluster, operator.number, 0, cut));
-            cut(true);
+            isolate_all(cluster, true);
             checker.ask(0, 2).await;
             sleep(length).await;
-            set_endpoints(cluster, Health::Pruned);
-            cut(false);
+            cluster.set_endpoints(Health::Pruned);
+            isolate_all(cluster, false);
             sleep(MINUTE).await;
             let is_silent =
                 |operator: &Operator| operator.avs().warnings().iter().all(|warning| !warning.contains("archive"));
@@ -211,7 +196,7 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
                 let silent = || cluster.operators.iter().any(is_silent).then(|| "one does not".to_owned());
                 until("each member asks for an archive endpoint", 2 * MINUTE, silent).await;
             }
-            set_endpoints(cluster, Health::Healthy);
+            cluster.set_endpoints(Health::Healthy);
         }
         Outage::BadQuestions(count) => {
             checker.ask(TRAPS, count).await;
@@ -252,12 +237,7 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
         Outage::LeaderWithoutStake => {
             let Some(leader) = leader(cluster) else { untested("somebody leads") };
             let others = || cluster.operators.iter().map(|other| other.number).filter(|other| *other != leader).take(3);
-            let cut = |cut| {
-                for other in others() {
-                    cluster.world.cut(leader, other, cut);
-                    cluster.world.cut(other, leader, cut);
-                }
-            };
+            let cut = |cut| others().for_each(|other| cut_link(cluster, leader, other, cut));
             cut(true);
             sleep(Duration::from_secs(5)).await;
             answers_soon(checker, "a leader that reaches too little stake hands over").await;
@@ -268,9 +248,9 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
 
 async fn miss_window(cluster: &Cluster, checker: &Checker) {
     checker.ask(URGENT, 4).await;
-    set_endpoints(cluster, Health::NoGas);
+    cluster.set_endpoints(Health::NoGas);
     sleep(MINUTE).await;
-    set_endpoints(cluster, Health::Healthy);
+    cluster.set_endpoints(Health::Healthy);
     sleep(MINUTE).await;
     if !checker.record().unanswered().any(|question| question.request.number & URGENT != 0) {
         untested("a response window closes");
@@ -313,14 +293,14 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
     checker.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
     // The next questions are signed, but their answers are not submitted.
-    set_endpoints(cluster, Health::NoGas);
+    cluster.set_endpoints(Health::NoGas);
     checker.ask(0, 2).await;
     sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;
     victims.iter().for_each(|victim| victim.order(Order::Wipe));
     checker.note_loss(victims.iter().map(|victim| victim.number));
     sleep(Duration::from_secs(4)).await;
     isolate(cluster, lagging, 0, false);
-    set_endpoints(cluster, Health::Healthy);
+    cluster.set_endpoints(Health::Healthy);
     checker.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
 

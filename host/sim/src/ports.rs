@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::Command;
-use eigenshift_node::local::setup;
 use eigenshift_types::TaskIndex;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +13,7 @@ use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, Order, Ports, until};
 use crate::contract;
 use crate::logic::version;
 use crate::report::{fail, untested};
-use crate::scenarios::{elected, wait_for};
+use crate::scenarios::{until_elected, wait_for};
 use crate::storm::{Acknowledged, check_end, isolate, publish, recover};
 
 pub const OPERATORS: u64 = 7;
@@ -27,20 +26,11 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 /// More log entries than a node keeps after a snapshot.
 const ENTRIES_TO_FORCE_SNAPSHOT: usize = 70;
 
-fn numbered(cluster: &Cluster, number: u64) -> &Operator {
-    cluster
-        .operators
-        .iter()
-        .find(|operator| operator.number == number)
-        .unwrap_or_else(|| untested("seven operators run"))
-}
-
 /// Asks a question on chain, and waits until all of the contract's questions have an answer.
 async fn ask(cluster: &Cluster, when: &str) {
     const RULE: &str = "a cluster with outbound-only members answers questions";
     let manager = cluster.service.service_manager;
-    let by_owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-    if let Err(error) = by_owner.send(manager, contract::create_task()).await {
+    if let Err(error) = cluster.send(contract::create_task()).await {
         fail(RULE, format_args!("{when}: no question was asked: {error}"));
     }
     let deadline = Instant::now() + STEP_TIMEOUT;
@@ -104,7 +94,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     settle(&cluster).await;
     ask(&cluster, "at the start").await;
 
-    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let leader = until_elected(&cluster).await;
     // Isolate the leader, because it restarts within seconds and must not contribute to the recovery.
     isolate(&cluster, leader.number, 0, true);
     leader.end(Order::Crash).await;
@@ -113,7 +103,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     settle(&cluster).await;
 
     // Only the voters can fetch the bundle from this operator. The other members must get it from the voters.
-    let last = numbered(&cluster, OPERATORS);
+    let last = cluster.operator(OPERATORS);
     publish(&cluster, last, 1).await;
     let digest = version(1).digest();
     let lacks_version = |operator: &Operator| {
@@ -124,7 +114,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     ask(&cluster, "with the new version").await;
 
     isolate(&cluster, last.number, 0, true);
-    let first = numbered(&cluster, 1).avs();
+    let first = cluster.operator(1).avs();
     for _ in 0..ENTRIES_TO_FORCE_SNAPSHOT {
         if first.propose(&Command::Up { node: first.identity().node }).await.is_err() {
             untested("a member needs a snapshot");
@@ -146,18 +136,18 @@ pub async fn switch(cluster: Arc<Cluster>) {
     cluster.settled().await;
     // Operator 2 is then one of two voters, so the cluster needs its vote to commit its new URLs.
     for number in [1, 2] {
-        restart_with(numbered(&cluster, number), Ports::OutboundOnly).await;
+        restart_with(cluster.operator(number), Ports::OutboundOnly).await;
         settle(&cluster).await;
         ask(&cluster, "after a voter has closed its ports").await;
     }
-    let last_voter = numbered(&cluster, 3);
+    let last_voter = cluster.operator(3);
     restart_with(last_voter, Ports::OutboundOnly).await;
     let is_told = |problems: &[String]| problems.iter().any(|problem| problem.contains("last voter with a listener"));
     until_problems(last_voter, "the last voter is told to keep its listener", STEP_TIMEOUT, is_told).await;
     restart_with(last_voter, Ports::Open).await;
     for number in [1, 4] {
         settle(&cluster).await;
-        restart_with(numbered(&cluster, number), Ports::Open).await;
+        restart_with(cluster.operator(number), Ports::Open).await;
     }
     settle(&cluster).await;
     ask(&cluster, "after members have opened their ports").await;
@@ -178,7 +168,7 @@ pub async fn closed(cluster: Arc<Cluster>) {
 pub async fn leader_firewalled(cluster: Arc<Cluster>) {
     cluster.settled().await;
     ask(&cluster, "at the start").await;
-    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let leader = until_elected(&cluster).await;
     cluster.world.firewall(leader.number, true);
     for other in cluster.operators.iter().filter(|other| other.number != leader.number) {
         cluster.world.break_connections(leader.number, other.number);

@@ -8,9 +8,10 @@ use eigenshift_engine::Publication;
 use eigenshift_engine::settings::Proposal;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::activation_hash;
-use eigenshift_types::{B256, Bytes, U256};
+use eigenshift_types::{B256, Bytes};
 use tokio::time::sleep;
 
+use crate::adversary::ecdsa::twin;
 use crate::cluster::{Cluster, Operator, until};
 use crate::cosigners::{Cosigners, RULE};
 use crate::logic::version;
@@ -18,8 +19,6 @@ use crate::report::{fail, untested};
 use crate::storm::{finish_one, publish};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
-/// The order of the curve secp256k1.
-const ORDER: U256 = U256::from_limbs([0xbfd2_5e8c_d036_4141, 0xbaae_dce6_af48_a03b, 0xffff_ffff_ffff_fffe, u64::MAX]);
 
 /// Signs a version as the team does.
 pub fn sign(cluster: &Cluster, digest: B256, sequence: u64) -> Option<Publication> {
@@ -40,13 +39,6 @@ fn typed(cluster: &Cluster, digest: B256, sequence: u64, signers: &[&Wallet]) ->
     Some(publication)
 }
 
-/// Returns the other signature of the same signer over the same hash.
-fn malleated(signature: &[u8]) -> Option<Vec<u8>> {
-    let s = ORDER - U256::from_be_slice(signature.get(32..64)?);
-    let v = if *signature.last()? == 27 { 28 } else { 27 };
-    Some([signature.get(..32)?, s.to_be_bytes::<32>().as_slice(), [v].as_slice()].concat())
-}
-
 /// Tries to make one stolen key count as two. `None` if the cluster has one publisher.
 pub fn forge(cluster: &Cluster, by: &Operator, digest: B256, sequence: u64, dice: &Dice) -> Option<Publication> {
     let Cosigners { honest, stolen } = cluster.cosigners.as_ref()?;
@@ -56,7 +48,7 @@ pub fn forge(cluster: &Cluster, by: &Operator, digest: B256, sequence: u64, dice
     let signature = match dice.below(7) {
         0 => alone.signature.clone(),
         1 => extended(&own),
-        2 => extended(&malleated(&own)?),
+        2 => extended(&twin(&own)?),
         3 => typed(cluster, digest, sequence, &[stolen, &by.keys.wallet])?.signature,
         // A genuine signature, for another activation.
         4 => extended(typed(cluster, digest, sequence + 1, &[honest])?.signature.get(1..)?),

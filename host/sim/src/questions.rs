@@ -8,18 +8,22 @@ use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use async_trait::async_trait;
 use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::source::SourceChain;
-use eigenshift_chain::{Chain, Error, LogFilter};
+use eigenshift_chain::{Chain, Error};
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Observer, TaskSource, TaskSubmission};
 use eigenshift_types::logic::{
-    AggregateKey, BatchSettings, CallError, EventFilter, NewTask, Observation, PeerResponse, ProcessError, Question,
-    Signable, SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, BatchSettings, CallError, EventFilter, Observation, PeerResponse, ProcessError, Question, Signable,
+    SubmissionCertificate, SubmissionDecision, Task, Trigger, TriggerPlan,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, ResponseKey, U256, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, ResponseKey, keccak256};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::callbacks::{
+    bad_output, event_filter, invalid_task, malformed, new_task, signable, transaction, trap, unavailable, view,
+};
+use crate::contract::logs;
 use crate::report::fail;
 use crate::source_chain::Source;
 
@@ -87,11 +91,12 @@ pub fn answered(event: &EventLog) -> Option<Response> {
 }
 
 pub fn key() -> Result<ResponseKey, CallError> {
-    ResponseKey::new(b"value".to_vec()).map_err(unusable)
+    ResponseKey::new(b"value".to_vec()).map_err(bad_output)
 }
 
-fn unusable(error: impl std::fmt::Display) -> CallError {
-    CallError::BadOutput(error.to_string())
+/// Decodes a task's request.
+pub fn decode(request: &[u8]) -> Result<Request, CallError> {
+    Request::abi_decode(request).map_err(invalid_task)
 }
 
 /// How the logic treats timers and requests, and who assigns its task indices.
@@ -135,13 +140,13 @@ pub struct Answerer {
 impl Answerer {
     /// Asks the web service about a question.
     fn fetch(&self, request: &[u8]) -> Result<(), CallError> {
-        let request = Request::abi_decode(request).map_err(|error| CallError::InvalidTask(error.to_string()))?;
+        let request = decode(request)?;
         if self.delays.lock().get(&request).is_some_and(|until| Instant::now() + Duration::from_secs(1) < *until) {
             fail("a requested delay is honoured", format_args!("the logic is called again for {request:?}"));
         }
         match *self.service.lock() {
             _ if request.number & INVALID != 0 => Err(CallError::InvalidTask("no such place".to_owned())),
-            _ if request.number & TRAPS != 0 => Err(CallError::Trap("unreachable".to_owned())),
+            _ if request.number & TRAPS != 0 => Err(trap()),
             Service::Down => Err(CallError::Guest("the service is down".to_owned())),
             Service::Busy => {
                 self.delays.lock().insert(request, Instant::now() + RETRY_DELAY);
@@ -169,7 +174,7 @@ impl Answerer {
     }
 
     fn response(&self, task: &Task) -> Result<(Request, Response), CallError> {
-        let request = Request::abi_decode(&task.request).map_err(|error| CallError::InvalidTask(error.to_string()))?;
+        let request = decode(&task.request)?;
         let question = if self.style == Style::ClusterNumbered { request.index } else { task.index };
         let response = Response { question, task: task.index, value: value(&request) };
         Ok((request, response))
@@ -204,9 +209,7 @@ impl Callbacks for Answerer {
         if *self.service.lock() == Service::Stuck && self.response(task)?.0.number & STUCK != 0 {
             return Err(CallError::Guest("not yet".to_owned()));
         }
-        let sign = |payload: &Bytes| {
-            Ok(Signable { key: key()?, payload: payload.clone(), digest: keccak256(payload), extension: Bytes::new() })
-        };
+        let sign = |payload: &Bytes| Ok(signable(key()?, payload.clone(), keccak256(payload)));
         responses.iter().map(sign).collect()
     }
 
@@ -215,8 +218,7 @@ impl Callbacks for Answerer {
         _: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        let decoded = Response::abi_decode(&response.payload)
-            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })?;
+        let decoded = Response::abi_decode(&response.payload).map_err(malformed)?;
         Ok(AggregateKey { task_index: decoded.task, key: key()?, digest: keccak256(&response.payload) })
     }
 
@@ -263,12 +265,11 @@ impl TaskSource for Answerer {
         if self.source.as_ref().is_some_and(|(source, _)| source.is_only_trigger) {
             return Ok(Vec::new());
         }
-        Ok(vec![EventFilter { address: self.contract, topics0: vec![Asked::SIGNATURE_HASH] }])
+        Ok(vec![event_filter(self.contract, Asked::SIGNATURE_HASH)])
     }
 
     fn chain_event_filters(&self, _: u64) -> Vec<EventFilter> {
-        let filter = |address| EventFilter { address, topics0: vec![Asked::SIGNATURE_HASH] };
-        self.source.iter().map(|(source, _)| filter(source.contract)).collect()
+        self.source.iter().map(|(source, _)| event_filter(source.contract, Asked::SIGNATURE_HASH)).collect()
     }
 
     async fn on_chain_event(&self, block: BlockRef, _: u64, event: &EventLog) -> Result<TriggerPlan, CallError> {
@@ -276,11 +277,7 @@ impl TaskSource for Answerer {
     }
 
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
-        let create = |index, request| TriggerPlan::Create(NewTask { index, request, keys_expected: 1 });
-        let ask = |number| {
-            let data = askCall { number }.abi_encode().into();
-            TriggerPlan::Transact(Transaction { to: self.contract, data, value: U256::ZERO })
-        };
+        let ask = |number: u64| TriggerPlan::Transact(transaction(self.contract, askCall { number }.abi_encode()));
         let invalid = |why: &str| CallError::InvalidTrigger(why.to_owned());
         Ok(match (trigger, self.style) {
             (Trigger::Event(event), style) => {
@@ -288,13 +285,13 @@ impl TaskSource for Answerer {
                 if request.number & IGNORED != 0 {
                     return Ok(TriggerPlan::Ignore("not for this AVS".to_owned()));
                 }
-                create((style != Style::ClusterNumbered).then_some(request.index), request.abi_encode().into())
+                new_task((style != Style::ClusterNumbered).then_some(request.index), request.abi_encode())
             }
             (Trigger::Timer { slot, .. }, Style::Transacts) => ask(*slot),
             (Trigger::Request(number), Style::Transacts) => {
                 ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?) % URGENT)
             }
-            (Trigger::Request(request), Style::EventsOnly) => create(None, request.clone()),
+            (Trigger::Request(request), Style::EventsOnly) => new_task(None, request.clone()),
             _ => TriggerPlan::Ignore("the contract creates the tasks".to_owned()),
         })
     }
@@ -320,22 +317,17 @@ impl TaskSubmission for Answerer {
         };
         let padding = vec![0xff_u8; if request.number == COSTLY { COSTLY_PADDING_BYTES } else { 0 }];
         let call = answerCall { request, response, proof: certificate.proof.clone() }.abi_encode();
-        let data = [call, padding].concat().into();
-        Ok(SubmissionDecision::Submit(Transaction { to: self.contract, data, value: U256::ZERO }))
+        Ok(SubmissionDecision::Submit(transaction(self.contract, [call, padding].concat())))
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
         let Ok((_, response)) = self.response(task) else { return Ok(false) };
         if self.keys_by_task {
-            let topics0 = vec![Answered::SIGNATURE_HASH];
-            let events =
-                self.chain.logs(&LogFilter { address: self.contract, topics0, from: 0, to: block.number }).await;
-            let events = events.map_err(|error| CallError::Unavailable(error.to_string()))?;
-            return Ok(events.iter().filter_map(answered).any(|known| known.task == task.index));
+            let events = logs(self.chain.as_ref(), self.contract, vec![Answered::SIGNATURE_HASH], block.number).await;
+            return Ok(events.map_err(unavailable)?.iter().filter_map(answered).any(|known| known.task == task.index));
         }
         let call = isAnsweredCall { index: response.question }.abi_encode();
-        let reply = self.chain.call(self.contract, call.into(), block.hash).await;
-        let reply = reply.map_err(|error| CallError::Unavailable(error.to_string()))?;
-        isAnsweredCall::abi_decode_returns(&reply).map_err(unusable)
+        let reply = view(self.chain.as_ref(), self.contract, call, block).await?;
+        isAnsweredCall::abi_decode_returns(&reply).map_err(bad_output)
     }
 }

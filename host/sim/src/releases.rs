@@ -9,19 +9,23 @@ use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent, SolValue};
 use async_trait::async_trait;
-use eigenshift_chain::{Chain, LogFilter};
+use eigenshift_chain::Chain;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Numbering, Observer, Schedule, TaskSource, TaskSubmission};
 use eigenshift_engine::{Callbacks, Timer};
 use eigenshift_types::logic::{
-    AggregateKey, ApplicationSettings, BatchSettings, CallError, DEFAULT_CALL_TIME, EventFilter, NewTask, Observation,
+    AggregateKey, ApplicationSettings, BatchSettings, CallError, DEFAULT_CALL_TIME, EventFilter, Observation,
     ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate, SubmissionDecision, Task,
-    Transaction, Trigger, TriggerPlan,
+    Trigger, TriggerPlan,
 };
-use eigenshift_types::{Address, B256, BlockRef, Bytes, TaskIndex, U256, keccak256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, TaskIndex, keccak256};
 use parking_lot::Mutex;
 
-use crate::questions::{Asked, IGNORED, Request, Response, answerCall, askCall, asked, isAnsweredCall, key, value};
+use crate::callbacks::{bad_output, event_filter, malformed, new_task, signable, transaction, trap, unavailable, view};
+use crate::contract::logs;
+use crate::questions::{
+    Asked, IGNORED, Request, Response, answerCall, askCall, asked, decode, isAnsweredCall, key, value,
+};
 use crate::report::fail;
 use crate::slow_service::{Client, DEFAULT_CAPACITY, Input};
 use crate::unsteady::{Service, read_or_default};
@@ -55,6 +59,17 @@ pub struct Manifest {
     pub is_off_chain: bool,
     pub batch: Option<BatchSettings>,
 }
+
+/// Only events create tasks, and the contract numbers them.
+pub const EVENTS: Manifest = Manifest {
+    is_cluster_numbered: false,
+    has_slots: false,
+    has_requests: false,
+    observes: false,
+    agrees: false,
+    is_off_chain: false,
+    batch: None,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -150,18 +165,6 @@ pub const fn direct_request(number: u64) -> Request {
     Request { index: u32::MAX, createdBlock: 0, number }
 }
 
-fn decode(request: &[u8]) -> Result<Request, CallError> {
-    Request::abi_decode(request).map_err(|error| CallError::InvalidTask(error.to_string()))
-}
-
-fn trap() -> CallError {
-    CallError::Trap("unreachable".to_owned())
-}
-
-fn unavailable(error: impl std::fmt::Display) -> CallError {
-    CallError::Unavailable(error.to_string())
-}
-
 impl Plugin {
     pub fn load(&self, digest: B256) -> Self {
         let release = self.catalogue.lock().releases.get(&digest).cloned().unwrap_or_default();
@@ -224,7 +227,7 @@ impl Plugin {
     /// Derives the message of a payload, and records its meaning.
     fn derive(&self, task: &Task, payload: &[u8]) -> Result<AggregateKey, CallError> {
         let request = decode(&task.request)?;
-        let response = Response::abi_decode(payload).map_err(|error| CallError::BadOutput(error.to_string()))?;
+        let response = Response::abi_decode(payload).map_err(bad_output)?;
         let has_wrong_digest = self.bug(&request) == Some(Bug::WrongDigest);
         let digest = if has_wrong_digest { keccak256(keccak256(payload)) } else { keccak256(payload) };
         let is_variant = response.task == task.index ^ VARIANT_BIT;
@@ -293,7 +296,7 @@ impl Callbacks for Plugin {
         }
         let sign = |payload: &Bytes| -> Result<Signable, CallError> {
             let AggregateKey { key, digest, .. } = self.derive(task, payload)?;
-            Ok(Signable { key, payload: payload.clone(), digest, extension: Bytes::new() })
+            Ok(signable(key, payload.clone(), digest))
         };
         responses.iter().map(sign).collect()
     }
@@ -303,8 +306,7 @@ impl Callbacks for Plugin {
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
-        self.derive(task, &response.payload)
-            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })
+        self.derive(task, &response.payload).map_err(malformed)
     }
 
     fn observer(&self) -> Option<&dyn Observer> {
@@ -380,7 +382,7 @@ impl TaskSource for Plugin {
             _ => Asked::SIGNATURE_HASH,
         };
         let contracts = [self.contract].into_iter().chain(self.release.second_contract);
-        Ok(contracts.map(|address| EventFilter { address, topics0: vec![topic] }).collect())
+        Ok(contracts.map(|address| event_filter(address, topic)).collect())
     }
 
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
@@ -395,7 +397,7 @@ impl TaskSource for Plugin {
             Some(Bug::TriggerIgnores) => Ok(ignore()),
             Some(Bug::TriggerRefuses) => Err(CallError::InvalidTrigger("unknown format".to_owned())),
             Some(Bug::TriggerTraps) => Err(trap()),
-            _ => Ok(TriggerPlan::Create(NewTask { index, request: bytes.into(), keys_expected: 1 })),
+            _ => Ok(new_task(index, bytes)),
         }
     }
 }
@@ -427,7 +429,7 @@ impl TaskSubmission for Plugin {
             _ if !is_event(request.number) => askCall { number: request.number | IGNORED }.abi_encode(),
             _ => answerCall { request, response, proof: certificate.proof.clone() }.abi_encode(),
         };
-        Ok(SubmissionDecision::Submit(Transaction { to, data: data.into(), value: U256::ZERO }))
+        Ok(SubmissionDecision::Submit(transaction(to, data)))
     }
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
@@ -437,12 +439,12 @@ impl TaskSubmission for Plugin {
             return Ok(true);
         }
         if !is_event(request.number) {
-            let filter = LogFilter { address, topics0: vec![Asked::SIGNATURE_HASH], from: 0, to: block.number };
-            let events = self.chain.logs(&filter).await.map_err(unavailable)?;
+            let events = logs(self.chain.as_ref(), address, vec![Asked::SIGNATURE_HASH], block.number).await;
+            let events = events.map_err(unavailable)?;
             return Ok(events.iter().filter_map(asked).any(|receipt| receipt.number == request.number | IGNORED));
         }
         let call = isAnsweredCall { index: request.index }.abi_encode();
-        let reply = self.chain.call(address, call.into(), block.hash).await.map_err(unavailable)?;
+        let reply = view(self.chain.as_ref(), address, call, block).await?;
         isAnsweredCall::abi_decode_returns(&reply).map_err(unavailable)
     }
 }

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, Operator, until};
 use crate::logic::{LACKS_SECRET, version};
 use crate::report::{fail, untested};
-use crate::scenarios::{elected, wait_for};
-use crate::storm::{isolate, publish, recover};
+use crate::scenarios::{until_elected, wait_for};
+use crate::storm::{cut_link, isolate, publish, recover};
 
 /// Two of them reach the threshold, but not the threshold plus the margin.
 pub const OPERATORS: u64 = 3;
@@ -37,7 +37,7 @@ pub fn set_secret(cluster: &Cluster, operator: &Operator) {
 pub async fn member_down(cluster: Arc<Cluster>) {
     const RULE: &str = "voters check themselves who is down";
     let all = cluster.settled().await;
-    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let leader = until_elected(&cluster).await;
     let mut followers = all.into_iter().filter(|operator| operator.number != leader.number);
     let (Some(witness), Some(late)) = (followers.next(), followers.next()) else { untested("two operators follow") };
     let late_node = late.avs().identity().node;
@@ -56,8 +56,7 @@ pub async fn member_down(cluster: Arc<Cluster>) {
     .await;
 
     // A leader that cuts off a member logs the same as one that invents its outage.
-    cluster.world.cut(leader.number, late.number, true);
-    cluster.world.cut(late.number, leader.number, true);
+    cut_link(&cluster, leader.number, late.number, true);
     wait_for("the ledger says that a live member is down", || {
         witness.avs().read(|state| state.members.get(&late_node)?.down.then_some(()))
     })

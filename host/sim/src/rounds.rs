@@ -57,13 +57,11 @@ pub fn task(index: TaskIndex) -> Bytes {
 pub async fn count(cluster: &Cluster) -> String {
     let nodes = cluster.operators.len();
     let voters = || {
-        let handles = cluster.operators.iter().filter_map(|operator| operator.handle());
-        let least = handles.map(|handle| handle.read(|state| state.voters.len())).min().unwrap_or_default();
+        let least = cluster.fewest_voters();
         (least != nodes).then(|| format!("{least} of {nodes} vote"))
     };
     until(RULE, STEP_TIMEOUT, voters).await;
-    let leading = cluster.operators.iter().find_map(|operator| Some((operator, operator.handle()?)));
-    let Some((_, handle)) = leading.filter(|(_, handle)| handle.leads()) else {
+    let Some(handle) = cluster.handles().next().filter(AvsHandle::leads) else {
         fail(RULE, format_args!("the bootstrap node does not lead"))
     };
     let mut certified = 0.0_f64;

@@ -19,7 +19,9 @@ use crate::cluster::{Cluster, Operator, Order, until};
 use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
-use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
+use crate::storm::{
+    Acknowledged, break_links_for_long, check_events, cut_link, finish_one, isolate, leader, recover, request,
+};
 use crate::{
     failover, halts, neighbour, observations, ports, publishers, rollouts, settings, statements, tables, votes,
 };
@@ -106,8 +108,7 @@ async fn fail_half_changed(cluster: &Cluster, newcomer: &Operator) -> u64 {
     newcomer.order(Order::Leave);
     let half_changing = || {
         let node = newcomer.handle()?.identity().node;
-        let leader = leader(cluster)?;
-        let leading = cluster.operators.iter().find(|operator| operator.number == leader)?;
+        let leading = cluster.operator(leader(cluster)?);
         let is_voter = leading.handle()?.read(|state| state.voters.contains(&node));
         (Some(node) != former && is_voter).then_some(leading)
     };
@@ -146,13 +147,9 @@ async fn half_changed_and_leaving(cluster: Arc<Cluster>) {
     recover(&cluster).await;
 }
 
-fn set_endpoints(cluster: &Cluster, health: Health) {
-    cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
-}
-
 /// Requests a task while all endpoints are in the same state.
 async fn request_during(cluster: &Arc<Cluster>, health: Health) {
-    set_endpoints(cluster, health);
+    cluster.set_endpoints(health);
     request(Arc::clone(cluster), 1, "request".to_owned(), Acknowledged::default()).await;
 }
 
@@ -169,7 +166,7 @@ async fn nonce_left_open(cluster: Arc<Cluster>) {
     if gaps().await == 0 {
         untested("a transaction waits for an earlier nonce");
     }
-    set_endpoints(&cluster, Health::Healthy);
+    cluster.set_endpoints(Health::Healthy);
     recover(&cluster).await;
     // The task ends either way, because another member takes over from a blocked account.
     if gaps().await > 0 {
@@ -182,7 +179,7 @@ async fn event_left_out(cluster: Arc<Cluster>) {
     request_during(&cluster, Health::OmitsEvents).await;
     let missed = |operator: &Operator| operator.endpoint.left_out().iter().find_map(contract::created);
     wait_for("the leader misses the event of a task", || cluster.operators.iter().find_map(missed)).await;
-    set_endpoints(&cluster, Health::Healthy);
+    cluster.set_endpoints(Health::Healthy);
     check_events(&cluster).await;
     recover(&cluster).await;
 }
@@ -201,7 +198,7 @@ fn open_task(cluster: &Cluster) -> Option<(u64, TaskIndex)> {
 async fn answer_copied(cluster: Arc<Cluster>) {
     request_during(&cluster, Health::Healthy).await;
     wait_for("a task is open", || open_task(&cluster)).await;
-    set_endpoints(&cluster, Health::Copied);
+    cluster.set_endpoints(Health::Copied);
     recover(&cluster).await;
     check_events(&cluster).await;
     let answering = contract::answering(&cluster.chain, cluster.service.service_manager).await.unwrap_or_default();
@@ -218,21 +215,20 @@ pub fn elected(cluster: &Cluster, former: Option<u64>) -> Option<&Operator> {
     others.find(|operator| operator.handle().is_some_and(leads))
 }
 
+/// Waits until some node believes that it leads. Returns its operator.
+pub async fn until_elected(cluster: &Cluster) -> &Operator {
+    wait_for("an operator leads", || elected(cluster, None)).await
+}
+
 /// Proposes a harmless command, and does not wait for it.
 pub fn rotate(handle: AvsHandle) {
     tokio::spawn(async move { drop(handle.propose(&Command::Rotate).await) });
 }
 
-/// Restores the link between two operators.
-pub fn heal(cluster: &Cluster, one: u64, other: u64) {
-    cluster.world.cut(one, other, false);
-    cluster.world.cut(other, one, false);
-}
-
 /// The leader is partitioned off, and appends an entry that is never replicated. The others elect a new leader. Then the former leader
 /// reaches a follower again, but not the new leader, so it can only learn of the election from the follower.
 async fn former_leader(cluster: Arc<Cluster>) {
-    let former = wait_for("an operator leads", || elected(&cluster, None)).await;
+    let former = until_elected(&cluster).await;
     let Some(handle) = former.handle() else { return };
     let health = || handle.group().health();
     isolate(&cluster, former.number, 0, true);
@@ -251,7 +247,7 @@ async fn former_leader(cluster: Arc<Cluster>) {
     let Some(follower) = cluster.operators.iter().find(is_follower) else { return };
     let applied = || follower.handle()?.read(|state| state.applied >= own).then_some(());
     wait_for("a follower knows that the other entry is committed", applied).await;
-    heal(&cluster, former.number, follower.number);
+    cut_link(&cluster, former.number, follower.number, false);
     // The former leader must learn of the election from the follower's reply. On its own, it would step down only after ten seconds or
     // more.
     until("a former leader learns that another one was elected", Duration::from_secs(3), || {
@@ -290,7 +286,7 @@ async fn certified_twice(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     request_during(&cluster, Health::Healthy).await;
     let (handle, task, set) = wait_for("a task has a certificate and has not ended", || {
-        cluster.operators.iter().filter_map(Operator::handle).find_map(|handle| {
+        cluster.handles().find_map(|handle| {
             let node = handle.identity().node;
             let (task, set) = handle.read(|state| {
                 let mut tasks = state.live_tasks().filter(|task| task.aggregator == node);
@@ -353,7 +349,7 @@ async fn disks_full_for_a_moment(cluster: Arc<Cluster>) {
 async fn leader_alone(cluster: Arc<Cluster>) {
     for ways in 0..3 {
         wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
-        let leading = wait_for("an operator leads", || elected(&cluster, None)).await;
+        let leading = until_elected(&cluster).await;
         let Some(handle) = leading.handle() else { return };
         isolate(&cluster, leading.number, ways, true);
         until("a leader that nobody follows is not ready", Duration::from_secs(8), || {
@@ -374,7 +370,7 @@ async fn leader_alone(cluster: Arc<Cluster>) {
 async fn links_broken_for_long(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     for seed in 0..6 {
-        let leading = cluster.operators.iter().filter_map(Operator::handle).find(AvsHandle::leads);
+        let leading = cluster.handles().find(AvsHandle::leads);
         leading.into_iter().for_each(rotate);
         break_links_for_long(&cluster, &Dice::new(seed), 3).await;
         recover(&cluster).await;
@@ -392,7 +388,7 @@ async fn disk_full_for_long(cluster: Arc<Cluster>) {
         let start = cluster.truth.last_applied();
         while cluster.truth.last_applied() < start + 50 {
             request(Arc::clone(&cluster), 1, format!("request-{minute}"), Acknowledged::default()).await;
-            cluster.operators.iter().filter_map(Operator::handle).filter(AvsHandle::leads).for_each(rotate);
+            cluster.handles().filter(AvsHandle::leads).for_each(rotate);
             sleep(Duration::from_secs(1)).await;
         }
         sleep(Duration::from_secs(30)).await;
@@ -459,7 +455,7 @@ async fn databases_not_written(cluster: Arc<Cluster>) {
 async fn clocks_minutes_off(cluster: Arc<Cluster>) {
     for minutes in [-5, 5, -1, 1] {
         let number = wait_for("somebody leads", || leader(&cluster)).await;
-        let Some(victim) = cluster.operators.iter().find(|operator| operator.number == number) else { return };
+        let victim = cluster.operator(number);
         victim.set_clock(minutes * 60_000);
         sleep(Duration::from_secs(25)).await;
         victim.set_clock(0);

@@ -16,6 +16,7 @@ use eigenshift_types::{Address, BlockRef};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use crate::callbacks::unavailable;
 use crate::endpoint::{Endpoint, Health};
 use crate::questions::Request;
 use crate::report::{fail, untested};
@@ -90,7 +91,7 @@ impl Source {
 
     /// Reads the anchor of a task, as a plugin would.
     pub async fn read_anchor(&self, view: &SourceChain, request: &Request, time: u64) -> Result<(), CallError> {
-        let anchor = view.anchor(time).await.map_err(|error| CallError::Unavailable(error.to_string()))?;
+        let anchor = view.anchor(time).await.map_err(unavailable)?;
         let Some(anchor) = anchor.map(|anchor| anchor.block).filter(|at| at.number >= request.createdBlock.into())
         else {
             fail("a task's reads include its event", format_args!("{request:?} is read at {anchor:?}"));

@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use eigenshift_chain::Chain;
 use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_env::sim::Dice;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_ledger::command::{Cause, HealthIssue, PlanTask};
 use eigenshift_ledger::{Command, Phase, State, Task, TriggerId};
-use eigenshift_node::local::setup;
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{Address, B256, Bytes, Outcome};
 use parking_lot::Mutex;
@@ -59,13 +57,37 @@ pub fn isolate(cluster: &Cluster, victim: u64, ways: u64, cut: bool) {
     }
 }
 
+/// Partitions an operator off for `length`. See [`isolate`] for `ways`.
+pub async fn isolate_for(cluster: &Cluster, victim: u64, ways: u64, length: Duration) {
+    isolate(cluster, victim, ways, true);
+    sleep(length).await;
+    isolate(cluster, victim, ways, false);
+}
+
+/// Cuts or restores all links of the cluster.
+pub fn isolate_all(cluster: &Cluster, cut: bool) {
+    cluster.operators.iter().for_each(|operator| isolate(cluster, operator.number, 0, cut));
+}
+
+/// Cuts or restores the link between two operators, in both directions.
+pub fn cut_link(cluster: &Cluster, one: u64, other: u64, cut: bool) {
+    cluster.world.cut(one, other, cut);
+    cluster.world.cut(other, one, cut);
+}
+
+/// Stops an operator's machine for `length`.
+pub async fn freeze(cluster: &Cluster, victim: u64, length: Duration) {
+    cluster.world.pause(victim, true);
+    sleep(length).await;
+    cluster.world.pause(victim, false);
+}
+
 /// Splits the cluster in two halves. One operator still reaches both, if there is a `bridge`.
 fn split(cluster: &Cluster, bridge: bool, cut: bool) {
     let half = cluster.operators.len() as u64 / 2;
     for one in 1..=half {
         for other in half + 1 + u64::from(bridge)..=cluster.operators.len() as u64 {
-            cluster.world.cut(one, other, cut);
-            cluster.world.cut(other, one, cut);
+            cut_link(cluster, one, other, cut);
         }
     }
 }
@@ -84,9 +106,7 @@ pub async fn fault(cluster: &Cluster, dice: &Dice) {
     let hold = seconds(dice, 8);
     if cluster.batch.is_some() && dice.once_in(10) {
         // Long enough for a transaction to count as stuck.
-        victim.endpoint.set(Health::DropsTransactions);
-        sleep(Duration::from_secs(15) + hold).await;
-        victim.endpoint.set(Health::Healthy);
+        victim.endpoint.set_for(Health::DropsTransactions, Duration::from_secs(15) + hold).await;
         return;
     }
     match dice.below(31) {
@@ -103,10 +123,7 @@ pub async fn fault(cluster: &Cluster, dice: &Dice) {
         8 | 9 => {
             // Prefer the leader, so that its followers hold an election.
             let number = if dice.once_in(2) { leader(cluster).unwrap_or(number) } else { number };
-            let ways = dice.below(3);
-            isolate(cluster, number, ways, true);
-            sleep(hold).await;
-            isolate(cluster, number, ways, false);
+            isolate_for(cluster, number, dice.below(3), hold).await;
         }
         10 => {
             let bridge = dice.once_in(2);
@@ -114,11 +131,7 @@ pub async fn fault(cluster: &Cluster, dice: &Dice) {
             sleep(hold).await;
             split(cluster, bridge, false);
         }
-        11 => {
-            world.pause(number, true);
-            sleep(hold).await;
-            world.pause(number, false);
-        }
+        11 => freeze(cluster, number, hold).await,
         12 => {
             // Keep fewer than half of the clocks wrong. Otherwise no node could detect that its own clock is wrong.
             let wrong = cluster.operators.iter().filter(|operator| operator.has_wrong_clock()).count();
@@ -156,9 +169,7 @@ pub async fn fault(cluster: &Cluster, dice: &Dice) {
                 _ => Health::Ahead,
             };
             world.note((number, health));
-            victim.endpoint.set(health);
-            sleep(hold * 2).await;
-            victim.endpoint.set(Health::Healthy);
+            victim.endpoint.set_for(health, hold * 2).await;
         }
         17 => {
             if let Err(error) = cluster.chain.reorganise(1 + dice.below(3)).await {
@@ -207,7 +218,7 @@ async fn propose_invalid(cluster: &Cluster, byzantine: &Operator, dice: &Dice) {
         _ => {
             let id = TriggerId::Request { key: format!("lie-{}", dice.below(1_000)) };
             let trigger = Trigger::Request(Bytes::from_static(b"a lie"));
-            let cause = Cause { id, trigger, block: cluster.chain.heads().borrow().block };
+            let cause = Cause { id, trigger, block: cluster.head() };
             let sender = byzantine.keys.wallet.address();
             Command::PlanTask(Box::new(PlanTask { cause, sender, nonce: 0, tx: digest }))
         }
@@ -230,8 +241,7 @@ pub async fn publish(cluster: &Cluster, at: &Operator, number: u8) {
 
 /// Requests a task at an operator's node, as the AVS team would.
 pub async fn request(cluster: Arc<Cluster>, at: u64, key: String, acknowledged: Acknowledged) {
-    let operator = cluster.operators.iter().find(|operator| operator.number == at);
-    let Some(handle) = operator.and_then(Operator::handle) else { return };
+    let Some(handle) = cluster.operator(at).handle() else { return };
     let request = Bytes::copy_from_slice(key.as_bytes());
     match handle.request_task(key.clone(), request).await {
         Ok(triggered) => drop(acknowledged.lock().insert(key, triggered)),
@@ -246,8 +256,7 @@ pub async fn work(cluster: Arc<Cluster>, dice: Dice, acknowledged: Acknowledged)
         sleep(seconds(&dice, 3)).await;
         if cluster.submits && dice.once_in(4) {
             // Somebody creates a task on chain, without the cluster.
-            let by_owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-            if let Err(error) = by_owner.send(cluster.service.service_manager, contract::create_task()).await {
+            if let Err(error) = cluster.send(contract::create_task()).await {
                 tracing::info!("no task on chain: {error}");
             }
             continue;
@@ -282,7 +291,7 @@ pub fn open_tasks(state: &State) -> Option<String> {
 
 /// What some operator still sees as unfinished.
 fn unfinished(cluster: &Cluster) -> Option<String> {
-    cluster.operators.iter().filter_map(Operator::handle).find_map(|handle| handle.read(open_tasks))
+    cluster.handles().find_map(|handle| handle.read(open_tasks))
 }
 
 /// Injects faults while the operators work, then checks that the cluster recovers. Returns the number of tasks.
@@ -316,7 +325,7 @@ async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str) {
                 state.tasks.values().filter(is_answered).map(|task| task.spec.index).max()
             })
         };
-        cluster.operators.iter().filter_map(Operator::handle).filter_map(newest).max()
+        cluster.handles().filter_map(newest).max()
     };
     let before = newest_answered();
     let asking = async {
@@ -351,8 +360,7 @@ pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u3
     let set = |cut| {
         isolate(cluster, victim, ways, cut);
         if ways == 3 {
-            cluster.world.cut(victim, neighbour, false);
-            cluster.world.cut(neighbour, victim, false);
+            cut_link(cluster, victim, neighbour, false);
         }
     };
     set(true);
@@ -376,8 +384,7 @@ pub async fn recover(cluster: &Cluster) {
     let is_suspended = |state: &State| {
         state.members.values().any(|member| member.obstacles.values().any(|issue| *issue == HealthIssue::Obstructive))
     };
-    let has_suspension =
-        || cluster.operators.iter().filter_map(Operator::handle).any(|handle| handle.read(is_suspended));
+    let has_suspension = || cluster.handles().any(|handle| handle.read(is_suspended));
     let stopped_at = Instant::now();
     let may_still_suspend = || stopped_at.elapsed() < SUSPENSION_DELAY && !has_suspension();
     until("everybody recovers", RECOVERY_TIMEOUT, || cluster.problem().filter(|_| may_still_suspend())).await;
@@ -428,7 +435,7 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
     // Late requests may still be acknowledged during the checks.
     let acknowledged = acknowledged.lock().clone();
     let last = cluster.truth.last_applied();
-    let handles: Vec<_> = cluster.operators.iter().filter_map(Operator::handle).collect();
+    let handles: Vec<_> = cluster.handles().collect();
     until("acknowledged commands stay", TASK_TIMEOUT, || {
         let behind = handles.iter().find(|handle| handle.read(|state| state.applied < last))?;
         Some(format!("node {} has not applied entry {last}", behind.identity().node))
@@ -504,7 +511,7 @@ pub async fn check_events(cluster: &Cluster) {
         let is_missing = |state: &State, task: &u32| !state.tasks.contains_key(task) && *task >= state.index_floor;
         let missing =
             |handle: AvsHandle| handle.read(|state| created.iter().copied().find(|task| is_missing(state, task)));
-        let Some(missed) = cluster.operators.iter().filter_map(Operator::handle).find_map(missing) else { return };
+        let Some(missed) = cluster.handles().find_map(missing) else { return };
         // Later tasks queue behind this one when the limit of open tasks is reached.
         if waiting.0 != missed {
             waiting = (missed, Instant::now());

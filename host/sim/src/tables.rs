@@ -6,27 +6,21 @@ use std::time::Duration;
 use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_chain::Chain;
 use eigenshift_ledger::command::CreateTask;
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::Policy;
 use eigenshift_ledger::{Command, TriggerId};
-use eigenshift_node::local::setup;
 use eigenshift_types::{EventLog, SigningDomain, TaskSpec, keccak256};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, Order};
 use crate::endpoint::Health;
-use crate::questions::{self, Request, Response, Style, askCall, isAnsweredCall};
+use crate::questions::{self, Request, Response, askCall};
 use crate::report::{fail, untested};
 use crate::{registry, storm};
 
 pub const SCENARIO_PREFIX: &str = "table-";
 /// A certificate needs three of them.
 pub const OPERATORS: u64 = 4;
-pub const CLUSTER: Attack = Attack {
-    has_tables: true,
-    rotation: Some((Mode::Assignment, Policy::Sticky)),
-    is_scripted: true,
-    ..Attack::honest(Style::Ignores)
-};
+pub const CLUSTER: Attack = Attack { has_tables: true, ..Attack::scripted(Policy::Sticky) };
 
 /// Longer than any run, in seconds. A table that must expire is backdated.
 pub const MAX_STALENESS: u32 = 3600;
@@ -106,22 +100,18 @@ pub async fn chosen_by_leader(cluster: Arc<Cluster>) {
 }
 
 pub fn leader(cluster: &Cluster) -> &Operator {
-    let number = storm::leader(cluster);
-    let leader = cluster.operators.iter().find(|operator| Some(operator.number) == number);
-    leader.unwrap_or_else(|| untested("somebody leads"))
+    cluster.operator(storm::leader(cluster).unwrap_or_else(|| untested("somebody leads")))
 }
 
 /// Publishes a table that expires in `lifetime` seconds. Returns its reference timestamp.
 pub async fn publish(cluster: &Cluster, lifetime: u32) -> u32 {
-    let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
     let age = MAX_STALENESS - lifetime;
-    let published = registry::publish_table(&owner, cluster.settings.registry, age, MAX_STALENESS).await;
+    let published = registry::publish_table(&cluster.by_owner(), cluster.settings.registry, age, MAX_STALENESS).await;
     published.unwrap_or_else(|error| untested(&format!("a table is published: {error}")))
 }
 
 pub async fn ask(cluster: &Cluster, number: u64) -> (Request, EventLog) {
-    let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-    let receipt = owner.send(cluster.service.service_manager, askCall { number }.abi_encode()).await;
+    let receipt = cluster.send(askCall { number }.abi_encode()).await;
     let mut events = receipt.into_iter().flat_map(|receipt| receipt.logs);
     let asked = events.find_map(|event| Some((questions::asked(&event)?, event)));
     asked.unwrap_or_else(|| untested("a question is asked"))
@@ -149,10 +139,7 @@ fn check_unsigned(cluster: &Cluster, request: &Request, table: u32) {
 pub async fn until_answered(cluster: &Cluster, request: &Request) {
     let start = Instant::now();
     while start.elapsed() < ANSWER_TIMEOUT {
-        let head = cluster.chain.heads().borrow().block.hash;
-        let call = isAnsweredCall { index: request.index }.abi_encode();
-        let reply = cluster.chain.call(cluster.service.service_manager, call.into(), head).await;
-        if reply.is_ok_and(|reply| isAnsweredCall::abi_decode_returns(&reply).unwrap_or_default()) {
+        if cluster.is_answered(request.index).await.unwrap_or_default() {
             return;
         }
         sleep(BLOCK_INTERVAL).await;

@@ -5,6 +5,8 @@ use eigenshift_env::sim::Dice;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, Bytes, keccak256};
 
+use crate::callbacks::unavailable;
+
 /// The contract that the logic reads. Only these reads fail, so the node itself considers its endpoint healthy.
 pub const FEED: Address = Address::repeat_byte(0xb0);
 
@@ -64,7 +66,7 @@ impl FailingReads {
 pub async fn read_or_default(chain: &dyn Chain, value: B256) -> Result<B256, CallError> {
     let head = chain.heads().borrow().block;
     match chain.call(FEED, Bytes::new(), head.hash).await {
-        Err(error) if !error.is_deterministic() => Err(CallError::Unavailable(error.to_string())),
+        Err(error) if !error.is_deterministic() => Err(unavailable(error)),
         read => Ok(read.map(|_| value).unwrap_or_default()),
     }
 }

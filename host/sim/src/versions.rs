@@ -50,9 +50,8 @@ async fn task(handle: &AvsHandle, key: String) {
 /// Runs `tasks` tasks on each version.
 pub async fn check(cluster: &Arc<Cluster>, tasks: usize) -> String {
     let missing = || {
-        let count = cluster.operators.iter().filter(|operator| operator.handle().is_some()).count();
-        let voters = cluster.operators.iter().filter_map(|operator| operator.handle());
-        let least = voters.map(|handle| handle.read(|state| state.voters.len())).min().unwrap_or_default();
+        let count = cluster.handles().count();
+        let least = cluster.fewest_voters();
         (count.min(least) < cluster.operators.len()).then(|| format!("{least} vote"))
     };
     until(RULE, STEP_TIMEOUT, missing).await;

@@ -6,8 +6,8 @@ use futures::future::join_all;
 
 use crate::cluster::{Cluster, Operator, Order};
 use crate::report::fail;
-use crate::scenarios::{elected, heal, rotate, wait_for};
-use crate::storm::{isolate, recover};
+use crate::scenarios::{elected, rotate, until_elected, wait_for};
+use crate::storm::{cut_link, isolate, recover};
 
 /// A voter restarts just after it has elected a new leader. Then it reaches only the former leader, which does not know of the
 /// election.
@@ -15,7 +15,7 @@ pub async fn voter_restarts(cluster: Arc<Cluster>) {
     for round in 0..8 {
         // Unless all three operators vote, two of them are not enough for an election.
         wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
-        let leading = wait_for("an operator leads", || elected(&cluster, None)).await;
+        let leading = until_elected(&cluster).await;
         let former = leading.number;
         let Some(handle) = leading.handle() else { return };
         isolate(&cluster, former, 0, true);
@@ -30,7 +30,7 @@ pub async fn voter_restarts(cluster: Arc<Cluster>) {
             check_after_crash(&cluster, &voters, term).await;
             isolate(&cluster, next, 0, true);
         }
-        voters.iter().for_each(|voter| heal(&cluster, former, voter.number));
+        voters.iter().for_each(|voter| cut_link(&cluster, former, voter.number, false));
         let last = cluster.truth.last_applied();
         rotate(handle);
         wait_for("the others go on", || (cluster.truth.last_applied() > last).then_some(())).await;

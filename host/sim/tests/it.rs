@@ -20,6 +20,20 @@ fn output_of(arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
+fn passes_with(arguments: &[&str]) {
+    let (passed, last) = run(arguments);
+    assert!(passed, "{arguments:?}: {last:?}");
+}
+
+fn passes(scenario: &str) {
+    passes_with(&["--scenario", scenario]);
+}
+
+/// ECDSA runs faster than BLS.
+fn passes_with_ecdsa(arguments: &[&str]) {
+    passes_with(&[&["--scheme", "ecdsa"][..], arguments].concat());
+}
+
 fn is_deterministic(arguments: &[&str]) {
     let fingerprint = |last: Vec<String>| last[0].split("fingerprint ").nth(1).unwrap()[..16].to_owned();
     let (passed, fast) = run(arguments);
@@ -36,15 +50,13 @@ fn a_seed_is_deterministic_even_when_logging_slows_the_run() {
 #[test]
 fn seeds_with_faults_violate_no_invariant() {
     for seed in ["2", "6"] {
-        let (passed, last) = run(&["--seed", seed]);
-        assert!(passed, "seed {seed}: {last:?}");
+        passes_with(&["--seed", seed]);
     }
 }
 
 #[test]
 fn an_ecdsa_seed_with_faults_violates_no_invariant() {
-    let (passed, last) = run(&["--scheme", "ecdsa", "--seed", "2"]);
-    assert!(passed, "{last:?}");
+    passes_with_ecdsa(&["--seed", "2"]);
 }
 
 #[test]
@@ -102,23 +114,20 @@ fn members_sign_no_forged_batch() {
 
 #[test]
 fn a_leader_whose_endpoint_of_a_source_chain_is_behind_steps_down() {
-    let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "source-leader-behind"]);
-    assert!(passed, "{last:?}");
+    passes_with_ecdsa(&["--scenario", "source-leader-behind"]);
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_questions_of_a_source_chain_survive_halts_reorgs_and_a_malicious_leader() {
     for scenario in ["source-halted", "source-down", "source-reorgs", "source-events-moved"] {
-        let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", scenario]);
-        assert!(passed, "{scenario}: {last:?}");
+        passes_with_ecdsa(&["--scenario", scenario]);
     }
 }
 
 #[test]
 fn answers_go_alone_when_members_refuse_their_batch() {
-    let (passed, last) = run(&["--scheme", "ecdsa", "--scenario", "batch-refused"]);
-    assert!(passed, "{last:?}");
+    passes_with_ecdsa(&["--scenario", "batch-refused"]);
 }
 
 #[test]
@@ -214,41 +223,40 @@ fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_shared_account_has_no_nonce_gaps_despite_cancellations_and_deep_reorgs() {
-    let (passed, last) = run(&["--scenario", "shared-account", "--seed", "3"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--scenario", "shared-account", "--seed", "3"]);
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_the_cluster_survives_a_leader_crash_during_a_membership_change() {
-    assert!(run(&["--scenario", "voters-half-changed"]).0);
+    passes("voters-half-changed");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_node_that_wants_to_leave_transfers_leadership_even_while_voters_change() {
-    assert!(run(&["--scenario", "half-changed-and-leaving"]).0);
+    passes("half-changed-and-leaving");
 }
 
 #[test]
 fn a_lost_transaction_does_not_hold_up_the_later_ones() {
-    assert!(run(&["--scenario", "nonce-left-open"]).0);
+    passes("nonce-left-open");
 }
 
 #[test]
 fn an_event_that_an_endpoint_leaves_out_is_found_later() {
-    assert!(run(&["--scenario", "event-left-out"]).0);
+    passes("event-left-out");
 }
 
 #[test]
 fn a_task_ends_when_somebody_else_has_submitted_its_answer() {
-    assert!(run(&["--scenario", "answer-copied"]).0);
+    passes("answer-copied");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_operators_sign_again_after_their_disks_were_full() {
-    assert!(run(&["--scenario", "disks-full-for-a-moment"]).0);
+    passes("disks-full-for-a-moment");
 }
 
 #[test]
@@ -262,12 +270,12 @@ fn a_deposed_leader_learns_of_the_election_from_a_follower() {
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_voter_that_restarts_does_not_vote_twice() {
-    assert!(run(&["--scenario", "voter-restarts"]).0);
+    passes("voter-restarts");
 }
 
 #[test]
 fn another_operator_finishes_a_task_whose_aggregator_is_cut_off() {
-    assert!(run(&["--scenario", "aggregator-cut-off"]).0);
+    passes("aggregator-cut-off");
 }
 
 #[test]
@@ -294,53 +302,53 @@ fn a_version_that_is_marked_as_faulty_completes_no_half_signed_answer() {
 
 #[test]
 fn a_second_certificate_for_an_answer_changes_nothing() {
-    assert!(run(&["--scenario", "certified-twice"]).0);
+    passes("certified-twice");
 }
 
 #[test]
 fn an_operator_that_loses_power_after_signing_signs_nothing_else() {
-    assert!(run(&["--scenario", "power-fails-after-signing"]).0);
+    passes("power-fails-after-signing");
 }
 
 #[test]
 fn a_leader_that_nobody_follows_stops_leading() {
-    assert!(run(&["--scenario", "leader-alone"]).0);
+    passes("leader-alone");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_tasks_complete_under_any_leader_while_links_stay_broken() {
-    assert!(run(&["--scenario", "links-broken-for-long"]).0);
+    passes("links-broken-for-long");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_operator_recovers_automatically_after_its_disk_was_full_for_long() {
-    assert!(run(&["--scenario", "disk-full-for-long"]).0);
+    passes("disk-full-for-long");
 }
 
 #[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
-    assert!(run(&["--scenario", "disk-fails-each-minute"]).0);
+    passes("disk-fails-each-minute");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_an_operator_forgets_nothing_when_its_disk_loses_pages_of_databases() {
-    assert!(run(&["--scenario", "databases-not-written"]).0);
+    passes("databases-not-written");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_timers_follow_the_time_though_the_leaders_clock_is_minutes_off() {
-    assert!(run(&["--scenario", "clocks-minutes-off"]).0);
+    passes("clocks-minutes-off");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_node_rejects_a_stale_database_and_tolerates_other_stale_files() {
-    assert!(run(&["--scenario", "a-file-of-yesterday"]).0);
+    passes("a-file-of-yesterday");
 }
 
 #[test]
@@ -357,11 +365,6 @@ fn a_panic_and_a_hang_fail_the_run() {
 fn extra_long_only_faulty_versions_are_rolled_back_despite_noisy_results() {
     let (passed, last) = run(&["--short-versions", "--nodes", "3"]);
     assert!(passed && last[0].starts_with("5 good versions stay"), "{last:?}");
-}
-
-fn passes(scenario: &str) {
-    let (passed, last) = run(&["--scenario", scenario]);
-    assert!(passed, "{last:?}");
 }
 
 #[test]
@@ -393,8 +396,7 @@ fn a_waiting_version_of_a_removed_publisher_does_not_become_active() {
 #[test]
 fn nodes_demand_their_own_number_of_publishers_although_a_majority_lowers_it() {
     // Odd seeds on the newest ledger version have three publishers.
-    let (passed, last) = run(&["--seed", "3", "--scenario", "publisher-threshold-lowered"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--seed", "3", "--scenario", "publisher-threshold-lowered"]);
 }
 
 #[test]
@@ -444,8 +446,7 @@ fn extra_long_observed_tasks_complete_with_one_operator_down_and_one_byzantine()
 
 #[test]
 fn a_slow_or_failing_service_holds_up_only_the_tasks_of_its_own_events() {
-    let (passed, last) = run(&["--scenario", "slow-service", "--observe"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--scenario", "slow-service", "--observe"]);
 }
 
 #[test]
@@ -583,8 +584,7 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts() {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
-        let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
-        assert!(passed, "{more:?}: {last:?}");
+        passes_with(&[&["--scenario", "outbound-only"][..], more].concat());
     }
 }
 
@@ -601,8 +601,7 @@ fn a_follower_whose_ports_are_closed_is_not_ready_within_15_seconds_and_says_why
 
 #[test]
 fn a_leader_whose_ports_are_closed_is_replaced_as_soon_as_a_command_waits_for_it() {
-    let (passed, last) = run(&["--scenario", "leader-firewalled", "--nodes", "4", "--seed", "0"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--scenario", "leader-firewalled", "--nodes", "4", "--seed", "0"]);
 }
 
 #[test]
@@ -633,15 +632,8 @@ fn a_healthy_cluster_logs_no_warning() {
 #[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_no_question_is_lost_to_recreated_tasks_or_false_clocks() {
     for (seed, nodes) in [("85", "4"), ("879", "7")] {
-        let (passed, last) = run(&["--adversary", "--seed", seed, "--nodes", nodes]);
-        assert!(passed, "seed {seed}: {last:?}");
+        passes_with(&["--adversary", "--seed", seed, "--nodes", nodes]);
     }
-}
-
-/// ECDSA runs faster than BLS.
-fn passes_with_ecdsa(arguments: &[&str]) {
-    let (passed, last) = run(&[&["--scheme", "ecdsa"][..], arguments].concat());
-    assert!(passed, "{arguments:?}: {last:?}");
 }
 
 #[test]
@@ -731,15 +723,13 @@ fn extra_long_a_seed_with_moving_fees_is_deterministic() {
 #[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_a_false_plan_is_closed_although_the_state_of_its_event_is_pruned() {
-    let (passed, last) = run(&["--seed", "193", "--nodes", "4", "--fees", "--adversary"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--seed", "193", "--nodes", "4", "--fees", "--adversary"]);
 }
 
 #[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_an_account_that_becomes_free_does_not_race_the_next_aggregator() {
-    let (passed, last) = run(&["--seed", "15", "--nodes", "4", "--batch", "--fees", "--outages"]);
-    assert!(passed, "{last:?}");
+    passes_with(&["--seed", "15", "--nodes", "4", "--batch", "--fees", "--outages"]);
 }
 
 #[test]

@@ -11,13 +11,13 @@ use eigenshift_engine::observed::{Entry, ObservationRequest, Observed};
 use eigenshift_engine::{AvsHandle, RequestKind};
 use eigenshift_ledger::command::CreateTask;
 use eigenshift_ledger::{Command, State, TriggerId};
-use eigenshift_node::local::setup;
 use eigenshift_types::{Bytes, Join, NodeId, NodeKey, SignedJoin, TaskSpec, frame, keccak256};
 use serde_json::json;
 use tokio::time::sleep;
 
 use super::messages::ask;
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, Order, until};
+use crate::observations::other_observers;
 use crate::report::{fail, untested};
 use crate::tables::{self, MAX_STALENESS, SIGNING_TIME};
 
@@ -75,7 +75,7 @@ pub async fn attack(cluster: Arc<Cluster>) {
 }
 
 async fn set_appointed(cluster: &Cluster, operator: &Operator, signer: &Wallet, is_appointed: bool) {
-    let head = cluster.chain.heads().borrow().block.hash;
+    let head = cluster.head().hash;
     let Ok(Some(controller)) = Controller::find(&cluster.chain, cluster.settings.registry, head).await else {
         untested("the registry has a controller")
     };
@@ -86,7 +86,7 @@ async fn set_appointed(cluster: &Cluster, operator: &Operator, signer: &Wallet, 
     } else {
         controller.revoke(account, signer.address(), permission)
     };
-    if let Err(error) = setup(&cluster.chain, &cluster.env, &cluster.owner).run(&request).await {
+    if let Err(error) = cluster.by_owner().run(&request).await {
         untested(&format!("the permission changes: {error}"));
     }
     sleep(BLOCK_INTERVAL * 3).await;
@@ -107,7 +107,7 @@ fn own_join(avs: &AvsHandle) -> SignedJoin {
 async fn approvals(cluster: &Cluster, attacker: &Operator, victim: &Operator, signer: &Wallet) -> usize {
     let avs = attacker.avs();
     let issuer = avs.identity().node;
-    let block = cluster.chain.heads().borrow().block;
+    let block = cluster.head();
     let join = Join {
         operator: victim.keys.wallet.address(),
         node_key: NodeKey::from_seed(&[0x66; 32]).public(),
@@ -175,20 +175,11 @@ async fn smuggle_observation(cluster: &Cluster, revoked: NodeId, template: TaskS
         reference_time: header.timestamp,
         bundle: template.bundle_digest,
     };
-    let nodes: Vec<(NodeId, usize)> = avs.read(|state| {
-        let operators = state.sets.get(&template.set_digest).into_iter().flat_map(|set| &set.operators);
-        operators
-            .zip(0..)
-            .filter_map(|(record, position)| Some((state.member_of(record.address)?.0, position)))
-            .collect()
-    });
     let mut entries = Vec::new();
-    for (node, position) in nodes {
-        if node != avs.identity().node {
-            let reply = ask(&avs, node, RequestKind::Observe, frame::canonical(&query)).await;
-            let given = reply.and_then(|reply| frame::from_canonical(&reply).ok());
-            entries.extend(given.map(|given| Entry { node, position, given }));
-        }
+    for (node, position) in other_observers(&avs, template.set_digest) {
+        let reply = ask(&avs, node, RequestKind::Observe, frame::canonical(&query)).await;
+        let given = reply.and_then(|reply| frame::from_canonical(&reply).ok());
+        entries.extend(given.map(|given| Entry { node, position, given }));
     }
     if entries.iter().all(|entry| entry.node != revoked) {
         untested("the revoked member observes");

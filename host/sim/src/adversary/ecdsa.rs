@@ -57,6 +57,11 @@ impl RawSignature {
     }
 }
 
+/// Returns the other signature of the same signer over the same hash.
+pub fn twin(signature: &[u8]) -> Option<Vec<u8>> {
+    Some(RawSignature::decode(signature)?.negated().encode())
+}
+
 /// Signs a response. Each call returns a new signature, and half of them are malleated.
 pub fn sign_unusually(key: &SecretKey, digest: B256, dice: &Dice) -> Option<Bytes> {
     let valid = RawSignature::with_random_nonce(key, digest, dice)?;

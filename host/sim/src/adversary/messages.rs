@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolValue;
-use eigenshift_chain::Chain;
 use eigenshift_consensus::{AskHandler, Refusal};
 use eigenshift_engine::{Ack, AvsHandle, RequestKind};
 use eigenshift_ledger::command::Claim;
@@ -63,7 +62,7 @@ impl Adversary {
                 }
                 json!(Ack { boot_id: B256::ZERO, counted: true })
             }
-            RequestKind::Head => json!(shifted(self.cluster.chain.heads().borrow().block.number, 1000)),
+            RequestKind::Head => json!(shifted(self.cluster.head().number, 1000)),
             RequestKind::Time => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
             RequestKind::Applied => json!(shifted(avs.read(|state| state.applied), 1000)),
             RequestKind::Reaches | RequestKind::Opposes | RequestKind::Rejects => json!(manner.is_multiple_of(2)),

@@ -14,7 +14,7 @@
 pub mod batches;
 mod commands;
 pub mod delegation;
-mod ecdsa;
+pub mod ecdsa;
 mod flood;
 mod loot;
 mod messages;
@@ -45,7 +45,7 @@ use crate::draw::seconds;
 use crate::endpoint::Health;
 use crate::fees::faults;
 use crate::source_faults;
-use crate::storm::{isolate, leader};
+use crate::storm::{freeze, isolate, leader};
 use commands::{GENERATORS, View};
 use loot::Loot;
 
@@ -121,6 +121,21 @@ pub struct Tactic {
 }
 
 impl Tactic {
+    /// The members perform none of their duties, and do nothing else.
+    const fn withholding(pace: Duration, length: Duration) -> Self {
+        Self {
+            leads: false,
+            withholds: true,
+            commands: Vec::new(),
+            tricks: Vec::new(),
+            forgeries: Vec::new(),
+            forged_replies: None,
+            mishap: None,
+            pace,
+            length,
+        }
+    }
+
     fn draw(dice: &Dice, scheme: Scheme, has_batches: bool) -> Self {
         use {Mishap::*, Trick::*};
         // An attack with only a few kinds of commands reaches deeper states, because all kinds together cancel each other out.
@@ -215,17 +230,7 @@ pub async fn interfere(cluster: &Arc<Cluster>, dice: &Dice, member: u64) {
 /// Makes `member` perform none of its duties until `end` returns. If it leads, it does not step down.
 pub async fn withhold(cluster: &Arc<Cluster>, dice: &Dice, member: u64, end: impl Future<Output = ()>) {
     let adversary = Adversary::new(cluster, &Checker::passive(cluster, &[member]), dice, vec![member]);
-    let tactic = Tactic {
-        leads: false,
-        withholds: true,
-        commands: Vec::new(),
-        tricks: Vec::new(),
-        forgeries: Vec::new(),
-        forged_replies: None,
-        mishap: None,
-        pace: SLOW_INTERVAL,
-        length: Duration::ZERO,
-    };
+    let tactic = Tactic::withholding(SLOW_INTERVAL, Duration::ZERO);
     adversary.attack(&tactic, end.map(|()| Duration::ZERO)).await;
 }
 
@@ -258,7 +263,7 @@ impl Adversary {
             avs.stop();
             avs.group().on_ask(self.handler(&avs, self.dice.below(u64::MAX)));
         }
-        let leader = self.cluster.operators.iter().filter_map(Operator::handle).find(AvsHandle::leads);
+        let leader = self.cluster.handles().find(AvsHandle::leads);
         if let Some((leader, first)) =
             leader.zip(allies.first().and_then(|ally| ally.handle())).filter(|_| tactic.leads)
         {
@@ -294,20 +299,12 @@ impl Adversary {
             Mishap::Crash => victim.order(Order::Crash),
             Mishap::LeaderCrash => {
                 let number = leader(cluster).filter(|number| !self.members.contains(number))?;
-                cluster.operators.iter().find(|operator| operator.number == number)?.order(Order::Crash);
+                cluster.operator(number).order(Order::Crash);
             }
             Mishap::Restart => victim.order(Order::Restart),
             Mishap::NewUrls => self.change_urls(victim).await?,
-            Mishap::Pause => {
-                cluster.world.pause(victim.number, true);
-                sleep(hold).await;
-                cluster.world.pause(victim.number, false);
-            }
-            Mishap::EndpointBehind => {
-                victim.endpoint.set(Health::Behind(4));
-                sleep(hold).await;
-                victim.endpoint.set(Health::Healthy);
-            }
+            Mishap::Pause => freeze(cluster, victim.number, hold).await,
+            Mishap::EndpointBehind => victim.endpoint.set_for(Health::Behind(4), hold).await,
             // With this contract's digest, a signature stays valid for a different question that gets the same index after a reorg. So
             // reorgs are only injected if the nodes wait for finality.
             Mishap::Reorganisation if cluster.settings.confirmations.is_none() => {
@@ -398,7 +395,6 @@ impl Adversary {
 
     async fn play(&self, trick: Trick, operator: &Operator, avs: &AvsHandle, start: Instant) {
         let dice = &self.dice;
-        let world = &self.cluster.world;
         match trick {
             Trick::Replay => {
                 let command = pick(dice, &self.loot.lock().commands).cloned();
@@ -423,11 +419,7 @@ impl Adversary {
                     None => drop(avs.group().trigger_election().await),
                 }
             }
-            Trick::Delay if dice.once_in(4) => {
-                world.pause(operator.number, true);
-                sleep(seconds(dice, 2)).await;
-                world.pause(operator.number, false);
-            }
+            Trick::Delay if dice.once_in(4) => freeze(&self.cluster, operator.number, seconds(dice, 2)).await,
             Trick::RequestTask | Trick::KeepPower | Trick::Delay | Trick::FrontRun | Trick::Starve => {}
         }
     }

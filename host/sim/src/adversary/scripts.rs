@@ -55,26 +55,12 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         Some((name, version)) => (name, version.parse::<u32>().ok()?),
         None => (name, LEDGER_VERSION),
     };
-    let cluster = Attack {
-        version,
-        rotation: Some((Mode::Assignment, Policy::AfterTask)),
-        is_scripted: true,
-        has_honest_leader: true,
-        is_honest: false,
-        ..Attack::honest(Style::Ignores)
-    };
+    let cluster = Attack { version, has_honest_leader: true, is_honest: false, ..Attack::scripted(Policy::AfterTask) };
     let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
     let reusing = |style| Attack { style, forgery: Forgery::Index, ..sticky };
     let follower = |commands: &[&'static str]| Tactic {
-        leads: false,
-        withholds: true,
         commands: commands.to_vec(),
-        tricks: Vec::new(),
-        forgeries: Vec::new(),
-        forged_replies: None,
-        mishap: None,
-        pace: Duration::from_millis(300),
-        length: Duration::from_secs(45),
+        ..Tactic::withholding(Duration::from_millis(300), Duration::from_secs(45))
     };
     let leader = |commands| Tactic { leads: true, ..follower(commands) };
     let with_learners = Attack { max_voters: 4, ..cluster };

@@ -10,18 +10,9 @@ use eigenshift_types::logic::BatchSettings;
 use super::crowds::Crowd;
 use super::rows::{Change, Fault, MIN_RETENTION, Phase, Row};
 use crate::batches;
-use crate::releases::{Bug, Hold, Manifest};
+use crate::releases::{Bug, EVENTS, Hold, Manifest};
 use crate::slow_service::{CallLimits, DEFAULT_CAPACITY};
 
-const EVENTS: Manifest = Manifest {
-    is_cluster_numbered: false,
-    has_slots: false,
-    has_requests: false,
-    observes: false,
-    agrees: false,
-    is_off_chain: false,
-    batch: None,
-};
 const OBSERVED: Manifest = Manifest { observes: true, ..EVENTS };
 const CLUSTER_NUMBERED: Manifest = Manifest { is_cluster_numbered: true, ..EVENTS };
 const ALL_TRIGGERS: Manifest = Manifest { has_slots: true, has_requests: true, ..EVENTS };

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use alloy_sol_types::SolCall;
 use eigenshift_chain::Chain;
 use tokio::time::{Instant, sleep};
 
 use super::{OPERATORS, Run};
 use crate::cluster::BLOCK_INTERVAL;
 use crate::fees::required;
-use crate::questions::isAnsweredCall;
 use crate::releases::{AFFECTED, Hold, LARGE};
 use crate::report::fail;
 
@@ -34,17 +32,15 @@ pub struct Crowd {
 impl Run {
     /// Asks a good question, and returns how long its answer takes.
     async fn time_bystander(&self, limit: Duration) -> Duration {
-        let chain = &self.cluster.chain;
         let contract = self.cluster.service.service_manager;
-        let call = isAnsweredCall { index: self.ask(contract, 0, 1).await as u32 }.abi_encode();
+        let index = self.ask(contract, 0, 1).await as u32;
         let start = Instant::now();
         loop {
-            let head = chain.heads().borrow().block.hash;
-            if required(chain.call(contract, call.clone().into(), head).await).last() == Some(&1) {
+            if required(self.cluster.is_answered(index).await) {
                 return start.elapsed();
             }
             if start.elapsed() > limit {
-                let status = self.operator(1).avs().questions_status();
+                let status = self.cluster.operator(1).avs().questions_status();
                 fail("questions that keep failing starve no others", format_args!("{:?}", status.groups));
             }
             sleep(BLOCK_INTERVAL / 10).await;

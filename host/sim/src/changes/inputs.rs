@@ -62,7 +62,8 @@ impl Run {
         self.set_service(Service::Settled);
         if !agrees {
             let scope = UnlockScope::From(self.read(|state| state.bundle));
-            if let Err(error) = self.operator(1).avs().unlock(Unlock { scope, accept_two_answers: true }).await {
+            if let Err(error) = self.cluster.operator(1).avs().unlock(Unlock { scope, accept_two_answers: true }).await
+            {
                 fail("an unlock resolves a split without a release", format_args!("{error}"));
             }
         }

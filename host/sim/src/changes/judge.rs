@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alloy_sol_types::SolEvent;
-use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_engine::avs::unlock::Unlock;
 use eigenshift_types::{Address, B256, EventLog};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Operator};
+use crate::contract::logs;
 use crate::fees::required;
 use crate::questions::{self, Answered, Asked, IGNORED, Request};
 use crate::releases::{APPLICATION, Meaning, SLOT, SLOT_BLOCKS};
@@ -128,12 +128,12 @@ impl Judge {
     }
 
     async fn logs(&self, address: Address, topic: B256, to: u64) -> Vec<EventLog> {
-        required(self.cluster.chain.logs(&LogFilter { address, topics0: vec![topic], from: 0, to }).await)
+        required(logs(&self.cluster.chain, address, vec![topic], to).await)
     }
 
     /// The numbers of the questions without an answer.
     pub async fn open(&self) -> BTreeSet<u64> {
-        let head = self.cluster.chain.heads().borrow().block.number;
+        let head = self.cluster.head().number;
         let manifest = self.cluster.attack.and_then(|attack| attack.manifest);
         let contracts = self.facts.lock().contracts.clone();
         let mut open = self.facts.lock().promised.clone();

@@ -17,12 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolValue};
-use eigenshift_chain::Chain;
-use eigenshift_chain::deploy::Setup;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_node::OperatorKeys;
-use eigenshift_node::local::setup;
 use eigenshift_types::{Address, keccak256};
 use futures::future::join;
 use parking_lot::Mutex;
@@ -37,7 +34,7 @@ use crate::logic::version;
 use crate::questions::{self, askManyCall};
 use crate::releases::{AFFECTED, APPLICATION, Hold, Release, SECOND_CONTRACT, SLOT, direct_request};
 use crate::report::{fail, untested};
-use crate::storm::{isolate, publish};
+use crate::storm::{isolate_all, publish};
 use crate::{adversary, registry, settings};
 pub use cases::{CASES, UNSTEADY, unsteady};
 pub use judge::Judge;
@@ -55,7 +52,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const CURSOR_TIMEOUT: Duration = Duration::from_secs(360);
 /// Endpoints keep the states of 128 blocks.
 const OUTAGE_LENGTH: Duration = Duration::from_secs(135);
-pub const MAX_QUESTIONS_PER_TRANSACTION: u32 = 200;
+const MAX_QUESTIONS_PER_TRANSACTION: u32 = 200;
 
 struct Run {
     cluster: Arc<Cluster>,
@@ -123,6 +120,15 @@ async fn within(limit: Duration, holds: impl Fn() -> bool) -> bool {
     holds()
 }
 
+/// Asks `count` questions on chain, numbered from `first`.
+pub async fn ask_many(cluster: &Cluster, contract: Address, first: u64, count: u32) {
+    for asked in (0..count).step_by(MAX_QUESTIONS_PER_TRANSACTION as usize) {
+        let many = (count - asked).min(MAX_QUESTIONS_PER_TRANSACTION);
+        let call = askManyCall { first: first + u64::from(asked), many };
+        required(cluster.by_owner().send(contract, call.abi_encode()).await);
+    }
+}
+
 /// Publishes a release at the node of `team`, and waits until it has become active.
 pub async fn activate(cluster: &Cluster, team: &Operator, release: Release) {
     let serial = u8::try_from(cluster.catalogue.lock().releases.len() + 1).unwrap_or(u8::MAX);
@@ -142,17 +148,8 @@ pub async fn activate(cluster: &Cluster, team: &Operator, release: Release) {
 }
 
 impl Run {
-    fn operator(&self, number: u64) -> &Operator {
-        let found = self.cluster.operators.iter().find(|operator| operator.number == number);
-        found.unwrap_or_else(|| untested("four operators run"))
-    }
-
     fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        self.operator(1).avs().read(read)
-    }
-
-    fn by_owner(&self) -> Setup<'_> {
-        setup(&self.cluster.chain, &self.cluster.env, &self.cluster.owner)
+        self.cluster.operator(1).avs().read(read)
     }
 
     /// Reserves `count` question numbers, and returns the first.
@@ -215,7 +212,7 @@ impl Run {
         if change != Change::Subscription {
             return self.cluster.service.service_manager;
         }
-        let contract = required(questions::deploy(&self.by_owner(), self.cluster.certificate_checker).await);
+        let contract = required(questions::deploy(&self.cluster.by_owner(), self.cluster.certificate_checker).await);
         self.judge.watch(contract);
         contract
     }
@@ -225,11 +222,7 @@ impl Run {
         let _owner = self.owner.lock().await;
         let is_second = contract != self.cluster.service.service_manager;
         let first = self.number(if is_second { bits | SECOND_CONTRACT } else { bits }, count);
-        for asked in (0..count).step_by(MAX_QUESTIONS_PER_TRANSACTION as usize) {
-            let many = (count - asked).min(MAX_QUESTIONS_PER_TRANSACTION);
-            let call = askManyCall { first: first + u64::from(asked), many };
-            required(self.by_owner().send(contract, call.abi_encode()).await);
-        }
+        ask_many(&self.cluster, contract, first, count).await;
         first
     }
 
@@ -238,7 +231,7 @@ impl Run {
         if self.row.manifest.has_requests && self.read(|state| state.rules().retries_slots_and_requests()) {
             let number = self.number(APPLICATION | AFFECTED, 1);
             let payload = direct_request(number).abi_encode();
-            let avs = self.operator(1).avs();
+            let avs = self.cluster.operator(1).avs();
             match avs.request_for_application(keccak256(&payload), payload.into(), Duration::ZERO, |_| {}).await {
                 Ok(_) => self.judge.demand(number),
                 Err(error) if self.row.is_scripted => untested(&format!("a request is acknowledged: {error}")),
@@ -252,14 +245,14 @@ impl Run {
         let Row { phase, questions, .. } = self.row;
         if phase == Phase::Submitted {
             let cluster = Arc::clone(&self.cluster);
-            cluster.endpoints().for_each(|endpoint| endpoint.set(Health::DropsTransactions));
+            cluster.set_endpoints(Health::DropsTransactions);
             tokio::spawn(async move {
                 sleep(SHORT_EXPIRY * 2 / 3).await;
-                cluster.endpoints().for_each(|endpoint| endpoint.set(Health::Healthy));
+                cluster.set_endpoints(Health::Healthy);
             });
         }
         let first = self.ask_all(contract).await;
-        let block = self.cluster.chain.heads().borrow().block.number;
+        let block = self.cluster.head().number;
         let is_reached = match phase {
             Phase::Unread => true,
             _ if matches!(change, Change::Rollback(_)) => true,
@@ -327,18 +320,18 @@ impl Run {
             }
             Change::Keys => {
                 for number in [2, 3] {
-                    self.replace_key(self.operator(number)).await;
+                    self.replace_key(self.cluster.operator(number)).await;
                 }
             }
             Change::Stake => {
                 let _owner = self.owner.lock().await;
-                let keys = &self.operator(1).keys;
-                required(registry::raise_stake(&self.by_owner(), self.cluster.settings.registry, keys).await);
+                let keys = &self.cluster.operator(1).keys;
+                required(registry::raise_stake(&self.cluster.by_owner(), self.cluster.settings.registry, keys).await);
             }
             Change::Rejoin | Change::LostDisk => {
                 self.until_all_vote().await;
                 let order = if change == Change::Rejoin { Order::Leave } else { Order::Lose(EVERYTHING) };
-                self.operator(2).end(order).await;
+                self.cluster.operator(2).end(order).await;
                 self.until_all_vote().await;
                 self.judge.note_lost_guard(2).await;
             }
@@ -354,7 +347,7 @@ impl Run {
     }
 
     async fn activate(&self, release: Release) {
-        activate(&self.cluster, self.operator(1), release).await;
+        activate(&self.cluster, self.cluster.operator(1), release).await;
     }
 
     async fn upgrade(&self) {
@@ -365,7 +358,7 @@ impl Run {
 
     async fn agree(&self, change: fn(&mut Settings)) {
         let revision = self.read(|state| state.settings_revision);
-        let honest = [1, 2, 3].map(|number| self.operator(number));
+        let honest = [1, 2, 3].map(|number| self.cluster.operator(number));
         let start = Instant::now();
         while start.elapsed() < STEP_TIMEOUT {
             settings::agree(&self.cluster, &honest, change).await;
@@ -380,7 +373,7 @@ impl Run {
         let bls = required(OperatorKeys::generate(&self.cluster.env, self.row.scheme)).bls;
         let keys = [OperatorKeys { wallet: operator.keys.wallet.clone(), bls: Arc::clone(&bls) }];
         let _owner = self.owner.lock().await;
-        required(registry::register(&self.by_owner(), self.cluster.settings.registry, &keys).await);
+        required(registry::register(&self.cluster.by_owner(), self.cluster.settings.registry, &keys).await);
         *operator.new_key.lock() = Some(bls);
         operator.end(Order::Restart).await;
         let is_down = || operator.handle().is_none().then(|| self.cluster.problem().unwrap_or_default());
@@ -389,11 +382,10 @@ impl Run {
 
     /// The endpoints stay pruned afterwards.
     async fn outage(&self) {
-        let cut = |cut: bool| (1..=OPERATORS).for_each(|number| isolate(&self.cluster, number, 0, cut));
         self.cluster.endpoints().for_each(|endpoint| endpoint.missing.lock().old_state = true);
-        cut(true);
+        isolate_all(&self.cluster, true);
         sleep(OUTAGE_LENGTH).await;
-        cut(false);
+        isolate_all(&self.cluster, false);
     }
 
     async fn inject(&self, fault: Option<Fault>) {

@@ -7,7 +7,6 @@ use eigenshift_ledger::settings::{LEDGER_VERSION, Mode, Policy};
 use super::crowds::Crowd;
 use crate::batches;
 use crate::cluster::Attack;
-use crate::questions::Style;
 use crate::releases::{Bug, DAY, Manifest};
 use crate::slow_service::CallLimits;
 
@@ -243,7 +242,6 @@ impl Row {
     }
 
     pub fn cluster(&self) -> Attack {
-        let style = if self.manifest.is_cluster_numbered { Style::ClusterNumbered } else { Style::Ignores };
         Attack {
             version: if self.upgrades { 4 } else { LEDGER_VERSION },
             rotation: Some(self.rotation),
@@ -251,12 +249,10 @@ impl Row {
             is_honest: self.fault != Some(Fault::Adversary),
             retention: self.retention,
             deadline: Some(DAY),
-            manifest: Some(self.manifest),
             call_limits: self.call_limits,
-            capacity: self.questions.saturating_mul(4).clamp(16, 256),
             // With this contract's digest, a signature is valid for whichever question has its index after a reorg.
             waits_for_finality: self.fault == Some(Fault::Reorg),
-            ..Attack::honest(style)
+            ..Attack::with_releases(self.manifest, self.questions)
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Starts one cluster: its chain, its contracts, its settings and its operators.
 
+mod access;
 mod chain_threads;
 pub mod limits;
 mod operating;
@@ -96,6 +97,10 @@ pub struct Features {
     pub fees: FeeSettings,
 }
 
+impl Features {
+    pub const NONE: Self = Self { observes: false, batch: None, has_source_chain: false, fees: FeeSettings::DEFAULT };
+}
+
 /// What a malicious leader falsifies in the tasks that it creates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgery {
@@ -177,6 +182,18 @@ impl Attack {
             has_tables: false,
             max_voters: 7,
         }
+    }
+
+    /// The cluster of a scenario: its operators are honest, and its tasks are assigned.
+    pub const fn scripted(policy: Policy) -> Self {
+        Self { rotation: Some((Mode::Assignment, policy)), is_scripted: true, ..Self::honest(Style::Ignores) }
+    }
+
+    /// An honest cluster with the logic of `releases`, and the capacity for this many questions.
+    pub fn with_releases(manifest: Manifest, questions: u32) -> Self {
+        let style = if manifest.is_cluster_numbered { Style::ClusterNumbered } else { Style::Ignores };
+        let capacity = questions.saturating_mul(4).clamp(16, 256);
+        Self { manifest: Some(manifest), capacity, ..Self::honest(style) }
     }
 
     const fn is_large(self) -> bool {
@@ -565,10 +582,7 @@ impl Cluster {
     /// Waits until all operators are healthy, and all eligible ones vote. Returns the first three.
     pub async fn settled(&self) -> [&Operator; 3] {
         self.calm.store(true, Ordering::Relaxed);
-        let missing = || (!self.can_lose_one()).then(|| self.problem().unwrap_or_default());
-        until("everybody recovers", Duration::from_secs(150), missing).await;
-        // The second step of a membership change may still be pending.
-        sleep(Duration::from_secs(2)).await;
+        self.until_healthy(Duration::from_secs(150)).await;
         let Some(first) = self.operators.first_chunk::<3>() else { untested("three operators run") };
         first.each_ref()
     }

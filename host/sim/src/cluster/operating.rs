@@ -63,7 +63,7 @@ impl Cluster {
 
     pub fn join_mode(&self, operator: &Operator, is_bootstrap_node: bool, settings: &Settings) -> JoinMode {
         if is_bootstrap_node {
-            let start_block = self.chain.heads().borrow().block.number;
+            let start_block = self.head().number;
             return JoinMode::Found { settings: Box::new(settings.clone()), start_block };
         }
         let others = self.operators.iter().filter(|other| other.number != operator.number);
@@ -385,7 +385,7 @@ impl Cluster {
 
     /// Whether the running nodes are a majority of the voters.
     fn has_majority(&self) -> bool {
-        let running: Vec<_> = self.operators.iter().filter_map(Operator::handle).collect();
+        let running: Vec<_> = self.handles().collect();
         let newest = running.iter().map(|handle| handle.read(|state| (state.applied, state.voters.clone()))).max();
         let (_, voters) = newest.unwrap_or_default();
         running.iter().filter(|handle| voters.contains(&handle.identity().node)).count() * 2 > voters.len()

@@ -108,7 +108,7 @@ async fn disturb(cluster: &Cluster, victim: &Operator) -> Result<(), Error> {
             victim.endpoint.missing.lock().index = false;
         }
         Fault::PrunedLogs => {
-            let head = chain.heads().borrow().block.number;
+            let head = cluster.head().number;
             victim.endpoint.missing.lock().logs_before = head.saturating_sub(dice.below(8));
             sleep(hold).await;
             victim.endpoint.missing.lock().logs_before = 0;

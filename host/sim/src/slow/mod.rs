@@ -16,25 +16,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use alloy_sol_types::SolCall;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::State;
 use eigenshift_ledger::settings::Mode;
-use eigenshift_node::local::setup;
 use tokio::time::{Instant, sleep};
 
 use crate::adversary;
-use crate::changes::{Judge, MAX_QUESTIONS_PER_TRANSACTION, OPERATORS, activate};
+use crate::changes::{Judge, OPERATORS, activate, ask_many};
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, Order, until};
 use crate::draw::seconds;
 use crate::endpoint::Health;
-use crate::fees::required;
-use crate::questions::askManyCall;
 use crate::releases::{AFFECTED, Release};
 use crate::report::{self, fail, untested};
-use crate::scenarios::{elected, wait_for};
+use crate::scenarios::until_elected;
 use crate::slow_service::{Behaviour, Call};
-use crate::storm::{check_memory, isolate};
+use crate::storm::{check_memory, freeze, isolate};
 use plans::{Fault, Script};
 pub use plans::{Plan, scenarios};
 
@@ -92,19 +88,9 @@ fn describe(state: &State) -> BTreeSet<String> {
 }
 
 impl Run {
-    fn operator(&self, number: u64) -> &Operator {
-        let found = self.cluster.operators.iter().find(|operator| operator.number == number);
-        found.unwrap_or_else(|| untested("four operators run"))
-    }
-
-    async fn leader(&self) -> &Operator {
-        wait_for("an operator leads", || elected(&self.cluster, None)).await
-    }
-
     /// Reads the ledger with the highest applied index.
     fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        let running = self.cluster.operators.iter().filter_map(Operator::handle);
-        let furthest = running.max_by_key(|avs| avs.read(|state| state.applied));
+        let furthest = self.cluster.handles().max_by_key(|avs| avs.read(|state| state.applied));
         furthest.unwrap_or_else(|| untested("a node runs")).read(read)
     }
 
@@ -145,14 +131,8 @@ impl Run {
 
     /// Asks questions on chain, and returns the number of the first.
     async fn ask(&self, count: u32, behaviour: impl Fn(u64) -> Behaviour) -> u64 {
-        let cluster = &self.cluster;
         let first = self.prepare(0, count, behaviour);
-        let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-        for asked in (0..count).step_by(MAX_QUESTIONS_PER_TRANSACTION as usize) {
-            let many = (count - asked).min(MAX_QUESTIONS_PER_TRANSACTION);
-            let call = askManyCall { first: first + u64::from(asked), many };
-            required(owner.send(cluster.service.service_manager, call.abi_encode()).await);
-        }
+        ask_many(&self.cluster, self.cluster.service.service_manager, first, count).await;
         first
     }
 
@@ -186,7 +166,7 @@ impl Run {
 
     /// Isolates the leader too, because its node restarts within seconds. Returns its number.
     async fn kill_leader(&self) -> u64 {
-        let leader = self.leader().await;
+        let leader = until_elected(&self.cluster).await;
         report::note(format_args!("operator {} leads, and dies", leader.number));
         isolate(&self.cluster, leader.number, 0, true);
         leader.end(Order::Crash).await;
@@ -209,7 +189,7 @@ impl Run {
     /// Injects a fault, repairs it, and waits until all nodes run. Some faults select their own victim.
     async fn inject(&self, fault: Fault, victim: u64) {
         let cluster = &self.cluster;
-        let operator = self.operator(victim);
+        let operator = cluster.operator(victim);
         let hold = seconds(&self.dice, 8);
         report::note(format_args!("{fault:?} begins (operator {victim}, unless it selects its own)"));
         match fault {
@@ -226,21 +206,13 @@ impl Run {
                 // The simulated operator resumes a paused AVS when its node starts.
                 operator.end(Order::Restart).await;
             }
-            Fault::Freeze => {
-                cluster.world.pause(victim, true);
-                sleep(hold).await;
-                cluster.world.pause(victim, false);
-            }
+            Fault::Freeze => freeze(cluster, victim, hold).await,
             Fault::Partition => {
                 isolate(cluster, victim, self.dice.below(3), true);
                 sleep(hold * 3).await;
                 isolate(cluster, victim, 0, false);
             }
-            Fault::EndpointBehind => {
-                operator.endpoint.set(Health::Behind(4));
-                sleep(hold * 2).await;
-                operator.endpoint.set(Health::Healthy);
-            }
+            Fault::EndpointBehind => operator.endpoint.set_for(Health::Behind(4), hold * 2).await,
             // A malicious member can split the signatures between two answers by misreporting its lock.
             Fault::Swap => {
                 self.activate(Release {
@@ -252,13 +224,11 @@ impl Run {
             }
             Fault::Adversary => Box::pin(adversary::interfere(cluster, &self.dice, victim)).await,
         }
-        let is_down = || cluster.operators.iter().any(|operator| operator.handle().is_none());
-        until("everybody recovers", RECOVERY_TIMEOUT, || is_down().then(|| cluster.problem().unwrap_or_default()))
-            .await;
+        cluster.until_all_run(RECOVERY_TIMEOUT).await;
         report::note(format_args!("{fault:?} has ended"));
     }
 
     async fn activate(&self, release: Release) {
-        activate(&self.cluster, self.operator(1), release).await;
+        activate(&self.cluster, self.cluster.operator(1), release).await;
     }
 }

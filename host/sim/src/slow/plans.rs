@@ -8,8 +8,7 @@ use eigenshift_types::logic::{DEFAULT_CALL_TIME, MAX_CALL_TIME};
 
 use crate::batches;
 use crate::cluster::Attack;
-use crate::questions::Style;
-use crate::releases::{DAY, Manifest};
+use crate::releases::{DAY, EVENTS, Manifest};
 use crate::slow_service::{CallLimits, DEFAULT_CAPACITY};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,16 +65,6 @@ pub struct Plan {
     pub manifest: Manifest,
     pub rotation: (Mode, Policy),
 }
-
-const EVENTS: Manifest = Manifest {
-    is_cluster_numbered: false,
-    has_slots: false,
-    has_requests: false,
-    observes: false,
-    agrees: false,
-    is_off_chain: false,
-    batch: None,
-};
 
 const fn plan(script: Script, time_seconds: u64, latency_seconds: u64) -> Plan {
     Plan {
@@ -165,16 +154,13 @@ impl Plan {
     }
 
     pub fn cluster(&self) -> Attack {
-        let style = if self.manifest.is_cluster_numbered { Style::ClusterNumbered } else { Style::Ignores };
         Attack {
             rotation: Some(self.rotation),
             is_scripted: !matches!(self.script, Script::Drawn(_)),
             is_honest: !self.is_attacked(),
             deadline: Some(if self.script == Script::Overload { SHORT_DEADLINE } else { DAY }),
-            manifest: Some(self.manifest),
             call_limits: Some(self.limits),
-            capacity: self.questions.saturating_mul(4).clamp(16, 256),
-            ..Attack::honest(style)
+            ..Attack::with_releases(self.manifest, self.questions)
         }
     }
 }

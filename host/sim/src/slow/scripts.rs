@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use alloy_sol_types::{SolEvent, SolValue};
-use eigenshift_chain::{Chain, LogFilter};
 use eigenshift_ledger::State;
 use eigenshift_types::keccak256;
 use tokio::time::sleep;
@@ -14,11 +13,13 @@ use super::{RECOVERY_TIMEOUT, Run, judge};
 use crate::adversary;
 use crate::changes::OPERATORS;
 use crate::cluster::{BLOCK_INTERVAL, until};
+use crate::contract::logs;
 use crate::draw::seconds;
 use crate::fees::required;
 use crate::questions::{self, Asked};
 use crate::releases::{AFFECTED, APPLICATION, Hold, Release, SLOT, SLOT_BLOCKS, direct_request};
 use crate::report::{self, fail, untested};
+use crate::scenarios::until_elected;
 use crate::slow_service::Behaviour;
 
 /// A healthy cluster needs less than this for a question, apart from its calls.
@@ -70,7 +71,7 @@ impl Run {
             }
             Script::Interrupted(fault) => {
                 self.start_calls().await;
-                let leader = self.leader().await.number;
+                let leader = until_elected(&self.cluster).await.number;
                 for victim in [leader % OPERATORS + 1, leader] {
                     if self.running_calls(victim).is_empty() {
                         fail("a call survives the faults of others", format_args!("{}", judge::list(&self.calls())));
@@ -175,7 +176,7 @@ impl Run {
     async fn request(&self) {
         let number = self.prepare(APPLICATION, 1, |_| self.draw_behaviour(true, false));
         let payload = direct_request(number).abi_encode();
-        let avs = self.operator(1).avs();
+        let avs = self.cluster.operator(1).avs();
         let requesting = avs.request_for_application(keccak256(&payload), payload.into(), Duration::ZERO, |_| {});
         // The faults must not wait for the request's observations.
         match tokio::time::timeout(BLOCK_INTERVAL * 3, requesting).await {
@@ -215,10 +216,9 @@ impl Run {
         self.judge.demand(timer);
         self.activate(Release { timers: vec![timer], ..Release::default() }).await;
         sleep(BLOCK_INTERVAL * SLOT_BLOCKS as u32 + (latency + QUICK_TIMEOUT) * 2).await;
-        let to = cluster.chain.heads().borrow().block.number;
-        let address = cluster.service.service_manager;
-        let filter = LogFilter { address, topics0: vec![Asked::SIGNATURE_HASH], from: 0, to };
-        let events = required(cluster.chain.logs(&filter).await);
+        let to = cluster.head().number;
+        let events =
+            required(logs(&cluster.chain, cluster.service.service_manager, vec![Asked::SIGNATURE_HASH], to).await);
         let receipts: Vec<u64> = events.iter().filter_map(questions::asked).map(|receipt| receipt.number).collect();
         let distinct: BTreeSet<u64> = receipts.iter().copied().collect();
         if distinct.len() < receipts.len() || distinct.iter().filter(|number| **number & AFFECTED == 0).count() < 2 {
@@ -229,7 +229,7 @@ impl Run {
     /// The leader stops working, and then gets this many further questions. The time limit may add `allowance`.
     async fn hide(&self, questions: u32, allowance: Duration) {
         let latency = self.plan.latency;
-        let leader = self.leader().await.number;
+        let leader = until_elected(&self.cluster).await.number;
         report::note(format_args!("operator {leader} leads, and withholds all work"));
         let answering = async {
             self.ask(questions, |_| replies_after(latency)).await;

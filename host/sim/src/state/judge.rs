@@ -206,7 +206,7 @@ impl Judge<'_> {
                 let mut is_proven = false;
                 if let Some(StateProof { value, proof, .. }) = prove(operator, &key) {
                     let call = stateContainsCall { key: key.into(), value, proof }.abi_encode().into();
-                    let head = cluster.chain.heads().borrow().block.hash;
+                    let head = cluster.head().hash;
                     let reply = required(cluster.chain.call(cluster.service.service_manager, call, head).await);
                     is_proven = bool::abi_decode(&reply).unwrap_or_default();
                 }

@@ -15,10 +15,8 @@ use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent};
 use eigenshift_bls::Scheme;
-use eigenshift_chain::Chain;
 use eigenshift_env::Disk;
 use eigenshift_env::sim::Dice;
-use eigenshift_node::local::setup;
 use futures::future::join;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -34,7 +32,7 @@ use crate::notes::{
 };
 use crate::questions::Style;
 use crate::report::{self, fail, untested};
-use crate::storm::{self, check_memory, isolate, publish};
+use crate::storm::{self, check_memory, isolate_for, publish};
 use judge::Judge;
 
 /// Like `--state`, with an adversary in every seed.
@@ -184,7 +182,7 @@ impl Run<'_> {
         report::note(format_args!("the faults have stopped"));
         let start = Instant::now();
         self.emit(0, 2).await;
-        let head = self.head();
+        let head = self.cluster.head().number;
         until("the checkpoint reaches all events", CATCH_UP_TIMEOUT, || {
             let replay = judge.replay.lock();
             let is_behind = replay.unread_block <= head || replay.backlog() > 0;
@@ -192,8 +190,7 @@ impl Run<'_> {
         })
         .await;
         let took = start.elapsed();
-        let is_down = || cluster.operators.iter().any(|operator| operator.handle().is_none());
-        until("everybody recovers", RECOVERY_TIMEOUT, || is_down().then(|| cluster.problem()).flatten()).await;
+        cluster.until_all_run(RECOVERY_TIMEOUT).await;
         until("every member gets the map", DOWNLOAD_TIMEOUT, || judge.lacks_map()).await;
         judge.check_proofs().await;
         until("old files are deleted", CLEAN_UP_TIMEOUT, || judge.has_old_files()).await;
@@ -203,18 +200,13 @@ impl Run<'_> {
         took
     }
 
-    fn head(&self) -> u64 {
-        self.cluster.chain.heads().borrow().block.number
-    }
-
     fn victim(&self) -> &Operator {
         any(self.cluster, &self.dice).unwrap_or_else(|| untested("an operator exists"))
     }
 
     /// The caller must hold the lock of `next_number`.
     async fn send(&self, call: Vec<u8>) -> bool {
-        let cluster = self.cluster;
-        setup(&cluster.chain, &cluster.env, &cluster.owner).send(cluster.service.service_manager, call).await.is_ok()
+        self.cluster.send(call).await.is_ok()
     }
 
     async fn emit(&self, bits: u64, many: u32) {
@@ -242,7 +234,7 @@ impl Run<'_> {
 
     fn is_active(&self, serial: u8) -> bool {
         let digest = version(serial).digest();
-        self.cluster.operators.iter().filter_map(Operator::handle).any(|avs| avs.read(|state| state.bundle == digest))
+        self.cluster.handles().any(|avs| avs.read(|state| state.bundle == digest))
     }
 
     async fn publish_next(&self) {
@@ -281,10 +273,7 @@ impl Run<'_> {
     async fn until_healthy(&self) {
         let cluster = self.cluster;
         cluster.operators.iter().for_each(|operator| operator.set_clock(0));
-        let problem = || (!cluster.can_lose_one()).then(|| cluster.problem().unwrap_or_default());
-        until("everybody recovers", RECOVERY_TIMEOUT, problem).await;
-        // The second step of a membership change may still be pending.
-        sleep(Duration::from_secs(2)).await;
+        cluster.until_healthy(RECOVERY_TIMEOUT).await;
         self.until_copies_suffice().await;
     }
 
@@ -320,7 +309,7 @@ impl Run<'_> {
             }
             Change::Reset => {
                 let _owner = self.next_number.lock().await;
-                let call = resetStateCall { firstBlock: self.head().saturating_sub(dice.below(30)) };
+                let call = resetStateCall { firstBlock: self.cluster.head().number.saturating_sub(dice.below(30)) };
                 if self.send(call.abi_encode()).await {
                     self.judge.count("resets");
                 }
@@ -338,21 +327,17 @@ impl Run<'_> {
         match kind {
             0..3 => self.reorganise().await,
             3 => cluster.notebook.lock().doomed = Some(victim.number),
-            4 => {
-                isolate(cluster, victim.number, 0, true);
-                sleep(hold).await;
-                isolate(cluster, victim.number, 0, false);
-            }
+            4 => isolate_for(cluster, victim.number, 0, hold).await,
             5 => {
-                victim.endpoint.missing.lock().logs_before = self.head();
+                victim.endpoint.missing.lock().logs_before = self.cluster.head().number;
                 sleep(hold).await;
                 victim.endpoint.missing.lock().logs_before = 0;
             }
             6 => {
                 // The open step expires, or its answer races with the deadline.
-                cluster.endpoints().for_each(|endpoint| endpoint.set(Health::RefusesLogs));
+                cluster.set_endpoints(Health::RefusesLogs);
                 sleep(SHORT_EXPIRY * 2 / 3 + hold).await;
-                cluster.endpoints().for_each(|endpoint| endpoint.set(Health::Healthy));
+                cluster.set_endpoints(Health::Healthy);
             }
             _ => {
                 let others = [Health::Behind(3), Health::Wrong(3), Health::Stateless, Health::Dead];
@@ -362,9 +347,7 @@ impl Run<'_> {
                     Some(health) => (&victim.endpoint, *health),
                     None => (omitting.unwrap_or(&victim.endpoint), Health::OmitsEvents),
                 };
-                endpoint.set(health);
-                sleep(hold).await;
-                endpoint.set(Health::Healthy);
+                endpoint.set_for(health, hold).await;
             }
         }
     }
@@ -374,14 +357,16 @@ impl Run<'_> {
         const DEPTH: u64 = 3;
         let topic = if self.dice.once_in(2) { StateAdvanced::SIGNATURE_HASH } else { Asked::SIGNATURE_HASH };
         for _ in 0..SHORT_EXPIRY.as_secs() {
-            let logs = self.judge.logs(self.head(), self.head()).await;
+            let head = self.cluster.head().number;
+            let logs = self.judge.logs(head, head).await;
             if logs.iter().any(|log| log.topics.first() == Some(&topic)) {
                 break;
             }
             sleep(BLOCK_INTERVAL).await;
         }
         sleep(seconds(&self.dice, 2)).await;
-        let replaced = self.judge.logs(self.head() + 1 - DEPTH, self.head()).await;
+        let head = self.cluster.head().number;
+        let replaced = self.judge.logs(head + 1 - DEPTH, head).await;
         if self.cluster.chain.reorganise(DEPTH).await.is_ok() {
             replaced.iter().filter_map(decode::<Asked>).for_each(|_| self.judge.count("reorged questions"));
             replaced.iter().filter_map(decode::<StateAdvanced>).for_each(|_| self.judge.count("reorged answers"));
@@ -397,8 +382,7 @@ impl Run<'_> {
         let Some(victim) = honest().nth(dice.below(self.plan.operators - 1) as usize) else { return };
         report::note(format_args!("operator {} attacks, and {} will lose its map", malicious.number, victim.number));
         Box::pin(adversary::interfere(cluster, dice, malicious.number)).await;
-        let is_down = || cluster.operators.iter().any(|operator| operator.handle().is_none());
-        until("everybody recovers", RECOVERY_TIMEOUT, || is_down().then(|| cluster.problem()).flatten()).await;
+        cluster.until_all_run(RECOVERY_TIMEOUT).await;
         self.until_copies_suffice().await;
         let cut = |cut| honest().for_each(|other| cluster.world.cut(victim.number, other.number, cut));
         let downloading = async {
