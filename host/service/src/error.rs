@@ -6,6 +6,7 @@ use crate::authorize::AuthorizeError;
 use crate::join::JoinError;
 use crate::keys::KeyError;
 use crate::operator::{NotYet, OperatorError};
+use crate::transactions::SendingError;
 
 /// Why a configured node cannot start, register or join.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +26,8 @@ pub enum ServiceError {
     NotYet(#[from] NotYet),
     #[error("{code}: {0}", code = .0.code())]
     Key(#[from] KeyError),
+    #[error("{code}: {0}", code = .0.code())]
+    Transaction(#[from] SendingError),
     #[error("{code}: {0}", code = .0.code())]
     Join(#[from] JoinError),
     #[error("{code}: {0}", code = .0.code())]

@@ -46,6 +46,7 @@
 //! - `channel`: follows each AVS's release channel.
 //! - [`logs`]: the log filter, each AVS's recent lines, and the audit trail.
 //! - [`join`]: reviews an AVS's descriptor. [`operator`]: registration. [`authorize`]: join authorizations.
+//! - [`transactions`]: sends an operator's or a team's transactions, or formats them for a wallet.
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
 //! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
@@ -78,6 +79,7 @@ mod probe;
 pub mod releases;
 mod run;
 mod source_chains;
+pub mod transactions;
 
 pub use applications::Reloader;
 pub use error::ServiceError;

@@ -1,24 +1,14 @@
-//! Sends the owner's transactions, or hands them to a Safe or an external wallet.
+//! The owner's transactions, and the ways to deliver them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use alloy_sol_types::SolCall;
-use eigenshift_chain::deploy::send_and_wait;
-use eigenshift_chain::{Chain, Error, EthereumChain, Signer, TransactionRequest};
-use eigenshift_env::Env;
+use eigenshift_chain::{Signer, TransactionRequest};
 use eigenshift_env::files::FileError;
-use eigenshift_service::Progress;
 use eigenshift_service::operator::safe;
 use eigenshift_types::Address;
-
-use crate::TeamError;
-
-/// Timeout for one transaction to be mined.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One transaction of the owner.
 #[derive(Clone, Debug)]
@@ -56,78 +46,10 @@ impl Step {
     }
 }
 
-/// Waits until an account has no pending transaction. Returns whether it had one.
-pub(crate) async fn wait_for_pending(
-    env: &Env,
-    chain: &EthereumChain,
-    account: Address,
-    progress: Progress,
-) -> Result<bool, TeamError> {
-    if chain.waiting(account).await? == 0 {
-        return Ok(false);
-    }
-    progress("waiting for an earlier transaction of the owner");
-    let deadline = env.clock.monotonic() + TRANSACTION_TIMEOUT;
-    while chain.waiting(account).await? > 0 {
-        if env.clock.monotonic() >= deadline {
-            return Err(TeamError::Stuck(account));
-        }
-        env.clock.sleep(RETRY_INTERVAL).await;
-    }
-    Ok(true)
-}
-
-/// Sends a step, and waits until the endpoint shows its effects.
-pub(crate) async fn send(
-    env: &Env,
-    chain: &EthereumChain,
-    signer: &dyn Signer,
-    step: &Step,
-    progress: Progress,
-) -> Result<(), Error> {
-    let nonce = chain.transaction_count(signer.address()).await?;
-    let transaction = chain.prepare(signer, &step.request, nonce, 0).await?;
-    progress(&format!("{}: transaction {} on chain {}", step.what, transaction.hash, step.chain_id));
-    let receipt = send_and_wait(chain, env, &transaction, TRANSACTION_TIMEOUT).await?;
-    if !receipt.success {
-        return Err(Error::TransactionFailed(receipt.tx));
-    }
-    // Behind a load balancer, the next request may reach a server that lacks the block.
-    let deadline = env.clock.monotonic() + TRANSACTION_TIMEOUT;
-    while chain.head().await?.block.number < receipt.block.number {
-        if env.clock.monotonic() >= deadline {
-            return Err(Error::Timeout { what: "reading the transaction's block" });
-        }
-        env.clock.sleep(RETRY_INTERVAL).await;
-    }
-    Ok(())
-}
-
 /// Returns a numbered line for each step.
 pub(crate) fn list(steps: &[Step]) -> String {
     let line = |(index, step): (usize, &Step)| format!("{:>3}. {} (chain {})", index + 1, step.what, step.chain_id);
     steps.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// Returns a `cast send` command for each step. Omits the endpoints' URLs, which may hold access keys. Each command names its nonce,
-/// so it works only once. `nonces` has the owner's next one on each chain.
-pub(crate) fn cast_commands(
-    steps: &[Step],
-    owner: Address,
-    avs_chain_id: u64,
-    mut nonces: BTreeMap<u64, u64>,
-) -> String {
-    let command = |Step { what, chain_id, request }: &Step| {
-        let to = request.to.unwrap_or_default();
-        let next = nonces.entry(*chain_id).or_default();
-        let nonce = std::mem::replace(next, next.saturating_add(1));
-        let variable = if *chain_id == avs_chain_id { "EIGENSHIFT_RPC" } else { "EIGENSHIFT_SOURCE_RPC" };
-        format!(
-            "# {what}\ncast send {to} {} --from {owner} --nonce {nonce} --chain {chain_id} --rpc-url \"${variable}\" --ledger",
-            request.data
-        )
-    };
-    steps.iter().map(command).collect::<Vec<_>>().join("\n")
 }
 
 /// Writes one batch for each chain. Returns the chains' ids with their files. Blocks.

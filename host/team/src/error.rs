@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use eigenshift_artifact::ArtifactError;
 use eigenshift_env::files::FileError;
 use eigenshift_release::DescriptorError;
+use eigenshift_service::transactions::SendingError;
 use eigenshift_types::Address;
 
 /// A team command cannot take its next step.
@@ -190,6 +191,17 @@ impl From<ArtifactError> for TeamError {
         match error {
             ArtifactError::Stale { .. } | ArtifactError::SchemaHash { .. } => Self::StaleArtifact(error),
             error => Self::InvalidArtifact(error),
+        }
+    }
+}
+
+// Team commands keep the codes of earlier releases.
+impl From<SendingError> for TeamError {
+    fn from(error: SendingError) -> Self {
+        match error {
+            SendingError::Chain(error) => Self::Chain(error),
+            SendingError::Stuck(account) => Self::Stuck(account),
+            SendingError::NotMined(_) => Self::Chain(eigenshift_chain::Error::Timeout { what: "mining a transaction" }),
         }
     }
 }

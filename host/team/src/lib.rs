@@ -9,7 +9,7 @@
 //! - [`launch`]: checks a launch file against the chains, and derives the missing transactions.
 //! - `team`: [`Team`], a launch file with connections to its chains.
 //! - `simulation`: runs transactions as the owner, without sending them.
-//! - [`delivery`]: sends transactions, or hands them to a Safe or an external wallet.
+//! - [`delivery`]: the owner's transactions, and the ways to deliver them: with a key, a Safe or an external wallet.
 //! - `create2`: deployments that nobody can make fail.
 //! - [`lock`]: the addresses of the contracts that a launch has deployed.
 //! - [`mod@file`]: the launch file.

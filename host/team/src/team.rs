@@ -10,6 +10,7 @@ use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::proxy::{self, Proxies};
 use eigenshift_service::Progress;
+use eigenshift_service::transactions::{self, CastCommands};
 use eigenshift_types::{Address, B256, TableRegistry, U256};
 use tokio::task::block_in_place;
 
@@ -97,7 +98,7 @@ impl Team {
         }
         let mut had_pending = false;
         for chain in self.chains() {
-            had_pending |= delivery::wait_for_pending(&self.env, chain, owner, self.progress).await?;
+            had_pending |= transactions::wait_for_pending(&self.env, chain, owner, self.progress).await?;
         }
         Ok(had_pending)
     }
@@ -156,7 +157,7 @@ impl Team {
             Delivery::Key(signer) => loop {
                 for step in &part {
                     let chain = if step.chain_id == self.file.chain_id { &self.chain } else { &self.source };
-                    delivery::send(&self.env, chain, signer.as_ref(), step, say).await?;
+                    transactions::send(&self.env, chain, signer.as_ref(), &step.what, &step.request, say).await?;
                 }
                 if later.is_empty() {
                     return Ok(Delivered::Mined);
@@ -165,11 +166,12 @@ impl Team {
             },
             Delivery::DryRun => say(&format!("{}\nThis was a dry run: nothing was sent.", delivery::list(steps))),
             Delivery::Wallet => {
-                let mut nonces = BTreeMap::new();
-                for chain in self.chains() {
-                    nonces.insert(chain.chain_id(), chain.pending_count(owner).await?);
+                let mut on_chain = CastCommands::new(&self.chain, owner, "EIGENSHIFT_RPC").await?;
+                let mut on_source = CastCommands::new(&self.source, owner, "EIGENSHIFT_SOURCE_RPC").await?;
+                for step in &part {
+                    let commands = if step.chain_id == self.file.chain_id { &mut on_chain } else { &mut on_source };
+                    say(&format!("# {}\n{}", step.what, commands.command(&step.request)));
                 }
-                say(&delivery::cast_commands(&part, owner, self.file.chain_id, nonces));
                 say("# Nothing is sent yet. Set the URLs, and send these in order. With a Trezor, use --trezor.");
             }
             Delivery::Safe(path) => {

@@ -90,7 +90,8 @@ impl Joining<'_> {
             }
         }
         // The node signs responses without these steps, so they do not hold up its start.
-        let batch_size = if args.safe.is_some() { contracts.len() } else { 1 };
+        // A wallet gets them together: one by one, each printed command would have the same nonce.
+        let batch_size = if args.safe.is_some() || operator.wallet.is_elsewhere() { contracts.len() } else { 1 };
         for batch in contracts.chunks(batch_size) {
             if let Err(error) = operator.name_sender_if_needed(batch, &registration.delivery).await {
                 let why = printable(&error.to_string());

@@ -507,7 +507,10 @@ async fn without_the_key_transactions_are_printed_or_written_for_a_safe() {
     let wallet = setup(&workspace.chain, &workspace.env, &workspace.operator);
 
     let said = workspace.run(&["register", "--dry-run"]).success();
-    assert!(said.contains(&format!("--from {account} --chain 31337")) && !said.contains("key-of-the"), "{said}");
+    assert!(
+        said.contains(&format!("--from {account} --nonce 0 --chain 31337")) && !said.contains("key-of-the"),
+        "{said}"
+    );
     wallet.run(&printed(&said)[0]).await.unwrap();
     // Nobody is asked to sign a transaction that reverts.
     let said = workspace.run(&["register"]).refused();

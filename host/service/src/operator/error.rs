@@ -2,7 +2,6 @@
 
 use eigenshift_types::{Address, OperatorId};
 
-use super::send::TRANSACTION_TIMEOUT;
 use crate::ServiceError;
 
 /// Why a step is impossible until the arguments, the configuration or the state on chain change.
@@ -59,11 +58,6 @@ pub enum OperatorError {
          endpoint, and run `eigenshift operator status`"
     )]
     RepeatedStep(&'static str),
-    #[error(
-        "a transaction of {account} has been pending for over {} s: speed it up or cancel it in the account's wallet",
-        TRANSACTION_TIMEOUT.as_secs()
-    )]
-    StuckTransaction { account: Address },
     /// The registration failed, probably because of the missing stake that `shortfall` describes.
     #[error("{error}\n{shortfall}")]
     TooLittleStake { error: Box<ServiceError>, shortfall: String },

@@ -119,13 +119,19 @@ impl Operator {
     }
 
     /// Delivers the transactions that name the sender, for those of `contracts` that accept only named senders and do
-    /// not know this one. For a Safe, they are one batch.
+    /// not know this one. For a Safe, they are one batch; for another wallet, they get consecutive nonces.
     pub async fn name_sender_if_needed(&self, contracts: &[Address], delivery: &Delivery) -> Result<(), ServiceError> {
         let mut steps = Vec::new();
         for contract in contracts {
             match self.name_sender_request(*contract).await {
                 Ok(None) | Err(ServiceError::Operator(OperatorError::NoOperatorOf(_))) => {}
-                Ok(Some(request)) => steps.push(Step::new(NAME_SENDER, request)),
+                Ok(Some(request)) => {
+                    // `deliver_steps` simulates only the first step, but these do not depend on each other.
+                    if !delivery.dry_run && !steps.is_empty() {
+                        self.simulate(&self.chain, self.wallet.address(), &request).await?;
+                    }
+                    steps.push(Step::new(NAME_SENDER, request));
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -9,6 +9,7 @@ use eigenshift_types::{Address, RegistryKind};
 use super::steps::{BECOME_OPERATOR, REGISTER, Step};
 use super::{Delivery, Operator, OperatorError};
 use crate::ServiceError;
+use crate::transactions::wait_for_pending;
 
 const APPOINT: &str = "appoint the signer of join authorizations";
 
@@ -54,7 +55,7 @@ impl Operator {
         let mut taken_steps = TakenSteps::default();
         loop {
             if !delivery.dry_run {
-                self.wait_for_pending().await?;
+                wait_for_pending(&self.env, &self.source, self.wallet.address(), self.progress).await?;
             }
             let steps = self.next_delivery(registration).await?;
             let Some(what) = steps.first().map(|step| step.what) else {

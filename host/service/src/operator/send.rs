@@ -1,49 +1,14 @@
 //! Sends the operator's transactions, or describes them if the key is in an external wallet.
 
-use std::time::Duration;
-
-use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionRequest};
 use eigenshift_types::Address;
 
 use super::steps::{Step, needs_own_account};
-use super::{Delivery, Operator, OperatorError, safe};
+use super::{Delivery, Operator, safe};
 use crate::ServiceError;
-
-/// Timeout for one transaction to be mined. Ethereum produces a block every 12 seconds.
-pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
+use crate::transactions::{CastCommands, send};
 
 impl Operator {
-    /// Waits for pending transactions from an interrupted run of this command, to avoid sending duplicates.
-    pub(super) async fn wait_for_pending(&self) -> Result<(), ServiceError> {
-        let account = self.wallet.address();
-        let deadline = self.env.clock.monotonic() + TRANSACTION_TIMEOUT;
-        // Some endpoints do not report pending transactions.
-        while self.source.waiting(account).await.is_ok_and(|waiting| waiting > 0) {
-            if self.env.clock.monotonic() >= deadline {
-                return Err(OperatorError::StuckTransaction { account }.into());
-            }
-            (self.progress)("waiting for an earlier transaction of the account");
-            self.env.clock.sleep(Duration::from_secs(2)).await;
-        }
-        Ok(())
-    }
-
-    async fn send(&self, what: &str, chain: &EthereumChain, request: &TransactionRequest) -> Result<(), ServiceError> {
-        let nonce = chain.transaction_count(self.wallet.address()).await?;
-        let transaction = chain.prepare(self.wallet.as_ref(), request, nonce, 0).await?;
-        (self.progress)(&format!("{what}: transaction {}", transaction.hash));
-        let receipt = send_and_wait(chain, &self.env, &transaction, TRANSACTION_TIMEOUT).await?;
-        if !receipt.success {
-            return Err(Error::TransactionFailed(receipt.tx).into());
-        }
-        // Wait until the endpoint knows the transaction's block. Otherwise the next read could still return the old
-        // state.
-        let _ = chain.heads().wait_for(|head| head.block.number >= receipt.block.number).await;
-        (self.progress)(&format!("{what}: done in transaction {}", receipt.tx));
-        Ok(())
-    }
-
     /// Returns the account that must send a step.
     pub(super) fn sending_account(&self, what: &str, delivery: &Delivery) -> Address {
         let is_for_admin = self.avs.registry().has_permission_controller() && !needs_own_account(what);
@@ -58,7 +23,7 @@ impl Operator {
     }
 
     /// Describes transactions for the wallet of `from`, or writes them into one batch for that Safe.
-    fn describe(
+    async fn describe(
         &self,
         chain: &EthereumChain,
         from: Address,
@@ -66,20 +31,23 @@ impl Operator {
         delivery: &Delivery,
     ) -> Result<(), ServiceError> {
         let id = chain.chain_id();
+        let mut commands = None;
         if let Some(path) = &delivery.safe {
             let names: Vec<&str> = steps.iter().map(|step| step.what).collect();
             let requests: Vec<TransactionRequest> = steps.iter().map(|step| step.request.clone()).collect();
             safe::write(path, &safe::batch(&names.join("; "), id, from, &requests, self.env.clock.unix_ms()))?;
+        } else {
+            commands = Some(CastCommands::new(chain, from, "ETH_RPC_URL").await?);
         }
         for Step { what, request, .. } in steps {
             let to = request.to.unwrap_or_default();
             let data = &request.data;
             (self.progress)(&format!("{what}:\n  chain {id}\n  from  {from}\n  to    {to}\n  data  {data}"));
-            if delivery.safe.is_none() {
-                // Do not print the configured RPC URL: it may hold an access key.
+            if let Some(commands) = &mut commands {
+                let command = commands.command(request);
                 (self.progress)(&format!(
-                    "Nothing is sent yet. Send it from your wallet, for example:\n  \
-                     cast send {to} {data} --from {from} --chain {id} --rpc-url \"$ETH_RPC_URL\" --ledger\n\
+                    "Nothing is sent yet. Send it from your wallet, for example:\n  {command}\n\
+                     If the account sends another transaction first, raise --nonce, or omit it.\n\
                      On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first. With a Trezor, use --trezor."
                 ));
             }
@@ -117,14 +85,15 @@ impl Operator {
             if !delivery.dry_run && !first.needs_next_block {
                 self.simulate(chain, from, &first.request).await?;
             }
-            return self.describe(chain, from, steps, delivery);
+            return self.describe(chain, from, steps, delivery).await;
         }
         for Step { what, request, .. } in steps {
             if delivery.dry_run {
                 let to = request.to.unwrap_or_default();
                 (self.progress)(&format!("{what}:\n  to    {to}\n  data  {}", request.data));
             } else {
-                self.send(what, chain, request).await?;
+                let tx = send(&self.env, chain, self.wallet.as_ref(), what, request, self.progress).await?;
+                (self.progress)(&format!("{what}: done in transaction {tx}"));
             }
         }
         Ok(())
