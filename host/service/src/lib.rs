@@ -50,7 +50,7 @@
 //! - [`check`]: checks the configuration's files. [`doctor`] also checks the machine, the chain and the cluster.
 //! - [`margin`]: what an answer costs, and what comes back. [`authority`]: who can answer without stake. Both read through `probe`.
 //! - [`diagnosis`]: formats why questions are stuck, for `doctor` and the commands.
-//! - [`releases`]: finds members that are too old for a feature.
+//! - [`releases`]: finds members that are too old for a feature. [`replies`]: chooses among the replies of members.
 //!
 //! # Guarantees
 //! - Nothing here prints, prompts, handles a signal or ends the process. Text goes to `tracing`, or to a callback.
@@ -77,6 +77,7 @@ pub mod margin;
 pub mod operator;
 mod probe;
 pub mod releases;
+pub mod replies;
 mod run;
 mod source_chains;
 pub mod transactions;

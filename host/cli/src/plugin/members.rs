@@ -7,6 +7,7 @@ use eigenshift_engine::status::{BundlesStatus, FilterStatus, QuestionsStatus};
 use eigenshift_env::Env;
 use eigenshift_ledger::Rules;
 use eigenshift_release::{Descriptor, Publishers};
+use eigenshift_service::replies::choose;
 use eigenshift_types::{Address, AvsId, B256, ClusterId, NodeId, Service};
 use futures::future::join_all;
 use serde::Deserialize;
@@ -90,9 +91,10 @@ pub(crate) struct Replies {
 impl Replies {
     /// The member with the median `key`, so that neither a lagging nor a malicious one is shown among enough others.
     pub(super) fn median<K: Ord>(&self, key: impl Fn(&View) -> K) -> Option<&(String, View)> {
-        let mut views: Vec<_> = self.views.iter().collect();
-        views.sort_by_key(|(_, view)| key(view));
-        views.get(views.len() / 2).copied()
+        // Among equal keys, the position decides.
+        let keys: Vec<(K, usize)> = self.views.iter().map(|(_, view)| key(view)).zip(0..).collect();
+        let (_, position) = choose(&keys, |one, other| Some(one.cmp(other)))?;
+        self.views.get(*position)
     }
 
     /// Says what each member replied.

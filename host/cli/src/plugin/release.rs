@@ -14,6 +14,7 @@ use eigenshift_ledger::apply::bundles::MAX_SHADOW_TASKS;
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_release::{Descriptor, Publishers, Release, ReleaseError, Shadow, Source};
 use eigenshift_service::keys::{self, KeyError};
+use eigenshift_service::replies::most_common;
 use eigenshift_types::{Address, AvsId, Service};
 use tokio::task::block_in_place;
 
@@ -243,8 +244,8 @@ async fn destination(args: &ReleaseArgs) -> Result<Destination, CliError> {
     let publishers = Some(current_publishers(&descriptor, &replies));
     let refuses_typed = replies.views.iter().any(|(_, view)| view.refuses_typed_releases());
     let reported = replies.views.iter().map(|(_, view)| &view.bundles.permissions).filter(|list| !list.is_empty());
-    let most_common = reported.clone().max_by_key(|list| reported.clone().filter(|other| other == list).count());
-    let permitted = most_common.cloned().unwrap_or_default();
+    let reported: Vec<_> = reported.cloned().collect();
+    let permitted = most_common(&reported).cloned().unwrap_or_default();
     let active = Former::of_members(&replies);
     Ok(Destination { service, sequence, publishers, refuses_typed, deployment, active, permitted })
 }

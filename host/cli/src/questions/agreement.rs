@@ -1,9 +1,10 @@
-//! Chooses one reply among those of several members, any of which may lag or be malicious. Does no I/O.
+//! Compares what several members say about questions. Any of them may lag or be malicious. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_engine::status::{Diagnosis, Explanation, Party, QuestionPage, QuestionState, Questions};
 use eigenshift_service::diagnosis::excerpt;
+use eigenshift_service::replies::most_common;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -121,11 +122,6 @@ impl Agreement {
         lines.extend(self.failures.iter().map(|failure| format!("  {failure}")));
         lines
     }
-}
-
-/// Among equally common values, returns the last.
-pub(super) fn most_common<T: PartialEq>(values: &[T]) -> Option<&T> {
-    values.iter().max_by_key(|value| values.iter().filter(|other| other == value).count())
 }
 
 /// Returns the position of the reply that differs least from the others. Honest replies differ in ages and counts, so

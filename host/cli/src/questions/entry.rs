@@ -2,10 +2,10 @@
 
 use clap::{Args, Subcommand};
 use eigenshift_engine::status::StateProof;
+use eigenshift_service::replies::most_common;
 use eigenshift_state::{MAX_KEY_BYTES, is_proof};
 use eigenshift_types::{Address, B256, Bytes, U256};
 
-use super::agreement::most_common;
 use super::source::{QuestionSourceArgs, Source};
 use crate::CliError;
 

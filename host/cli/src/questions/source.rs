@@ -6,6 +6,7 @@ use clap::Args;
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_env::Env;
 use eigenshift_service::diagnosis::excerpt;
+use eigenshift_service::replies::most_common;
 use eigenshift_types::Service;
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
@@ -101,7 +102,7 @@ impl Source {
     pub(super) fn source_chains(&self) -> Vec<u64> {
         let ids = |view: &View| view.source_chains.iter().take(MAX_SOURCE_CHAINS).map(|chain| chain.id).collect();
         let lists: Vec<Vec<u64>> = self.members.iter().map(|(_, view)| ids(view)).collect();
-        agreement::most_common(&lists).cloned().unwrap_or_default()
+        most_common(&lists).cloned().unwrap_or_default()
     }
 }
 

@@ -7,6 +7,7 @@ use eigenshift_env::Env;
 use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::printable;
 use eigenshift_service::join::{JoinError, first_status};
+use eigenshift_service::replies::most_common;
 use eigenshift_types::{ClusterId, Registry, Service};
 use futures::future::join_all;
 
@@ -49,8 +50,7 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
             Err(error) => problems.push(printable(&format!("{url} sends no status: {error}"))),
         }
     }
-    let plugin = plugins.iter().max_by_key(|plugin| plugins.iter().filter(|other| other == plugin).count()).cloned();
-    Replies { plugin, rollback: rollbacks.pop(), ..majority(&views, problems) }
+    Replies { plugin: most_common(&plugins).cloned(), rollback: rollbacks.pop(), ..majority(&views, problems) }
 }
 
 fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {
@@ -78,8 +78,8 @@ fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: O
 
 /// Selects the most frequent view, and reports every member that has another.
 pub(super) fn majority(views: &[(&str, View)], mut problems: Vec<String>) -> Replies {
-    let support = |view: &View| views.iter().filter(|(_, other)| other == view).count();
-    let chosen = views.iter().map(|(_, view)| view).max_by_key(|view| support(view));
+    let reported: Vec<&View> = views.iter().map(|(_, view)| view).collect();
+    let chosen = most_common(&reported).copied();
     for (url, _) in views.iter().filter(|(_, view)| Some(view) != chosen) {
         problems.push(printable(&format!("{url} reports other settings or members than the rest")));
     }
