@@ -13,7 +13,7 @@
 //! - `create2`: deployments that nobody can make fail.
 //! - [`lock`]: the addresses of the contracts that a launch has deployed.
 //! - [`mod@file`]: the launch file.
-//! - [`abi`]: the contracts' functions.
+//! - [`abi`], `calls`: the contracts' functions.
 //! - `error`: [`TeamError`].
 //!
 //! # Guarantees
@@ -24,6 +24,7 @@
 //! Arguments, prompts and keys (`host/cli`); signing releases (`host/release`); a local chain for rehearsals (`host/devkit`).
 
 pub mod abi;
+mod calls;
 mod create2;
 pub mod delivery;
 mod error;

@@ -1,12 +1,11 @@
 //! Checks a launch file against the chains, and derives the missing transactions.
 //!
 //! `state` reads a snapshot, from which `plan`, `admission` and `terms` derive the steps. `outcome` simulates them, and checks the result.
-//! `factory` and `constructor` prepare deployments, `eigenlayer` has the core contracts' functions, and `descriptor` writes the descriptor.
+//! `factory` and `constructor` prepare deployments, and `descriptor` writes the descriptor.
 
 mod admission;
 mod constructor;
 mod descriptor;
-mod eigenlayer;
 mod factory;
 mod outcome;
 mod plan;

@@ -4,7 +4,7 @@ use alloy_sol_types::{SolValue, sol};
 use eigenshift_types::{Address, B256};
 use toml::{Table, Value};
 
-use super::eigenlayer as abi;
+use crate::calls as abi;
 use crate::create2::FACTORY;
 use crate::simulation::{Call, ORIGIN, decode, read_contract, run};
 use crate::{LaunchFile, Step, Team, TeamError};
@@ -15,12 +15,6 @@ const SAFE_THRESHOLD: u8 = 67;
 const LEAF_SALT: u8 = 0x75;
 
 sol! {
-    // `AvsBase`.
-    function registry() returns (address);
-    function quorums() returns (bytes);
-    function thresholdPercentage() returns (uint8);
-    function responseWindow() returns (uint64);
-
     // The usual ways to hold authority. The admin role of OpenZeppelin's `AccessControl` is zero.
     function owner() returns (address);
     function hasRole(bytes32 role, address account) returns (bool);
@@ -84,10 +78,10 @@ pub(crate) async fn check_contract(
         Call::of(contract, &ownerCall {}),
         Call::of(contract, &hasRoleCall { role: B256::ZERO, account: FACTORY }),
         Call::of(contract, &hasRoleCall { role: B256::ZERO, account: ORIGIN }),
-        Call::of(contract, &registryCall {}),
-        Call::of(contract, &quorumsCall {}),
-        Call::of(contract, &thresholdPercentageCall {}),
-        Call::of(contract, &responseWindowCall {}),
+        Call::of(contract, &abi::registryCall {}),
+        Call::of(contract, &abi::quorumsCall {}),
+        Call::of(contract, &abi::thresholdPercentageCall {}),
+        Call::of(contract, &abi::responseWindowCall {}),
     ];
     let mut replies = read_contract(&team.chain, team.file.owner, steps, contract, reads).await?.into_iter();
     let owner = decode::<ownerCall>(replies.next());
@@ -102,13 +96,13 @@ pub(crate) async fn check_contract(
     if owner == Some(ORIGIN) || origin_is_admin {
         return Err(TeamError::OriginOwns(contract));
     }
-    if let Some(found) = decode::<registryCall>(replies.next()).filter(|found| *found != checker) {
+    if let Some(found) = decode::<abi::registryCall>(replies.next()).filter(|found| *found != checker) {
         return Err(TeamError::OtherChecker { found, checker });
     }
     let demands = Demands {
-        quorums: decode::<quorumsCall>(replies.next()).map(|numbers| numbers.to_vec()),
-        threshold: decode::<thresholdPercentageCall>(replies.next()),
-        window_seconds: decode::<responseWindowCall>(replies.next()),
+        quorums: decode::<abi::quorumsCall>(replies.next()).map(|numbers| numbers.to_vec()),
+        threshold: decode::<abi::thresholdPercentageCall>(replies.next()),
+        window_seconds: decode::<abi::responseWindowCall>(replies.next()),
     };
     cluster(&team.file, &demands)
 }

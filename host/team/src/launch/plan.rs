@@ -8,8 +8,8 @@ use eigenshift_chain::registry::slashing::NO_SLASHER;
 use eigenshift_types::Address;
 
 use super::admission;
-use super::eigenlayer::{self as abi, with_slasher};
 use super::state::{SetState, Slashing, State};
+use crate::calls::{self as abi, with_slasher};
 use crate::create2::FACTORY;
 use crate::file::{EigenLayer, Operator};
 use crate::{LaunchFile, Step, TeamError};

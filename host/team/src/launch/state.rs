@@ -8,8 +8,8 @@ use eigenshift_types::{Address, B256, U256};
 
 use super::admission::Standing;
 use super::constructor::{self, Words};
-use super::eigenlayer as abi;
 use super::factory::Deployment;
+use crate::calls as abi;
 use crate::create2::FACTORY;
 use crate::file::{EigenLayer, Operator};
 use crate::lock::Contract;

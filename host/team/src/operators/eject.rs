@@ -6,10 +6,11 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{Address, TableRegistry};
 
-use super::snapshot::{Snapshot, abi, newest_time};
+use super::snapshot::{Snapshot, newest_time};
 use super::weights::{Margin, margin};
 use super::{RosterError, deregister};
 use crate::abi::{Fees, Registrar, TeamRegistry};
+use crate::calls as abi;
 use crate::{Delivered, Delivery, Lock, Step, Team, TeamError};
 
 const TABLE_POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -17,34 +17,13 @@ use eigenshift_types::{Address, B256, Quorums, Registry, Stake, TableRegistry};
 use super::rough_duration;
 use super::weights::Weights;
 use crate::abi::{Fees, Registrar, TeamRegistry};
+use crate::calls as abi;
 use crate::simulation::try_read;
 use crate::team::read;
 use crate::{Lock, Team, TeamError, launch};
 
 /// Operators register on Ethereum.
 const SOURCE_BLOCK_SECONDS: u64 = 12;
-
-pub(super) mod abi {
-    alloy_sol_types::sol! {
-        struct OperatorSet { address avs; uint32 id; }
-
-        // `CrossChainRegistry`.
-        function allocationManager() external view returns (address);
-        function keyRegistrar() external view returns (address);
-        function getOperatorTableCalculator(OperatorSet set) external view returns (address);
-
-        // `AllocationManager`, `KeyRegistrar`, the calculator and the verifier.
-        function DEALLOCATION_DELAY() external view returns (uint32);
-        function getMembers(OperatorSet set) external view returns (address[]);
-        function isRegistered(OperatorSet set, address operator) external view returns (bool);
-        function getOperatorSetWeights(OperatorSet set) external view returns (address[] operators, uint256[][] weights);
-        function latestReferenceTimestamp(OperatorSet set) external view returns (uint32);
-
-        // `contracts/checkers/TableHistory.sol`.
-        function noteTable() external;
-        function notedTableAt(uint32 blockNumber) external view returns (uint32);
-    }
-}
 
 pub(crate) struct Snapshot<'a> {
     pub team: &'a Team,

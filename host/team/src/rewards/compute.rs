@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::Address;
 
-use super::coordinator::abi;
 use super::day::Day;
 use super::error::RewardsError;
 use super::history::History;
 use super::plan::{Plan, PlanFile, Terms};
 use super::shares::Weighting;
 use super::units::Units;
+use crate::calls as abi;
 use crate::team::read;
 use crate::{Team, TeamError};
 

@@ -1,4 +1,4 @@
-//! The interface and the limits of EigenLayer's `RewardsCoordinator`.
+//! The submissions and the limits of EigenLayer's `RewardsCoordinator`.
 
 use alloy_primitives::aliases::U96;
 use eigenshift_chain::{Chain, Error, Header};
@@ -8,56 +8,13 @@ use super::day::{DAY_SECONDS, Day};
 use super::error::RewardsError;
 use super::plan::{Plan, Terms};
 use super::shares::Segment;
+use crate::calls as abi;
 use crate::team::read;
 
 /// The pause flag of operator-directed submissions for operator sets.
 const PAUSE_INDEX: u8 = 9;
 /// Weighs a staker's shares in a strategy. EigenLayer writes 1 as 10^18.
 const MULTIPLIER: u64 = 10_u64.pow(18);
-
-pub(super) mod abi {
-    alloy_sol_types::sol! {
-        struct OperatorSet { address avs; uint32 id; }
-        struct StrategyAndMultiplier { address strategy; uint96 multiplier; }
-        struct OperatorReward { address operator; uint256 amount; }
-        struct Submission {
-            StrategyAndMultiplier[] strategies;
-            address token;
-            OperatorReward[] rewards;
-            uint32 start;
-            uint32 duration;
-            string description;
-        }
-
-        event OperatorDirectedOperatorSetRewardsSubmissionCreated(
-            address indexed caller, bytes32 indexed hash, OperatorSet set, uint256 nonce, Submission submission
-        );
-        function createOperatorDirectedOperatorSetRewardsSubmission(OperatorSet set, Submission[] submissions);
-        function submissionNonce(address avs) returns (uint256);
-        function getOperatorSetSplit(address operator, OperatorSet set) returns (uint16);
-        function isOptedInForProtocolFee(address submitter) returns (bool);
-        function paused(uint8 index) returns (bool);
-        function CALCULATION_INTERVAL_SECONDS() returns (uint32);
-        function MAX_REWARDS_DURATION() returns (uint32);
-        function MAX_RETROACTIVE_LENGTH() returns (uint32);
-        function GENESIS_REWARDS_TIMESTAMP() returns (uint32);
-        function beaconChainETHStrategy() returns (address);
-        function strategyManager() returns (address);
-        // `CrossChainRegistry` has it too.
-        function allocationManager() returns (address);
-
-        // `StrategyManager` and `AllocationManager`.
-        function strategyIsWhitelistedForDeposit(address strategy) returns (bool);
-        function getMembers(OperatorSet set) returns (address[]);
-        function getStrategiesInOperatorSet(OperatorSet set) returns (address[]);
-
-        // ERC-20.
-        function decimals() returns (uint8);
-        function balanceOf(address account) returns (uint256);
-        function allowance(address owner, address spender) returns (uint256);
-        function approve(address spender, uint256 amount);
-    }
-}
 
 /// All in seconds.
 struct Limits {

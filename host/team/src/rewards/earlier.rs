@@ -9,11 +9,11 @@ use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_types::{B256, BlockRef, EventLog, U256};
 
 use super::coordinator::EARLY_START;
-use super::coordinator::abi::{self, OperatorDirectedOperatorSetRewardsSubmissionCreated as Created};
 use super::day::Day;
 use super::error::RewardsError;
 use super::history::blocks_around;
 use super::plan::{Plan, Terms};
+use crate::calls::{self as abi, OperatorDirectedOperatorSetRewardsSubmissionCreated as Created};
 
 /// A submission for the plan's operator set and token.
 pub(super) struct Earlier {

@@ -7,7 +7,7 @@ use alloy_sol_types::SolCall;
 use eigenshift_chain::TransactionRequest;
 use eigenshift_types::{Address, B256, U256};
 
-use super::coordinator::abi;
+use crate::calls as abi;
 use crate::launch::FACTORY;
 
 /// Returns a call that reverts unless the coordinator's `submissionNonce(avs)` is `nonce`.

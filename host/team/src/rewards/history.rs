@@ -10,12 +10,13 @@ use eigenshift_chain::source::search::{self, Boundary};
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_types::{Address, B256, OperatorRecord, U256};
 
-use super::coordinator::{abi, operator_set};
+use super::coordinator::operator_set;
 use super::day::Day;
 use super::error::RewardsError;
 use super::participation::{Checked, Participation, TOPICS, Tally};
 use super::plan::Terms;
 use super::shares::Roster;
+use crate::calls as abi;
 use crate::team::read;
 
 /// Blocks in one page of a scan for certificates. A page with too many events is read in smaller ones.

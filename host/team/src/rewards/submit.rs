@@ -4,11 +4,11 @@ use eigenshift_chain::{Chain, Error};
 use eigenshift_types::{B256, U256};
 
 use super::compute::{check_launch, verify};
-use super::coordinator::{self, abi};
 use super::error::RewardsError;
 use super::plan::{Plan, PlanFile};
 use super::units::Units;
-use super::{earlier, guard};
+use super::{coordinator, earlier, guard};
+use crate::calls as abi;
 use crate::launch::FACTORY;
 use crate::team::read;
 use crate::{Delivered, Delivery, Step, Team};

@@ -19,23 +19,9 @@ use super::facts::{
     ClusterSettings, ContractFacts, DescriptorFacts, Facts, OperatorFacts, Owner, OwnerKind, Publishers, TableFacts,
 };
 use crate::abi::Fees;
+use crate::calls as abi;
 use crate::operators::snapshot::{Newest, Snapshot, probe};
 use crate::{Lock, Team, TeamError, launch};
-
-mod abi {
-    alloy_sol_types::sol! {
-        // `contracts/avs/AvsBase.sol`.
-        function registry() external view returns (address);
-        function quorums() external view returns (bytes);
-        function thresholdPercentage() external view returns (uint8);
-        function responseWindow() external view returns (uint64);
-        function maxCallbackGas() external view returns (uint32);
-
-        // Safe.
-        function getThreshold() external view returns (uint256);
-        function getOwners() external view returns (address[]);
-    }
-}
 
 /// Reads the state of a launched AVS. `descriptor` defaults to the file that the launch writes.
 #[eigenshift_env::boxed]
