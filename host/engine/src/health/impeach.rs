@@ -11,6 +11,7 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::Health;
+use super::rules::{Evidence, Verdict};
 use super::standstill::Standstill;
 use crate::peers::charges::{FORGERY_FINE, RESULTS};
 use crate::peers::{self, PeerError, messages, poll};
@@ -19,8 +20,6 @@ use crate::telemetry::counters::Counter;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
-/// A leader is left once this many of its own certificates or operator sets are invalid within one check. Races explain fewer.
-const MAX_FORGERIES: u32 = 8;
 
 pub(crate) async fn run(health: Arc<Health>) {
     let ctx = &health.ctx;
@@ -63,8 +62,7 @@ fn fine_forgers(health: &Health, leader: Option<NodeId>) {
     let ctx = &health.ctx;
     for (author, count) in ctx.ledger.take_forgeries() {
         ctx.group.fine(author, RESULTS.account, FORGERY_FINE * count);
-        if Some(author) == leader && count >= MAX_FORGERIES {
-            health.accuse(author, "it commits invalid certificates or operator sets");
+        if Some(author) == leader && health.report(Evidence::Forgeries(author, count)) != Verdict::Dismiss {
             ctx.group.stop_following(author);
         }
     }

@@ -8,18 +8,21 @@
 //! - this file: the interface to the other parts of the engine.
 //! - `own`: what this node knows about its own health. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint lags, or its clock is wrong. `contacts`: which members reply, and how fast.
+//! - [`rules`]: whether evidence accuses the leader. [`deadline`]: when work is overdue, and for how long long calls excuse that.
 //! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: gets them replaced.
 //! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
 
 mod accusations;
 mod clocks;
 mod contacts;
+pub(crate) mod deadline;
 mod heads;
 pub(crate) mod impeach;
 pub(crate) mod inbound;
 pub(crate) mod judge;
 mod own;
 pub(crate) mod reach;
+pub(crate) mod rules;
 mod standstill;
 
 use std::sync::Arc;
@@ -46,6 +49,7 @@ use inbound::Silence;
 pub(crate) use own::ChainRead;
 use own::OwnHealth;
 pub(crate) use reach::reaches;
+use rules::{Evidence, Verdict, View};
 
 /// A chain endpoint counts as stalled if it has delivered no new block for this long, and other voters have newer blocks.
 const STALE_HEAD_AGE: Duration = Duration::from_secs(120);
@@ -109,21 +113,41 @@ impl Health {
         self.changed.notify_one();
     }
 
-    /// Requests a new leader in place of a member that has put false data into the ledger.
-    pub fn accuse(&self, node: NodeId, why: &str) {
-        self.ctx.counters.add(Counter::Leader, "accused");
-        self.accusations.lock().accuse(node, why, self.ctx.now());
+    /// Judges evidence against the leader, and records the accusation that follows, if any. Do not call this inside a ledger read.
+    pub fn report(&self, evidence: Evidence<'_>) -> Verdict {
+        let ctx = &self.ctx;
+        let view = View {
+            now: ctx.now(),
+            timeouts: ctx.timeouts,
+            leads: ctx.leads(),
+            is_auditor: self.is_auditor(),
+            is_healthy: self.is_healthy(),
+            fees_calm_for: ctx.fees_calm_for(),
+        };
+        let verdict = rules::verdict(evidence, &view);
+        match &verdict {
+            Verdict::AccuseIdle(node, why) => self.accusations.lock().accuse(*node, why, view.now),
+            Verdict::Accuse(node, why) => {
+                ctx.counters.add(Counter::Leader, "accused");
+                self.accusations.lock().accuse(*node, why, view.now);
+            }
+            Verdict::AccuseRecent(span, why) => {
+                ctx.counters.add(Counter::Leader, "accused");
+                tracing::warn!("this node asks for another leader: {why}");
+                self.accusations.lock().accuse_recent(*span, why, view.now);
+            }
+            _ => {}
+        }
+        verdict
     }
 
-    /// Requests a new leader in place of the recent leaders, because they have left work undone for the duration `span`.
-    /// Does nothing if fees have recently held up all members.
-    pub fn accuse_recent(&self, span: Duration, why: &str) {
-        if self.ctx.fees_calm_for() < self.ctx.timeouts.overdue {
-            return;
-        }
-        self.ctx.counters.add(Counter::Leader, "accused");
-        tracing::warn!("this node asks for another leader: {why}");
-        self.accusations.lock().accuse_recent(span, why, self.ctx.now());
+    /// Reports that a leader has withheld an observation.
+    pub fn accuse(&self, node: NodeId, why: &str) {
+        self.report(Evidence::HeldObservation(node, why));
+    }
+
+    pub fn is_auditor(&self) -> bool {
+        self.ctx.ledger.read(|state| state.voters.len() > 2 && state.voters.contains(&self.ctx.identity.node))
     }
 
     /// Whether this node is ready to abandon `leader`, or is not following it. Not following counts as opposition: otherwise a leader could

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use eigenshift_ledger::State;
-use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_ledger::settings::Mode;
 
 use super::Health;
-use crate::context::{AvsContext, Timeouts};
+use super::rules::{Evidence, Verdict};
+use crate::context::AvsContext;
 use crate::telemetry::counters::Counter;
 use crate::util::since::Since;
 
@@ -34,31 +35,26 @@ impl Progress {
 pub(crate) struct Standstill(Since<Progress>);
 
 impl Standstill {
-    /// Accuses a leader (records locally that it misbehaves) if it has created no tasks for a long time, because it may be withholding
-    /// them. In the rotation mode `assignment`, accuses the leader after the same time even if it creates tasks, because it may be
-    /// withholding some of them. Abandons a leader whose transfer is overdue.
+    /// Reports how long the leader has made no progress, because it may be withholding tasks. In the rotation mode `assignment`, that is
+    /// its whole term, because it may be withholding some of them. Abandons a leader whose transfer is overdue.
     pub fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let now = ctx.now();
         let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
         let policy = ctx.setting(|settings| Some(settings.rotation.policy));
         let stalled_for = self.stalled_for(progress, now);
-        let is_within = |limit: Duration| stalled_for < limit || stalled_for - limit < slow_work_time(ctx);
-        let is_excused = !progress.is_transfer_due && ctx.fees_calm_for() < ctx.timeouts.overdue;
-        if ctx.leads() || is_excused || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(is_within) {
-            return;
+        let is_transfer_due = progress.is_transfer_due;
+        let slow_time = slow_work_time(ctx);
+        let verdict = health.report(Evidence::Standstill { leader, stalled_for, is_transfer_due, policy, slow_time });
+        if verdict != Verdict::Dismiss {
+            *self = Self::default();
         }
-        *self = Self::default();
-        if progress.is_transfer_due {
+        if verdict == Verdict::Abandon {
             ctx.counters.add(Counter::Leader, "left");
             tracing::warn!(
                 "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
             );
             health.accusations.lock().suspend(leader, now);
-        } else {
-            let why =
-                format!("it has led for {} s, or no task has started or ended for that long", stalled_for.as_secs());
-            health.accusations.lock().accuse(leader, &why, now);
         }
     }
 
@@ -82,29 +78,9 @@ fn slow_work_time(ctx: &AvsContext) -> Duration {
     })
 }
 
-/// How long a leader may make no progress. None if the rotation policy is `sticky`, which does not rotate leadership.
-fn limit(is_transfer_due: bool, policy: Option<Policy>, timeouts: &Timeouts) -> Option<Duration> {
-    match policy {
-        _ if is_transfer_due => Some(timeouts.overdue),
-        Some(Policy::AfterTask | Policy::Every(_)) => Some(timeouts.idle_turn),
-        Some(Policy::IntervalMs(ms)) => Some(timeouts.idle_turn.max(Duration::from_millis(ms) * 2)),
-        Some(Policy::Sticky) | None => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_leader_has_a_minute_for_a_transfer_and_ten_minutes_or_two_intervals_for_a_task() {
-        let minutes =
-            |is_transfer_due, policy| Some(limit(is_transfer_due, policy, &Timeouts::default())?.as_secs() / 60);
-        assert_eq!(minutes(true, Some(Policy::Sticky)), Some(1));
-        assert_eq!(minutes(false, Some(Policy::AfterTask)), Some(10));
-        assert_eq!([60_000, 3_600_000].map(|ms| minutes(false, Some(Policy::IntervalMs(ms)))), [Some(10), Some(120)]);
-        assert_eq!(minutes(false, Some(Policy::Sticky)), None);
-    }
 
     #[test]
     fn tasks_count_as_progress_only_when_leadership_rotates() {

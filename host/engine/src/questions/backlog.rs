@@ -1,4 +1,4 @@
-//! Finds and counts the questions that have no task yet, and accuses a leader that withholds one. Runs on every member.
+//! Finds and counts the questions that have no task yet, and reports a leader that withholds one. Runs on every member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,13 +17,14 @@ use crate::chain::pruned::Gap;
 use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
 use crate::context::blocks::{is_idle_check_due, polled_confirmed_number};
+use crate::health::deadline::{Deadline, Excuse};
+use crate::health::rules::{Evidence, Verdict, Work};
 use crate::questions::cursor::first_open;
 use crate::questions::legacy::window_floor;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event};
 use crate::tasks::sources::feeds::{feed_of, for_each_source, source_chain};
 use crate::tasks::verify::audit::Audit;
-use crate::tasks::verify::deadline::{Deadline, Excuse};
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
@@ -298,7 +299,7 @@ impl ChainBacklog {
         let watched = self.known.lock().watched.clone();
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
         let mut review = ctx.ledger.read(|state| Review::of(state, floor));
-        let mut has_accused = false;
+        let mut is_repeat = false;
         let observed = ctx.ledger.read(|state| ctx.observed_triggers(state));
         for (id, WatchedQuestion { time, deadline }) in watched {
             let intake = ctx.ledger.read(|state| state.intake(&id));
@@ -311,12 +312,14 @@ impl ChainBacklog {
                 _ if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await => {
                     Some(deadline.restart(now))
                 }
-                _ => Some(self.audit.excuse(deadline, |_| Excuse { is_asked, is_busy: false }).unwrap_or_else(|| {
-                    if std::mem::replace(&mut has_accused, true) {
-                        return deadline.next(now);
+                _ => {
+                    let work = Work::Event { block: id.block(), is_repeat };
+                    let calls = self.audit.excuse(|_| Excuse { is_asked, is_busy: false });
+                    match self.audit.health.report(Evidence::Outstanding(work, deadline, Some(calls))) {
+                        Verdict::Postpone(later) => Some(later),
+                        _ => Some(deadline.next(if std::mem::replace(&mut is_repeat, true) { now } else { ctx.now() })),
                     }
-                    self.audit.accuse(deadline, &format!("an event in block {} has no task", id.block()))
-                })),
+                }
             };
             let watched = &mut self.known.lock().watched;
             match next {
@@ -412,7 +415,8 @@ impl ChainBacklog {
         let ctx = &self.audit.ctx;
         let id = event.id;
         if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
-            let deadline = Deadline::after(ctx.timeouts.suspicion_delay(), ctx.now());
+            let work = Work::Event { block: id.block(), is_repeat: false };
+            let deadline = Deadline::after(work.timeout(&ctx.timeouts), ctx.now());
             let watched = WatchedQuestion { time: block_time(ctx, id.block()).await?, deadline };
             self.known.lock().watched.insert(id, watched);
         }

@@ -117,7 +117,7 @@ impl Jobs {
                 ctx.counters.add(Counter::Question, ANSWER_LOST);
                 return tracing::warn!(question = %id, tx = %id.tx, "question given up: the finalized chain lacks its answer");
             }
-            Action::Accuse(why) => return queue.health.accuse_recent(ctx.timeouts.overdue, &why),
+            Action::Accuse(evidence) => return drop(queue.health.report(evidence)),
         };
         queue.report(report);
     }

@@ -12,6 +12,7 @@ use super::finality::Answer;
 use super::schedule::{Load, NEGLECT_TIMEOUT, Subject, scan_interval};
 use super::state::{LocalState, Routine};
 use super::{MAX_CONCURRENT_CHECKS, checks, sweep};
+use crate::health::rules::Evidence;
 use crate::logic::refusals::Refusal;
 use crate::tasks::create::RECENT_STATE_BLOCKS;
 use crate::tasks::create::admission::Capacity;
@@ -87,7 +88,7 @@ pub(super) enum Action {
     /// The finalized chain lacks the task's answer. A majority's complaints reopen it.
     Dispute(TaskIndex),
     ReportLoss(QuestionId),
-    Accuse(String),
+    Accuse(Evidence<'static>),
 }
 
 #[derive(Debug, Default)]
@@ -335,10 +336,10 @@ impl Pass<'_> {
         if let Some(subject) = local.schedule.neglected.filter(|_| view.is_healthy && view.now >= local.next_accusation)
         {
             local.next_accusation = view.now + NEGLECT_TIMEOUT;
-            plan.actions.push(Action::Accuse(format!("{subject} has had no attempt for a long time")));
+            plan.actions.push(Action::Accuse(Evidence::NeglectedRetry(subject.to_string())));
         }
         if let Some(id) = local.outdated_repeats.get(MAX_OUTDATED_REPEATS - 1) {
-            plan.actions.push(Action::Accuse(format!("question {id} is retried under outdated terms")));
+            plan.actions.push(Action::Accuse(Evidence::OutdatedTerms(*id)));
             local.outdated_repeats.clear();
         }
         if let Some(id) =

@@ -21,14 +21,14 @@ use crate::chain::feed::{Event, Feed};
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
+use crate::health::deadline::Deadline;
+use crate::health::rules::{Evidence, Verdict, Work};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::block_time;
 use crate::tasks::sources::feeds::feeds;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;
 
-/// A voter accuses a leader that has not done in this time what the voter could have done.
-const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// The floor moves this many times per deadline, and at most once per [`MIN_FLOOR_STEP_SECONDS`].
 const FLOOR_STEPS: u64 = 8;
 const MIN_FLOOR_STEP_SECONDS: u64 = 600;
@@ -167,8 +167,7 @@ struct Expectation {
     sweep: Sweep,
     position: Option<Position>,
     opened: Option<QuestionId>,
-    /// Monotonic.
-    due: Duration,
+    deadline: Deadline,
 }
 
 impl Expectation {
@@ -251,8 +250,14 @@ impl Sweeper {
         let position = progress.verified().filter(|position| *position > sweep.next);
         if !ctx.leads() {
             let opened = missed.last().map(|(event, _)| event.id);
-            let new = Expectation { sweep, position, opened, due: ctx.now() + STALL_TIMEOUT };
-            self.expectation = audit(&queue, expectation, new);
+            let deadline = Deadline::after(Work::Sweep.timeout(&ctx.timeouts), ctx.now());
+            let new = Expectation { sweep, position, opened, deadline };
+            let pending = expectation.filter(|old| ctx.ledger.read(|state| old.is_pending(state))).unwrap_or(new);
+            self.expectation = match queue.health.report(Evidence::Outstanding(Work::Sweep, pending.deadline, None)) {
+                Verdict::Forget => None,
+                Verdict::Postpone(_) => Some(pending),
+                _ => Some(new),
+            };
             return Ok(has_next_page);
         }
         open(&queue, &missed).await?;
@@ -344,20 +349,6 @@ async fn open(queue: &Queue, missed: &[(Event, String)]) -> Result<(), StepError
     Ok(())
 }
 
-/// Accuses the leader if it has not met the `old` expectation in time. Returns the one that applies from now on.
-fn audit(queue: &Queue, old: Option<Expectation>, new: Expectation) -> Option<Expectation> {
-    let Queue { ctx, health, .. } = queue;
-    match old.filter(|old| ctx.ledger.read(|state| old.is_pending(state))) {
-        _ if !health.is_healthy() => None,
-        Some(old) if ctx.now() < old.due => Some(old),
-        Some(_) => {
-            health.accuse_recent(ctx.timeouts.overdue, "the sweep of earlier events has stalled for ten minutes");
-            Some(new)
-        }
-        None => Some(new),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -369,7 +360,8 @@ mod tests {
         state.queue.durable.sweep = Some(Position::start_of(0));
         let sweep = Sweep::of(&state).unwrap();
         let position = Some(Position::start_of(500));
-        let expectation = Expectation { sweep, position, opened: None, due: Duration::ZERO };
+        let deadline = Deadline::due(Duration::ZERO, Duration::ZERO);
+        let expectation = Expectation { sweep, position, opened: None, deadline };
         for (next, activations, expected) in
             [(Some(1), 0, true), (Some(500), 0, false), (None, 0, false), (Some(1), 1, false)]
         {

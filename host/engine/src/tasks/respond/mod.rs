@@ -31,6 +31,7 @@ use crate::bundles::Bundles;
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{Fault, Step};
+use crate::health::rules::{Evidence, Verdict};
 use crate::logic::Callbacks;
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::Question;
@@ -146,22 +147,25 @@ impl Responder {
         futures::future::join_all(deliveries).await;
     }
 
-    /// Accuses the leader that created a task (requests a new leader) if the task is invalid, or if it still cannot be verified although
-    /// this node's endpoint is up to date. Returns whether this node made an accusation.
+    /// Reports a task that is invalid or cannot be verified. Returns whether this node has accused its creator.
     async fn accuse_if_invalid(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
         let ctx = &self.ctx;
         let health = &self.audit.health;
-        let has_persisted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.suspicion_delay();
-        let why = match why {
-            NoResponse::Invalid(why) => why.as_str(),
-            NoResponse::Unconfirmed(why) if has_persisted && !health.is_behind().await => why.as_str(),
-            NoResponse::UnknownBlock(_) if has_persisted && !health.is_behind().await => {
-                "its reference block is not known"
-            }
+        let waited = ctx.now().saturating_sub(arrived);
+        let (why, unverified_for) = match why {
+            NoResponse::Invalid(why) => (why.as_str(), None),
+            NoResponse::Unconfirmed(why) => (why.as_str(), Some(waited)),
+            NoResponse::UnknownBlock(_) => ("its reference block is not known", Some(waited)),
             _ => return false,
         };
-        let evidence = format!("task {} is not valid: {why}", task.spec.index);
-        health.accuse(creator, &evidence);
+        let found =
+            |is_behind| Evidence::InvalidTask { creator, task: task.spec.index, why, unverified_for, is_behind };
+        let mut verdict = health.report(found(None));
+        if verdict == Verdict::CheckEndpoint {
+            let is_behind = health.is_behind().await;
+            verdict = health.report(found(Some(is_behind)));
+        }
+        let Verdict::Accuse(_, evidence) = verdict else { return false };
         if ctx.rules().has_binding_complaints() {
             complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
         }

@@ -21,13 +21,14 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
+use crate::health::deadline::{Deadline, Excuse};
+use crate::health::rules::{self, Evidence, Work};
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::standing::is_signed;
 use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
-use crate::tasks::verify::deadline::{Deadline, Excuse};
 
 /// Maximum number of tasks watched at a time.
 const MAX_WATCHED: usize = 32;
@@ -143,8 +144,8 @@ impl Audit {
             Expiry::Ms(ms) if task.spec.keys_expected > 1 => ms,
             _ => settings.window_ms,
         });
-        let wait = (ctx.timeouts.overdue + ctx.batch_wait()).saturating_add(Duration::from_millis(extra));
-        let deadline = Deadline::after(wait, ctx.now());
+        let wait = Work::Result(task.spec.index).timeout(&ctx.timeouts) + ctx.batch_wait();
+        let deadline = Deadline::after(wait.saturating_add(Duration::from_millis(extra)), ctx.now());
         let call_time = ctx.response_time(task.spec.bundle_digest);
         let calls_end = (!call_time.is_zero()).then(|| ctx.now() + call_time);
         let mut tasks = self.tasks.lock();
@@ -159,7 +160,7 @@ impl Audit {
         let mut audit_state = AuditState::default();
         loop {
             ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
-            if !self.is_auditor() {
+            if !self.health.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
             }
@@ -183,15 +184,12 @@ impl Audit {
         }
     }
 
-    fn is_auditor(&self) -> bool {
-        self.ctx.ledger.read(|state| state.voters.len() > 2 && state.voters.contains(&self.ctx.identity.node))
-    }
-
-    pub(crate) fn accuse(&self, deadline: Deadline, why: &str) -> Deadline {
-        if !self.ctx.leads() && self.is_auditor() {
-            self.health.accuse_recent(deadline.wait, why);
+    /// Reports outstanding work, and returns its next deadline.
+    pub(super) fn report(&self, work: Work<'_>, deadline: Deadline, calls: Option<(Excuse, Duration)>) -> Deadline {
+        match self.health.report(Evidence::Outstanding(work, deadline, calls)) {
+            rules::Verdict::Postpone(later) => later,
+            _ => deadline.next(self.ctx.now()),
         }
-        deadline.next(self.ctx.now())
     }
 
     /// Restarts the deadlines of the slow tasks that too few operators have signed. A task that they answer quickly
@@ -231,8 +229,7 @@ impl Audit {
             if !self.lacks_result(&task).await {
                 continue;
             }
-            let deadline =
-                self.accuse(deadline, &format!("task {} has had no result for {} s", id.0, deadline.wait.as_secs()));
+            let deadline = self.report(Work::Result(id.0), deadline, None);
             if task.is_unsettled() {
                 self.tasks.lock().insert(id, WatchedTask { deadline, invalid_in_epoch, calls_end });
             }
@@ -264,13 +261,10 @@ impl Audit {
             let open = state.live_tasks().filter(|task| task.phase == Phase::Open);
             open.filter(has_expired).min_by_key(|task| task.created_at).map(Task::id)
         });
-        audit_state.expired = match (expired, audit_state.expired) {
-            (Some(id), Some((known, deadline))) if id == known && now >= deadline.at => {
-                Some((id, self.accuse(deadline, &format!("task {} has expired but is still open", id.0))))
-            }
-            (Some(id), Some((known, deadline))) if id == known => Some((id, deadline)),
-            (expired, _) => expired.map(|id| (id, Deadline::after(ctx.timeouts.suspicion_delay(), now))),
-        };
+        audit_state.expired = expired.map(|id| match audit_state.expired {
+            Some((known, deadline)) if id == known => (id, self.report(Work::Expiry(id.0), deadline, None)),
+            _ => (id, Deadline::after(Work::Expiry(id.0).timeout(&ctx.timeouts), now)),
+        });
     }
 
     /// A slot with a plan counts as used, so the other checks do not notice a wrong plan.
@@ -282,18 +276,12 @@ impl Audit {
             of_slots.map(|(_, plan)| plan.latest.cause.clone()).collect()
         });
         for cause in causes {
-            let now = ctx.now();
+            let due = Deadline::due(Work::WrongPlan.timeout(&ctx.timeouts), ctx.now());
             let deadline = match before.remove(&cause.id) {
                 Some(known) => known,
-                None => needs_no_plan(ctx, &cause).await.then_some(Deadline::due(ctx.timeouts.overdue, now)),
+                None => needs_no_plan(ctx, &cause).await.then_some(due),
             };
-            let deadline = match deadline {
-                Some(due) if now >= due.at => {
-                    Some(self.accuse(due, "it has planned a transaction for a slot that needs a task"))
-                }
-                other => other,
-            };
-            audit_state.plans.insert(cause.id, deadline);
+            audit_state.plans.insert(cause.id, deadline.map(|deadline| self.report(Work::WrongPlan, deadline, None)));
         }
     }
 
@@ -310,7 +298,8 @@ impl Audit {
                 continue;
             }
             let known = before.remove(&timer.name).filter(|(known, _)| *known == newest);
-            let mut deadline = known.map_or(Deadline::after(ctx.timeouts.overdue, now), |(_, deadline)| deadline);
+            let work = Work::Timer(&timer.name);
+            let mut deadline = known.map_or(Deadline::after(work.timeout(&ctx.timeouts), now), |(_, known)| known);
             if now >= deadline.at && self.is_queued(|_| true).await {
                 deadline = deadline.restart(now);
             } else if now >= deadline.at {
@@ -318,9 +307,9 @@ impl Audit {
                 let trigger = Trigger::Timer { name: timer.name.clone(), slot };
                 deadline = match catch_panic(source.on_trigger(head, &trigger)).await {
                     Ok(TriggerPlan::Create(_)) if ctx.events_only => deadline.next(now),
-                    Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => self
-                        .excuse_slot(deadline, &timer.name, 0)
-                        .unwrap_or_else(|| self.accuse(deadline, &format!("the timer {:?} has not fired", timer.name))),
+                    Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => {
+                        self.report(work, deadline, Some(self.slot_excuse(&timer.name, 0)))
+                    }
                     _ => deadline.next(now),
                 };
             }
@@ -350,7 +339,7 @@ impl Audit {
         }
     }
 
-    /// Asks the plugin about a slot that has no task, and accuses the leader if `known` has a deadline. None after a transient failure.
+    /// Asks the plugin about a slot that has no task, and reports it if `known` has a deadline. None after a transient failure.
     async fn judge_slot(
         &self,
         source: &dyn TaskSource,
@@ -370,38 +359,35 @@ impl Audit {
         let first = passed.map_or(slot.start, |passed| passed.first);
         let deadline = match passed.and_then(|passed| passed.deadline) {
             _ if !is_wanted => None,
-            None => Some(Deadline::after(ctx.timeouts.overdue, ctx.now())),
+            None => Some(Deadline::after(Work::Schedule(&slot.name).timeout(&ctx.timeouts), ctx.now())),
             Some(deadline) => {
                 // If this node's endpoint is far behind, the leader's slots seem to be in the future.
                 let is_excused =
                     self.is_queued(|_| true).await || (slot.ready_block.is_some() && self.health.is_behind().await);
                 Some(if is_excused {
                     deadline.restart(ctx.now())
-                } else if let Some(later) = self.excuse_slot(deadline, &slot.name, first) {
-                    later
                 } else {
-                    self.accuse(deadline, &format!("the schedule {:?} has not fired", slot.name))
+                    self.report(Work::Schedule(&slot.name), deadline, Some(self.slot_excuse(&slot.name, first)))
                 })
             }
         };
         Some(WatchedSchedule { first, asked: slot.start, deadline })
     }
 
-    /// Postpones the deadline of the slots from `first` on. The observation of an earlier slot must finish before them.
-    fn excuse_slot(&self, deadline: Deadline, schedule: &str, first: u64) -> Option<Deadline> {
+    /// The excuse for the slots from `first` on. The observation of an earlier slot must finish before them.
+    fn slot_excuse(&self, schedule: &str, first: u64) -> (Excuse, Duration) {
         let start_of = |id: &TriggerId| match id {
             TriggerId::Timer { name, start } if name == schedule => Some(*start),
             _ => None,
         };
-        self.excuse(deadline, |observed| Excuse {
+        self.excuse(|observed| Excuse {
             is_asked: observed.iter().filter_map(start_of).any(|start| start >= first),
             is_busy: observed.iter().filter_map(start_of).any(|start| start < first),
         })
     }
 
-    /// Postpones the deadline of a trigger if long calls can be the reason that it has no task. `judge` gets the
-    /// triggers that are being observed.
-    pub(crate) fn excuse(&self, deadline: Deadline, judge: impl FnOnce(&[TriggerId]) -> Excuse) -> Option<Deadline> {
+    /// Why long calls can be the reason that a trigger has no task, and how long one takes. `judge` gets the triggers that are being observed.
+    pub(crate) fn excuse(&self, judge: impl FnOnce(&[TriggerId]) -> Excuse) -> (Excuse, Duration) {
         let ctx = &self.ctx;
         ctx.ledger.read(|state| {
             let mut excuse = judge(&ctx.observed_triggers(state));
@@ -410,7 +396,7 @@ impl Audit {
             let times = state.live_tasks().map(|task| ctx.response_time(task.spec.bundle_digest));
             let full_for = times.max().filter(|_| is_full).unwrap_or_default();
             excuse.is_busy |= !full_for.is_zero() || self.is_busy_observing(state);
-            deadline.excuse(excuse, ctx.observe_time(state.bundle).max(full_for), ctx.now())
+            (excuse, ctx.observe_time(state.bundle).max(full_for))
         })
     }
 

@@ -7,13 +7,11 @@
 //!
 //! # Layout
 //! - this file: the checks above.
-//! - [`audit`]: accuses a leader that stalls tasks or does not fire timers.
-//! - `deadline`: when a voter accuses, and for how long long calls excuse the leader.
+//! - [`audit`]: reports a leader that stalls tasks or does not fire timers.
 //! - [`endings`]: a voter's approval for ending a task without a result.
 //! - `progress`: reports which ended tasks this voter has checked.
 
 pub(crate) mod audit;
-pub(crate) mod deadline;
 pub(crate) mod endings;
 mod progress;
 

@@ -10,8 +10,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::context::AvsContext;
+use crate::health::deadline::Deadline;
+use crate::health::rules::Work;
 use crate::tasks::verify::audit::Audit;
-use crate::tasks::verify::deadline::Deadline;
 
 /// How long a check or a complaint delays the report. That is enough to replace a leader that censors complaints. A
 /// complaint that no majority shares must not stop eviction forever.
@@ -71,11 +72,10 @@ async fn until_upheld(audit: Arc<Audit>, id: TaskId, assignment_epoch: u64) {
         })
     };
     let end = ctx.now() + HOLD_TIMEOUT;
-    let mut deadline = Deadline::after(ctx.timeouts.rejection_period(), ctx.now());
+    let work = Work::Complaint(id.0);
+    let mut deadline = Deadline::after(work.timeout(&ctx.timeouts), ctx.now());
     while ctx.now() < end && ctx.rules().retains_unverified_tasks() && ctx.ledger.read(stands) {
-        if ctx.now() >= deadline.at {
-            deadline = audit.accuse(deadline, &format!("the complaint about task {} has had no effect", id.0));
-        }
+        deadline = audit.report(work, deadline, None);
         ctx.env.clock.sleep(ctx.timeouts.audit_interval()).await;
     }
 }

@@ -7,7 +7,7 @@ use eigenshift_env::Backoff;
 const MAX_ACCUSATION_DELAY: Duration = Duration::from_secs(600);
 
 /// Why long calls may delay a task. Each reason is worth one call, however long the leader keeps it up.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Excuse {
     /// A leader has asked this node to observe the trigger.
     pub is_asked: bool,
@@ -17,7 +17,7 @@ pub(crate) struct Excuse {
 
 /// The time at which this node accuses the leader if some work is still outstanding. The wait doubles after each accusation. Times are
 /// monotonic.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Deadline {
     pub at: Duration,
     pub wait: Duration,
@@ -53,7 +53,7 @@ impl Deadline {
     }
 
     /// Postpones a deadline that has passed. None if there is no excuse, or if it is used up.
-    pub fn excuse(self, new: Excuse, call_time: Duration, now: Duration) -> Option<Self> {
+    pub(super) fn excuse(self, new: Excuse, call_time: Duration, now: Duration) -> Option<Self> {
         let (since, known) = self.excused.unwrap_or((now, new));
         let all = Excuse { is_asked: known.is_asked || new.is_asked, is_busy: known.is_busy || new.is_busy };
         let end = since + call_time * (u32::from(all.is_asked) + u32::from(all.is_busy));
