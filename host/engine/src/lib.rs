@@ -17,7 +17,7 @@
 //! - `leader`: the commands that a leader proposes, Raft membership changes, and leader and aggregator rotation.
 //! - `health`: detects members that cannot lead or aggregate, and decides when to abandon a leader.
 //! - `bundles`: proposes, fetches, activates and rolls back bundles while tasks run.
-//! - `state`: keeps this node's copy of the shared map, and serves it.
+//! - `shared_map`: keeps this node's copy of the shared map, and serves it.
 //! - [`settings`]: proposals and approvals of settings changes, and the release that each member runs.
 //! - `signing`: the operator's [`BlsKey`], the signing [`guard`] (slashing protection), and [`evidence`] of equivocation.
 //! - `replication`: this node's [`replica`] of the ledger, and the [`ledger`] client that proposes commands.
@@ -60,8 +60,8 @@ mod replication;
 pub mod results;
 mod rpc;
 pub mod settings;
+mod shared_map;
 mod signing;
-mod state;
 pub mod status;
 mod tasks;
 mod telemetry;
@@ -85,10 +85,10 @@ pub use replication::replica;
 pub use replication::replica::Replica;
 pub use rpc::http;
 pub use rpc::requests::RequestError;
+pub use shared_map::ProofError;
 pub use signing::bls_key::{BlsKey, BlsSigner};
 pub use signing::evidence;
 pub use signing::guard;
-pub use state::ProofError;
 pub use tasks::aggregate::collect::Ack;
 pub use tasks::aggregate::collect::Rejection;
 pub use tasks::create::{TriggerError, Triggered};

@@ -2,8 +2,8 @@
 
 mod questions;
 mod rollout;
+mod shared_map;
 pub(crate) mod stakes;
-mod state;
 mod stories;
 
 use std::collections::BTreeMap;
@@ -37,8 +37,8 @@ pub use questions::{
     SweepStatus, WaitingTrigger, archive_advice,
 };
 pub use rollout::{ChannelError, ChannelRelease, ChannelStatus, FilterStatus, ProposedStatus, Readiness};
+pub use shared_map::{StateProof, StateStatus};
 pub use stakes::NeededOperator;
-pub use state::{StateProof, StateStatus};
 pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Story,

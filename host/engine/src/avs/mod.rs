@@ -64,8 +64,8 @@ use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
+use crate::shared_map::MapKeeper;
 use crate::signing::evidence::EvidenceStore;
-use crate::state::StateKeeper;
 use crate::status::ChannelStatus;
 use crate::tasks::aggregate::collect::Ack;
 use crate::tasks::aggregate::collect::{Collector, Rejection};
@@ -105,7 +105,7 @@ pub struct AvsHandle {
     endings: Arc<EndingApprover>,
     queue: Arc<Queue>,
     backlog: Arc<Backlog>,
-    state: Arc<StateKeeper>,
+    shared_map: Arc<MapKeeper>,
     channel: Arc<Mutex<Option<ChannelStatus>>>,
     /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
@@ -115,7 +115,7 @@ pub struct AvsHandle {
 
 eigenshift_env::thread_safe!(
     AvsHandle: ctx, replica, collector, creator, intake, results, batcher, bundles, health, funds, evidence, answers,
-    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, state,
+    times, joins, ballot, observing, endings, queue, backlog, channel, rotations, span, round, round_lock, shared_map,
 );
 
 impl AvsHandle {

@@ -92,7 +92,7 @@ impl AvsHandle {
             Incoming::ResponseRecord(task, reply) => reply(&self.own_response_record(task)),
             Incoming::Findings(asked, reply) => reply(&self.own_reports(&asked)?),
             Incoming::BundlePart(part, reply) => reply(&fetch::serve(self.bundles.store.as_deref(), part).await?),
-            Incoming::StatePart(part, reply) => reply(&self.state.serve(part)?),
+            Incoming::StatePart(part, reply) => reply(&self.shared_map.serve(part)?),
             Incoming::Applied((), reply) => reply(&self.read(|state| state.applied)),
             Incoming::Reaches(node, reply) => {
                 let reaches = reaches(&self.ctx.group, node).await;

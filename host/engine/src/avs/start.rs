@@ -47,10 +47,10 @@ use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
 use crate::settings::Ballot;
+use crate::shared_map::{MapKeeper, keeper};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::evidence::{EvidenceError, EvidenceStore};
 use crate::signing::guard::{Guard, GuardError, Owner};
-use crate::state::{StateKeeper, keeper};
 use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::certificates::new_certificates::NewCertificates;
@@ -300,7 +300,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         queue: queue.clone(),
         backlog: backlog.clone(),
         channel: Arc::default(),
-        state: Arc::new(StateKeeper::new(ctx.clone())),
+        shared_map: Arc::new(MapKeeper::new(ctx.clone())),
         rotations: Arc::default(),
         span: Span::current(),
     };
@@ -358,7 +358,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised((ctx.clone(), result_store), |(ctx, store)| release::run(ctx, store));
     ctx.spawn_supervised(ctx.clone(), super::tables::watch);
     ctx.spawn_supervised(handle.intake.clone(), Intake::run);
-    ctx.spawn_supervised(handle.state.clone(), keeper::run);
+    ctx.spawn_supervised(handle.shared_map.clone(), keeper::run);
     ctx.spawn_supervised((ctx.clone(), reorg_signal.clone()), |(ctx, reorg_signal)| reorgs::run(ctx, reorg_signal));
     ctx.spawn_supervised((outbox, reorg_signal.subscribe()), |(outbox, reorgs)| manager::run(outbox, reorgs));
     // Leadership. These loops keep state across terms, so they do not run as workers.

@@ -13,7 +13,7 @@ use super::AvsHandle;
 use crate::logic::catch_panic;
 use crate::logic::observed::Entry;
 use crate::results::ReplyWhen;
-use crate::state::ProofError;
+use crate::shared_map::ProofError;
 use crate::status::{
     AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TaskStatus,
     archive_advice,
@@ -75,7 +75,7 @@ impl AvsHandle {
             .chain(revoked)
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
-            .chain(self.state.status().and_then(|state| Some(format!("shared state: {}", state.problem?))))
+            .chain(self.shared_map.status().and_then(|map| Some(format!("shared state: {}", map.problem?))))
             .collect()
     }
 
@@ -115,7 +115,7 @@ impl AvsHandle {
 
     /// Returns an entry of the shared map with its proof, as of the last checkpoint that this node has read.
     pub fn prove_state(&self, key: Bytes) -> Result<StateProof, ProofError> {
-        self.state.prove(key)
+        self.shared_map.prove(key)
     }
 
     /// Returns the task that would be created from `request` now, with the newest block as its reference block.
@@ -165,7 +165,7 @@ impl AvsHandle {
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();
         let source_chains = self.source_chains();
-        let shared_state = self.state.status();
+        let shared_map = self.shared_map.status();
         self.read(|state| AvsStatus {
             service: ctx.service.clone(),
             node: ctx.identity.node,
@@ -196,7 +196,7 @@ impl AvsHandle {
             signers,
             endpoints: ctx.chain.endpoints(),
             source_chains,
-            state: shared_state,
+            state: shared_map,
             clock_error_ms: self.health.clocks.error(ctx.env.clock.as_ref()),
         })
     }

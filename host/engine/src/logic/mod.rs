@@ -5,7 +5,7 @@
 //! - [`signer`]: how a callback requests a signature.
 //! - [`versions`]: the loaded versions, and the store that provides others.
 //! - [`observed`]: signed observations and their validation.
-//! - [`state`]: the steps of shared state, and the files of the map.
+//! - `shared_map`: the steps of the shared map, and its files. [`state`] exports them.
 //! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
 //! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, `memo` saves repeated calls, and `schema`
@@ -20,8 +20,8 @@ mod reader;
 pub(crate) mod refusals;
 #[cfg(feature = "wasm")]
 mod schema;
+pub(crate) mod shared_map;
 pub mod signer;
-pub mod state;
 pub mod versions;
 #[cfg(feature = "wasm")]
 pub mod wasm;
@@ -43,8 +43,15 @@ pub use eigenshift_types::logic::{Numbering, Subscription};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, TaskIndex, U256};
 use futures::FutureExt;
 
+use shared_map::SharedState;
 use signer::{DryRunSigner, Signer};
-use state::SharedState;
+
+/// What an AVS's logic needs for a shared map: its steps and its files.
+pub mod state {
+    pub use eigenshift_state::{Draft, Settings};
+
+    pub use super::shared_map::{Meter, SharedState, Store};
+}
 
 /// The AVS's logic. The engine may make many calls concurrently.
 #[async_trait]

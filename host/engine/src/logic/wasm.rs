@@ -22,8 +22,8 @@ use tokio::sync::Semaphore;
 
 use super::memo::{Key, Memo};
 use super::reader::Reader;
+use super::shared_map::{SharedState, Store};
 use super::signer::Signer;
-use super::state::{SharedState, Store};
 use super::versions::ShadowLogic;
 use super::{
     Callbacks, Numbering, Observer, OperatorDirectory, Rotation, Schedule, Subscription, TaskSource, TaskSubmission,
@@ -44,7 +44,7 @@ pub struct WasmCallbacks {
     /// memory allow. Long calls have their own limit.
     observe_permits: Semaphore,
     errors: ContractErrors,
-    state: Option<SharedState>,
+    shared_map: Option<SharedState>,
     filters: OnceLock<Vec<EventFilter>>,
     plans: Memo<TriggerPlan>,
     answered: Memo<bool>,
@@ -69,7 +69,7 @@ impl WasmCallbacks {
             reader,
             observe_permits,
             errors,
-            state: None,
+            shared_map: None,
             filters: OnceLock::new(),
             plans: Memo::new(),
             answered: Memo::new(),
@@ -94,7 +94,10 @@ impl WasmCallbacks {
     pub fn with_state(self, store: &Arc<Store>, is_shadow: bool) -> Self {
         let settings = self.plugin.manifest().state.as_ref().map(|table| table.settings(self.service.service_manager));
         let chain = Arc::clone(&self.chain);
-        Self { state: settings.map(|settings| SharedState::new(Arc::clone(store), settings, chain, is_shadow)), ..self }
+        Self {
+            shared_map: settings.map(|settings| SharedState::new(Arc::clone(store), settings, chain, is_shadow)),
+            ..self
+        }
     }
 
     /// None if instances are reused, because a result may then depend on earlier calls.
@@ -177,8 +180,10 @@ impl Callbacks for WasmCallbacks {
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         self.check_schema(&task.request, task.reference_block).await?;
-        let Some(state) = &self.state else { return self.plugin.on_task_request(task, Arc::clone(&self.reader)).await };
-        Ok(vec![state.step(task, async |events, draft| self.plugin.step(&self.service, events, draft).await).await?])
+        let Some(map) = &self.shared_map else {
+            return self.plugin.on_task_request(task, Arc::clone(&self.reader)).await;
+        };
+        Ok(vec![map.step(task, async |events, draft| self.plugin.step(&self.service, events, draft).await).await?])
     }
 
     async fn on_submit_task_to_leader(
@@ -249,7 +254,7 @@ impl Callbacks for WasmCallbacks {
     }
 
     fn shared_state(&self) -> Option<&SharedState> {
-        self.state.as_ref()
+        self.shared_map.as_ref()
     }
 
     fn rotation(&self) -> Option<&dyn Rotation> {

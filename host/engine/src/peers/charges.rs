@@ -24,7 +24,7 @@ pub(crate) const CHANGES: Charge = Charge::per_second("cluster changes", 10);
 pub(crate) const PROBES: Charge = Charge::per_second("probes", 10);
 /// Each reply has up to 1 MiB.
 pub(crate) const DOWNLOADS: Charge = Charge::per_second("bundle parts", 10);
-pub(crate) const STATE_PARTS: Charge = Charge::per_second("parts of the shared map", 8);
+pub(crate) const MAP_PARTS: Charge = Charge::per_second("parts of the shared map", 8);
 
 /// An aggregator's commands. The ledger accepts only a few for each task.
 pub(crate) const RESULTS: Charge = Charge::per_second("results", 10_000).failing(50);

@@ -180,7 +180,7 @@ requests! {
     /// Asks for a part of a bundle.
     BundlePart = "bundle": Json(PartRequest) -> Prefixed(Part), from Member, costs DOWNLOADS;
     /// Asks for a part of the shared map with this root. Not supported up to release 0.4.
-    StatePart = "state-part": Json(PartRequest) -> Prefixed(Part), from Member, costs STATE_PARTS;
+    StatePart = "state-part": Json(PartRequest) -> Prefixed(Part), from Member, costs MAP_PARTS;
     /// Exchanges the release version and the approved settings proposal with a member. Not supported by release 0.1.
     Stance = "stance": Lenient(Option<SettingsApproval>) -> Lenient(Option<SettingsApproval>),
         from Member, costs STATUS;

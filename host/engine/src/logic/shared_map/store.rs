@@ -11,7 +11,7 @@ use eigenshift_state::{Draft, FileError, MAX_BYTES, Map};
 use eigenshift_types::{B256, Bytes};
 use parking_lot::Mutex;
 
-use super::StateError;
+use super::MapError;
 
 /// The files may take this many times the map's maximum size. Two finality periods of Ethereum have 30 steps at most.
 const MAX_FULL_VERSIONS: u64 = 64;
@@ -63,8 +63,8 @@ impl Store {
 
     async fn run<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Result<T, StateError> + Send + 'static,
-    ) -> Result<T, StateError> {
+        work: impl FnOnce(&Self) -> Result<T, MapError> + Send + 'static,
+    ) -> Result<T, MapError> {
         let store = Arc::clone(self);
         self.pool.run(move || work(&store)).await?
     }
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// Returns a version from memory or from disk. Removes a damaged file, so that the version is downloaded again.
-    pub(crate) async fn load(self: &Arc<Self>, root: B256) -> Result<Option<Arc<Map>>, StateError> {
+    pub(crate) async fn load(self: &Arc<Self>, root: B256) -> Result<Option<Arc<Map>>, MapError> {
         if let Some(map) = self.cached(root) {
             return Ok(Some(map));
         }
@@ -102,7 +102,7 @@ impl Store {
     }
 
     /// Checks a file from another member.
-    pub(crate) async fn verify(&self, file: Bytes, root: B256) -> Result<Result<Map, FileError>, StateError> {
+    pub(crate) async fn verify(&self, file: Bytes, root: B256) -> Result<Result<Map, FileError>, MapError> {
         Ok(self.pool.run(move || Map::verify(file, root)).await?)
     }
 
@@ -113,7 +113,7 @@ impl Store {
         start: B256,
         block: Option<u64>,
         max_bytes: u64,
-    ) -> Result<B256, StateError> {
+    ) -> Result<B256, MapError> {
         self.run(move |store| {
             let map = draft.commit();
             let root = map.root();
@@ -122,7 +122,7 @@ impl Store {
                 let files = store.files()?;
                 let used = store.bytes_of(&files)?;
                 if used >= MAX_FULL_VERSIONS * max_bytes.max(map.file().len() as u64) {
-                    return Err(StateError::TooManyVersions(used));
+                    return Err(MapError::TooManyVersions(used));
                 }
                 store.write(&map, block, &files)?;
                 let next = store.charge(map);
@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Keeps the contract's version in memory, and writes its file if there is none. Returns the size of all files.
-    pub(crate) async fn set_current(self: &Arc<Self>, map: Arc<Map>, head: u64) -> Result<u64, StateError> {
+    pub(crate) async fn set_current(self: &Arc<Self>, map: Arc<Map>, head: u64) -> Result<u64, MapError> {
         self.run(move |store| {
             let root = map.root();
             let current = store.charge(Arc::clone(&map));
@@ -153,7 +153,7 @@ impl Store {
     }
 
     /// Removes the versions from before the block `first_block`, except those with the roots `kept`.
-    pub(crate) async fn remove_before(self: &Arc<Self>, first_block: u64, kept: [B256; 2]) -> Result<(), StateError> {
+    pub(crate) async fn remove_before(self: &Arc<Self>, first_block: u64, kept: [B256; 2]) -> Result<(), MapError> {
         self.run(move |store| {
             for file in store.files()?.iter().filter(|file| file.block < first_block && !kept.contains(&file.root)) {
                 let _dropped = store.cache.lock().next.take_if(|next| next.map.root() == file.root);
@@ -168,17 +168,17 @@ impl Store {
         Cached { _charge: (self.meter)(map.memory_bytes()), map }
     }
 
-    fn files(&self) -> Result<Vec<File>, StateError> {
+    fn files(&self) -> Result<Vec<File>, MapError> {
         let file = |path: PathBuf| parse_name(&path).map(|(block, root)| File { path, block, root });
         Ok(self.env.disk.list(&self.directory)?.into_iter().filter_map(file).collect())
     }
 
-    fn bytes_of(&self, files: &[File]) -> Result<u64, StateError> {
+    fn bytes_of(&self, files: &[File]) -> Result<u64, MapError> {
         files.iter().map(|file| Ok(self.env.disk.usage(&file.path)?.map_or(0, |usage| usage.len))).sum()
     }
 
     /// Writes a version even if it has a file: that may be damaged, or a crash may have interrupted its sync.
-    fn write(&self, map: &Map, block: u64, files: &[File]) -> Result<(), StateError> {
+    fn write(&self, map: &Map, block: u64, files: &[File]) -> Result<(), MapError> {
         let disk = &self.env.disk;
         let root = map.root();
         if root.is_zero() {
@@ -187,7 +187,7 @@ impl Store {
         disk.create_dir_all(&self.directory)?;
         let needed = RESERVED_DISK_BYTES + map.file().len() as u64;
         if let Some(free) = disk.free(&self.directory)?.filter(|free| *free < needed) {
-            return Err(StateError::DiskFull(free));
+            return Err(MapError::DiskFull(free));
         }
         let copies = || files.iter().filter(|file| file.root == root);
         let block = copies().map(|file| file.block).fold(block, u64::max);

@@ -30,7 +30,7 @@ fn draft(version: u8) -> Draft {
     draft
 }
 
-fn commit(store: &Arc<Store>, version: u8, block: u64) -> Result<B256, StateError> {
+fn commit(store: &Arc<Store>, version: u8, block: u64) -> Result<B256, MapError> {
     block_on(store.commit(draft(version), B256::ZERO, Some(block), MAX))
 }
 
@@ -81,7 +81,7 @@ fn at_the_disk_limit_steps_wait_for_old_versions_to_go_and_only_two_are_in_memor
     let folder = tempfile::tempdir().unwrap();
     let (store, charged) = open(folder.path());
     assert!((0..64).all(|version| commit(&store, version, version.into()).is_ok()));
-    assert!(matches!(commit(&store, 64, 64), Err(StateError::TooManyVersions(65_536))));
+    assert!(matches!(commit(&store, 64, 64), Err(MapError::TooManyVersions(65_536))));
     let current = draft(65).commit();
     assert_eq!(block_on(store.set_current(Arc::clone(&current), 65)).unwrap(), 65 * MAX);
     block_on(store.remove_before(2, [B256::ZERO; 2])).unwrap();

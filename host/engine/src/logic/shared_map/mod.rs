@@ -7,8 +7,7 @@ use std::sync::Arc;
 use eigenshift_chain::Chain;
 use eigenshift_env::threads::PoolClosed;
 use eigenshift_ledger::queue::Position;
-pub use eigenshift_state::{Draft, Settings};
-use eigenshift_state::{Page, Step};
+use eigenshift_state::{Draft, Page, Settings, Step};
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
 use tokio::sync::Mutex;
@@ -21,7 +20,7 @@ use crate::diagnosis::reason;
 
 /// Why this node cannot take part in shared state at the moment. None of these is the logic's fault.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum StateError {
+pub(crate) enum MapError {
     #[error("this node does not have the shared map {0}; it abstains until it has a copy from another member")]
     Missing(B256),
     #[error("the shared map cannot be stored or read: {0}; check the disk")]
@@ -36,11 +35,11 @@ pub(crate) enum StateError {
     Stopped(#[from] PoolClosed),
 }
 
-impl From<StateError> for CallError {
-    fn from(error: StateError) -> Self {
+impl From<MapError> for CallError {
+    fn from(error: MapError) -> Self {
         match error {
-            StateError::Missing(_) => Self::Internal(reason::encode(Cause::StateMissing, error)),
-            StateError::Chain(_) => Self::Unavailable(error.to_string()),
+            MapError::Missing(_) => Self::Internal(reason::encode(Cause::StateMissing, error)),
+            MapError::Chain(_) => Self::Unavailable(error.to_string()),
             _ => Self::Internal(error.to_string()),
         }
     }
@@ -80,7 +79,7 @@ impl SharedState {
             CallError::InvalidTask("expected a Step of the service manager, which must inherit SharedState".to_owned())
         })?;
         let mut reading = self.reading.lock().await;
-        let start = self.store.load(step.start.root).await?.ok_or(StateError::Missing(step.start.root))?;
+        let start = self.store.load(step.start.root).await?.ok_or(MapError::Missing(step.start.root))?;
         let page = self.read(&mut reading, step, task.reference_block).await?;
         let mut draft = Draft::new(start, self.settings.bytes);
         if !page.events().is_empty() {
@@ -93,7 +92,7 @@ impl SharedState {
     }
 
     #[eigenshift_env::boxed]
-    async fn read<'a>(&self, reading: &'a mut Reading, step: Step, asked_in: BlockRef) -> Result<&'a Page, StateError> {
+    async fn read<'a>(&self, reading: &'a mut Reading, step: Step, asked_in: BlockRef) -> Result<&'a Page, MapError> {
         let chain = &*self.chain;
         let Reading { pager, page } = reading;
         page.take_if(|(known, _)| *known != (step, asked_in));

@@ -10,10 +10,10 @@ use eigenshift_state::{Checkpoint, MAX_BYTES, Map, sharedStateCall};
 use eigenshift_types::{B256, BlockRef, NodeId, keccak256};
 use futures::future::join_all;
 
-use super::{StateKeeper, View};
+use super::{MapKeeper, View};
 use crate::context::blocks::final_number;
 use crate::diagnosis::findings::printable;
-use crate::logic::state::{StateError, Store};
+use crate::logic::shared_map::{MapError, Store};
 use crate::peers::bodies::PartRequest;
 use crate::peers::download::download;
 use crate::peers::messages::{PING_TIMEOUT, StatePart};
@@ -48,7 +48,7 @@ struct Progress {
     round: usize,
 }
 
-pub(crate) async fn run(keeper: Arc<StateKeeper>) {
+pub(crate) async fn run(keeper: Arc<MapKeeper>) {
     let ctx = &keeper.ctx;
     let mut progress = Progress::default();
     loop {
@@ -66,8 +66,8 @@ pub(crate) async fn run(keeper: Arc<StateKeeper>) {
     }
 }
 
-impl StateKeeper {
-    async fn follow(&self, store: &Arc<Store>, progress: &mut Progress) -> Result<(), StateError> {
+impl MapKeeper {
+    async fn follow(&self, store: &Arc<Store>, progress: &mut Progress) -> Result<(), MapError> {
         let reading = self.read_checkpoint(progress.latest).await?;
         progress.latest = Some(reading);
         let Checkpoint { root, nextBlock: next_block, nextLog: next_log } = reading.checkpoint;
@@ -85,7 +85,7 @@ impl StateKeeper {
         }
         // Comes first, because it may free the space that the map needs. Its failure must not keep the map from being stored.
         let cleaned = self.clean_up(store, reading, progress).await;
-        let disk_bytes = store.set_current(map.ok_or(StateError::Missing(root))?, reading.block.number).await?;
+        let disk_bytes = store.set_current(map.ok_or(MapError::Missing(root))?, reading.block.number).await?;
         self.view.lock().status.disk_bytes = disk_bytes;
         cleaned
     }
@@ -103,8 +103,8 @@ impl StateKeeper {
         let call = ctx.chain.call(ctx.service.service_manager, sharedStateCall.abi_encode().into(), block.hash);
         let reply =
             call.await.map_err(|error| if matches!(error, Error::Reverted(_)) { not_inherited() } else { error })?;
-        let state = sharedStateCall::abi_decode_returns_validate(&reply).map_err(|_| not_inherited())?;
-        Ok(Reading { block, checkpoint: state.checkpoint, asked_block: state.askedBlock, at, applied })
+        let stored = sharedStateCall::abi_decode_returns_validate(&reply).map_err(|_| not_inherited())?;
+        Ok(Reading { block, checkpoint: stored.checkpoint, asked_block: stored.askedBlock, at, applied })
     }
 
     /// Asks `polled` whether they have a version. For other members, their last reply about it counts.
@@ -123,7 +123,7 @@ impl StateKeeper {
     }
 
     /// Tries the members in random order, so that a malicious one is not always first.
-    async fn fetch(&self, store: &Store, root: B256, mut members: Vec<NodeId>) -> Result<Option<Arc<Map>>, StateError> {
+    async fn fetch(&self, store: &Store, root: B256, mut members: Vec<NodeId>) -> Result<Option<Arc<Map>>, MapError> {
         let ctx = &self.ctx;
         let salt = ctx.env.random_32();
         members.sort_by_cached_key(|node| keccak256([&salt[..], &node.0.to_be_bytes()].concat()));
@@ -149,7 +149,7 @@ impl StateKeeper {
     }
 
     /// Removes the versions that nothing can need any more. This takes no old state, so it needs no archive endpoint.
-    async fn clean_up(&self, store: &Arc<Store>, latest: Reading, progress: &mut Progress) -> Result<(), StateError> {
+    async fn clean_up(&self, store: &Arc<Store>, latest: Reading, progress: &mut Progress) -> Result<(), MapError> {
         let chain = &*self.ctx.chain;
         let old = *progress.awaiting_finality.get_or_insert(latest);
         if self.ctx.now() < progress.next_clean_up {

@@ -1,7 +1,7 @@
 //! Follows the contract's checkpoint: keeps its version of the shared map on this node, and serves it to members and users.
 //!
 //! - `keeper`: the loop that reads the checkpoint, downloads the map, counts its copies and removes old versions.
-//! - `logic::state` computes the steps.
+//! - `logic::shared_map` computes the steps.
 
 pub(crate) mod keeper;
 
@@ -13,7 +13,7 @@ use eigenshift_types::{B256, Bytes};
 use parking_lot::Mutex;
 
 use crate::context::AvsContext;
-use crate::logic::state::Store;
+use crate::logic::shared_map::Store;
 use crate::logic::versions::PART_BYTES;
 use crate::peers::bodies::{Part, PartRequest};
 use crate::rpc::requests::RequestCode;
@@ -62,13 +62,13 @@ struct View {
     map: Option<Arc<Map>>,
 }
 
-/// The shared state of one AVS on this node.
-pub(crate) struct StateKeeper {
+/// The shared map of one AVS on this node.
+pub(crate) struct MapKeeper {
     ctx: Arc<AvsContext>,
     view: Mutex<View>,
 }
 
-impl StateKeeper {
+impl MapKeeper {
     pub fn new(ctx: Arc<AvsContext>) -> Self {
         Self { ctx, view: Mutex::default() }
     }
@@ -79,7 +79,7 @@ impl StateKeeper {
         let versions = &self.ctx.versions;
         let loaded = versions.digests().into_iter().filter_map(|digest| versions.get(digest));
         let mut all = self.ctx.active_logic().into_iter().chain(loaded);
-        all.find_map(|logic| logic.shared_state().map(|state| (Arc::clone(&state.store), state.settings.bytes)))
+        all.find_map(|logic| logic.shared_state().map(|map| (Arc::clone(&map.store), map.settings.bytes)))
     }
 
     /// None if the AVS has no shared state.
