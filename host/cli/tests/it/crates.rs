@@ -13,7 +13,7 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/internals/architecture.md` has the same list.
-const ORDER: [&str; 23] = [
+const ORDER: [&str; 24] = [
     "types",
     "config",
     "env",
@@ -27,6 +27,7 @@ const ORDER: [&str; 23] = [
     "plugin",
     "engine",
     "api",
+    "logs",
     "node",
     "sim",
     "release",

@@ -15,7 +15,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use eigenshift_node::Logs;
+use eigenshift_api::Logs;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
@@ -26,7 +26,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-use super::enclosing_avs;
+use crate::layers::enclosing_avs;
 
 /// Size at which a file is rotated.
 const MAX_FILE_BYTES: u64 = 2 * 1024 * 1024;

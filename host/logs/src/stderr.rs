@@ -4,27 +4,25 @@
 //! Once the log is installed, nothing may write to standard output or standard error directly: such a write blocks if the process that
 //! reads the stream stalls.
 
-mod queue;
-
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use eigenshift_node::Logs;
-use eigenshift_service::logs::{LogFormat, filter, with_node_layers};
+use eigenshift_api::Logs;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
-use self::queue::Queue;
+use crate::queue::Queue;
+use crate::{LogFormat, filter, with_node_layers};
 
 /// Capacity of the queue for standard error: about 20,000 lines.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long an exiting process waits for the queue to drain.
-pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The queue for standard error. It is set only in the process of a running node.
 static STDERR: OnceLock<Queue> = OnceLock::new();
@@ -38,12 +36,14 @@ fn stderr(format: LogFormat) -> io::Result<&'static Queue> {
     Ok(STDERR.get_or_init(|| queue))
 }
 
-pub(crate) fn is_installed() -> bool {
+/// Whether this process runs a node, and so must not write to standard error directly.
+#[must_use]
+pub fn is_installed() -> bool {
     STDERR.get().is_some()
 }
 
 /// Prints a line to standard error without blocking, whatever the log's filter is. Call [`flush`] before the process ends.
-pub(crate) fn print_error(text: &str) {
+pub fn print_error(text: &str) {
     match stderr(LogFormat::Text) {
         Ok(queue) => queue.push(format!("{text}\n").as_bytes()),
         Err(_) => eprintln!("{text}"),
@@ -51,14 +51,14 @@ pub(crate) fn print_error(text: &str) {
 }
 
 /// Waits until all queued lines are written to standard error, or until `timeout` has passed.
-pub(crate) fn flush(timeout: Duration) {
+pub fn flush(timeout: Duration) {
     if let Some(queue) = STDERR.get() {
         queue.drain(timeout);
     }
 }
 
 /// Logs a warning if this process runs a node. Other commands print it to standard error.
-pub(crate) fn warn(text: &str) {
+pub fn warn(text: &str) {
     if is_installed() || tracing::enabled!(tracing::Level::ERROR) {
         tracing::warn!("{text}");
     } else {
@@ -80,7 +80,7 @@ fn install_panic_hook() {
 }
 
 /// Starts logging with a `tracing` filter. `RUST_LOG` overrides `text`; neither affects the audit trail.
-pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, data_dir: &Path) -> io::Result<()> {
+pub fn install(text: &str, format: LogFormat, logs: Logs, data_dir: &Path) -> io::Result<()> {
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
     let queue = stderr(format)?;
     install_panic_hook();

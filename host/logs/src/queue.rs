@@ -5,13 +5,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_service::logs::LogFormat;
 use parking_lot::{Condvar, Mutex};
 use serde_json::json;
 use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+use crate::LogFormat;
 
 /// Accepts lines without blocking, and drops those that do not fit. In place of the dropped lines, it writes a warning with their count.
 pub(super) struct Queue(Arc<Shared>);
