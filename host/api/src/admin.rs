@@ -10,7 +10,7 @@ mod overview;
 mod questions;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -30,20 +30,20 @@ use http::{HeaderMap, header};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
-use utoipa::ToSchema;
-use utoipa::openapi::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use zeroize::Zeroizing;
 
+use crate::routes::{Routes, committed_document, route};
 use self::audit::{AuditFilter, Shed};
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
+#[cfg(feature = "openapi")]
 use crate::openapi::{complete, require_admin_token};
-use crate::{ApiError, Avss, Logs, body, page, schemas};
+#[cfg(feature = "openapi")]
+use crate::schemas;
+use crate::{ApiError, Avss, Logs, body, page};
 
 /// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
 const MAX_TASK_BYTES: usize = 520 * 1024;
@@ -101,17 +101,19 @@ pub(crate) struct Admin {
 }
 
 /// The body of `POST /v1/avs/{avs}/tasks`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TaskRequest {
     /// The input of the plugin's `task-source`, or the task's request if the plugin has no `task-source`. Encoded as 0x-prefixed hex.
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub payload: Bytes,
 }
 
 /// The query of `POST /v1/avs/{avs}/tasks`.
-#[derive(Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct TaskQuery {
     /// How long to wait for the task's certificates, in seconds. Values above 20 count as 20.
     wait: Option<u64>,
@@ -120,7 +122,8 @@ struct TaskQuery {
 }
 
 /// The reply to `POST /v1/avs/{avs}/tasks`.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 struct TaskReply {
     #[serde(flatten)]
     triggered: Triggered,
@@ -130,14 +133,15 @@ struct TaskReply {
 }
 
 /// The query of `POST /v1/avs/{avs}/bundles`, whose body is the bundle.
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct DeployQuery {
     /// The number of bundle activations so far. The publisher's signature covers this number.
     sequence: u64,
     /// The publisher's signature, as 0x-prefixed hex.
-    #[param(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
+    #[cfg_attr(feature = "openapi", param(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$"))]
     signature: Bytes,
     /// The number of tasks on which the bundle first runs alongside the active one. This is called a shadow run, and is skipped if the
     /// value is omitted.
@@ -147,42 +151,46 @@ struct DeployQuery {
 }
 
 /// The body of `POST /v1/avs/{avs}/bundles/rollback`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
     /// The previously active bundle to roll back to.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
     /// The number of bundle activations so far. The publisher's signature covers this number.
     pub sequence: u64,
     /// The publisher's signature, as 0x-prefixed hex.
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub signature: Bytes,
 }
 
 /// The body of `POST /v1/avs/{avs}/bundles/approve` and of `POST /v1/avs/{avs}/settings/approve`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ApproveRequest {
     /// The digest of the proposed bundle or settings that this node's operator approves.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
 }
 
 /// The body of `POST /v1/avs/{avs}/members/remove`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RemoveMemberRequest {
     /// A member whose operator is no longer registered.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
 }
 
 /// The reply to `POST /v1/avs/{avs}/bundles`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Deployed {
     /// sha256 of the bundle.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
 }
 
@@ -199,22 +207,22 @@ impl From<SettingsError> for ApiError {
     }
 }
 
-fn all_routes() -> OpenApiRouter<Admin> {
+fn all_routes() -> Routes<Admin> {
     hosting::routes()
-        .routes(routes!(document))
-        .routes(routes!(create_task))
-        .routes(routes!(replacements))
+        .with(route!(get, "/openapi.json", document))
+        .with(route!(post, "/v1/avs/{avs}/tasks", create_task))
+        .with(route!(get, "/v1/avs/{avs}/replacements/{tx}", replacements))
         .merge(questions::routes())
         .merge(overview::routes())
         .merge(metrics::routes())
-        .routes(routes!(rotate))
-        .routes(routes!(remove_member))
-        .routes(routes!(deploy))
-        .routes(routes!(rollback))
-        .routes(routes!(approve))
-        .routes(routes!(propose_settings))
-        .routes(routes!(approve_settings))
-        .routes(routes!(withdraw_settings))
+        .with(route!(post, "/v1/avs/{avs}/rotate", rotate))
+        .with(route!(post, "/v1/avs/{avs}/members/remove", remove_member))
+        .with(route!(post, "/v1/avs/{avs}/bundles", deploy))
+        .with(route!(post, "/v1/avs/{avs}/bundles/rollback", rollback))
+        .with(route!(post, "/v1/avs/{avs}/bundles/approve", approve))
+        .with(route!(post, "/v1/avs/{avs}/settings", propose_settings))
+        .with(route!(post, "/v1/avs/{avs}/settings/approve", approve_settings))
+        .with(route!(post, "/v1/avs/{avs}/settings/withdraw", withdraw_settings))
 }
 
 /// Builds the admin listener's routes.
@@ -223,8 +231,8 @@ pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token
     let admin =
         Admin { env, avss, logs, hosting, token, checks: Checks::default(), audit: Arc::default(), task_requests };
     // A browser cannot send the token when it loads the page.
-    let page_files = Router::<Admin>::from(page::routes::<Admin>()).method_not_allowed_fallback(wrong_method);
-    Router::<Admin>::from(all_routes())
+    let page_files = page::routes::<Admin>().router.method_not_allowed_fallback(wrong_method);
+    all_routes().router
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(admin.clone(), authorize))
@@ -233,22 +241,22 @@ pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token
 }
 
 /// Describes the admin listener's routes.
+#[cfg(feature = "openapi")]
 #[must_use]
-pub fn openapi() -> OpenApi {
+pub fn openapi() -> utoipa::openapi::OpenApi {
     let description = "For the node's operator. It listens on loopback only, and every request needs the admin token.";
     require_admin_token(complete(all_routes().into_openapi(), "EigenShift admin listener", description))
 }
 
 /// Returns this listener's OpenAPI document.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/openapi.json",
     operation_id = "getOpenApi",
     responses((status = 200, description = "An OpenAPI 3.1 document.", body = Object))
-)]
-async fn document() -> Json<&'static OpenApi> {
-    static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(openapi);
-    Json(LazyLock::force(&DOCUMENT))
+))]
+async fn document() -> Response {
+    committed_document(include_str!("../../../docs/reference/openapi/admin.json"))
 }
 
 async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> Response {
@@ -278,7 +286,7 @@ fn avs_handle(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
 /// Requests a task.
 ///
 /// The command is `eigenshift task send`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/tasks",
     operation_id = "createTask",
@@ -303,7 +311,7 @@ fn avs_handle(admin: &Admin, path: AvsPath) -> Result<AvsHandle, ApiError> {
         ),
         (status = 503, description = "The failure is transient: retry with the same key.", body = ErrorBody),
     )
-)]
+))]
 async fn create_task(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -340,7 +348,7 @@ async fn create_task(
 ///
 /// This is a long poll: the ledger drops the replacements once one is confirmed, so a client that polled periodically could miss them.
 /// `eigenshift task send --wait` uses it.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/replacements/{tx}",
     operation_id = "awaitReplacements",
@@ -352,7 +360,7 @@ async fn create_task(
             body = Vec<schemas::Hex32>
         ),
     )
-)]
+))]
 async fn replacements(
     State(admin): State<Admin>,
     path: Result<Path<(String, B256)>, PathRejection>,
@@ -378,7 +386,7 @@ async fn replacements(
 /// Proposes a bundle.
 ///
 /// The command is `eigenshift plugin deploy`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/bundles",
     operation_id = "proposeBundle",
@@ -388,7 +396,7 @@ async fn replacements(
         (status = 200, description = "The bundle is proposed.", body = Deployed),
         (status = 422, description = "The bundle or its signature is refused.", body = ErrorBody),
     )
-)]
+))]
 async fn deploy(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -406,7 +414,7 @@ async fn deploy(
 /// Proposes a previous bundle.
 ///
 /// The command is `eigenshift plugin rollback`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/bundles/rollback",
     operation_id = "proposeRollback",
@@ -415,7 +423,7 @@ async fn deploy(
         (status = 200, description = "The bundle is proposed.", body = schemas::Null),
         (status = 422, description = "The bundle or its signature is refused.", body = ErrorBody),
     )
-)]
+))]
 async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: RollbackRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -427,7 +435,7 @@ async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiR
 ///
 /// The node rereads the plugin's configuration first, because the operator may have added what the bundle needs. The command is
 /// `eigenshift plugin approve`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/bundles/approve",
     operation_id = "approveBundle",
@@ -442,7 +450,7 @@ async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiR
         ),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -454,7 +462,7 @@ async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
 ///
 /// Other operators approve them by posting the reply to `settings/approve`. The commands are `eigenshift cluster set` and
 /// `eigenshift cluster upgrade`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/settings",
     operation_id = "proposeSettings",
@@ -464,7 +472,7 @@ async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
         (status = 409, description = "The revision is outdated, or nothing would change.", body = ErrorBody),
         (status = 422, description = "The settings are invalid, or this change is not allowed.", body = ErrorBody),
     )
-)]
+))]
 async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<ApproveRequest> {
     let avs = avs_handle(&admin, path)?;
     let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS_BYTES).await?;
@@ -474,7 +482,7 @@ async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body)
 /// Approves proposed settings.
 ///
 /// The command is `eigenshift cluster approve`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/settings/approve",
     operation_id = "approveSettings",
@@ -485,7 +493,7 @@ async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body)
         (status = 409, description = "The revision is outdated, or nothing would change.", body = ErrorBody),
         (status = 422, description = "The settings are invalid, or this change is not allowed.", body = ErrorBody),
     )
-)]
+))]
 async fn approve_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -495,12 +503,12 @@ async fn approve_settings(State(admin): State<Admin>, path: AvsPath, body: Body)
 /// Withdraws this node's approval of proposed settings.
 ///
 /// The command is `eigenshift cluster withdraw`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/settings/withdraw",
     operation_id = "withdrawSettings",
     responses((status = 200, description = "This node approves no proposal.", body = schemas::Null))
-)]
+))]
 async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(avs_handle(&admin, path)?.withdraw_settings().await?))
 }
@@ -508,7 +516,7 @@ async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResu
 /// Removes a member whose operator is no longer registered.
 ///
 /// The command is `eigenshift cluster remove`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/members/remove",
     operation_id = "removeMember",
@@ -521,7 +529,7 @@ async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResu
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_handle(&admin, path)?;
     let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -531,7 +539,7 @@ async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) ->
 /// Transfers leadership, or the aggregator's role, to the next operator.
 ///
 /// The command is `eigenshift cluster rotate`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/rotate",
     operation_id = "rotate",
@@ -543,7 +551,7 @@ async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) ->
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn rotate(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(avs_handle(&admin, path)?.rotate().await?))
 }

@@ -7,13 +7,13 @@ use eigenshift_engine::AvsHandle;
 use eigenshift_types::AvsId;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::ApiError;
 use crate::error::{ErrorBody, ListenerError};
 
 /// The phase of an AVS on this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
     /// The node is reading the AVS's files, compiling its plugin and joining its cluster.
@@ -43,10 +43,11 @@ impl Phase {
 }
 
 /// One AVS in the admin listener's list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AvsEntry {
     /// The AVS's id in the node's configuration.
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub avs: AvsId,
     pub phase: Phase,
     /// Why the AVS failed. `None` in every other phase.

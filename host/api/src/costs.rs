@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use eigenshift_engine::AvsHandle;
 use eigenshift_types::{Address, Amount, AvsId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The costs of a whole node.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +31,8 @@ pub struct AvsCosts {
 }
 
 /// The rewards that the AVS has submitted to EigenLayer for this operator. They include the stakers' share, and may be unclaimed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SubmittedRewards {
     /// The last block that is counted, on the chain where operators register. Only finalized blocks count.
     pub until_block: u64,
@@ -41,9 +41,10 @@ pub struct SubmittedRewards {
 }
 
 /// The sum of the submissions in one token.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TokenReward {
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub token: Address,
     /// In the token's smallest unit, in decimal.
     pub amount: String,
@@ -52,7 +53,8 @@ pub struct TokenReward {
 }
 
 /// What the node uses beyond the figures of its AVSs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SharedCosts {
     /// Requests that serve all AVSs of an endpoint: polls, headers, combined event scans, tips and probes.
     pub rpc_requests: u64,

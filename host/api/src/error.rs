@@ -8,7 +8,6 @@ use axum::response::{IntoResponse, Response};
 use eigenshift_types::TaskIndex;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// What a handler returns: a JSON body or an error.
 pub(crate) type ApiResult<T> = Result<Json<T>, ApiError>;
@@ -21,7 +20,8 @@ pub struct ApiError {
 }
 
 /// The JSON body of every error reply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ErrorBody {
     /// Stable and machine-readable, for example `unknown-avs`.
     pub code: String,

@@ -15,10 +15,8 @@ use futures::future::{join, join_all};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, route};
 use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
 use crate::error::ErrorBody;
 use crate::{ApiError, Avss};
@@ -82,7 +80,8 @@ pub(crate) struct HealthChecker {
 }
 
 /// The reply to `GET /readyz`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Ready {
     /// True if the node and all its AVSs have no problems.
     pub ready: bool,
@@ -90,11 +89,11 @@ pub struct Ready {
     #[serde(default)]
     pub node: Vec<String>,
     /// Health issues of each AVS on this node. Paused AVSs have none.
-    #[schema(value_type = BTreeMap<String, Vec<String>>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Vec<String>>))]
     pub problems: BTreeMap<AvsId, Vec<String>>,
     /// Conditions that need the operator's attention, although the AVS still works.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, Vec<String>>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Vec<String>>))]
     pub warnings: BTreeMap<AvsId, Vec<String>>,
 }
 
@@ -147,29 +146,29 @@ impl HealthChecker {
     }
 }
 
-pub(crate) fn routes() -> OpenApiRouter<HealthChecker> {
-    OpenApiRouter::new()
-        .routes(routes!(alive))
-        .routes(routes!(ready))
-        .routes(routes!(node))
-        .routes(routes!(node_health))
-        .routes(routes!(services))
-        .routes(routes!(service_health))
+pub(crate) fn routes() -> Routes<HealthChecker> {
+    Routes::new()
+        .with(route!(get, "/healthz", alive))
+        .with(route!(get, "/readyz", ready))
+        .with(route!(get, "/eigen/node", node))
+        .with(route!(get, "/eigen/node/health", node_health))
+        .with(route!(get, "/eigen/node/services", services))
+        .with(route!(get, "/eigen/node/services/{avs}/health", service_health))
 }
 
 /// Reports that the process is alive.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/healthz",
     operation_id = "getLiveness",
     responses((status = 200, description = "The text `ok`.", body = String))
-)]
+))]
 async fn alive() -> &'static str {
     "ok"
 }
 
 /// Lists the health issues of this node and its AVSs.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/readyz",
     operation_id = "getReadiness",
@@ -177,7 +176,7 @@ async fn alive() -> &'static str {
         (status = 200, description = "Every AVS that is not paused is healthy.", body = Ready),
         (status = 503, description = "The node or an AVS has a health issue.", body = Ready),
     )
-)]
+))]
 async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, Json<Ready>) {
     let report = checker.check().await;
     let node = report.node_problems();
@@ -196,7 +195,8 @@ async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, Json<Ready>
 }
 
 /// The reply to `GET /eigen/node`.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 struct NodeInfo {
     node_name: &'static str,
     spec_version: &'static str,
@@ -204,12 +204,12 @@ struct NodeInfo {
 }
 
 /// Names the node's software, for EigenLayer's AVS Node API.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/eigen/node",
     operation_id = "getNode",
     responses((status = 200, description = "Name and version.", body = NodeInfo))
-)]
+))]
 async fn node() -> Json<NodeInfo> {
     Json(NodeInfo { node_name: "eigenshift", spec_version: SPEC_VERSION, node_version: env!("CARGO_PKG_VERSION") })
 }
@@ -226,7 +226,7 @@ fn status_code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
 }
 
 /// Reports the node's health, for EigenLayer's AVS Node API.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/eigen/node/health",
     operation_id = "getNodeHealth",
@@ -235,18 +235,19 @@ fn status_code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
         (status = 206, description = "Partly healthy, or starting."),
         (status = 503, description = "Unhealthy."),
     )
-)]
+))]
 async fn node_health(State(checker): State<HealthChecker>) -> StatusCode {
     let report = checker.check().await;
     if report.node_problems().is_empty() { status_code(report.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
 /// An AVS, which EigenLayer's API calls a service.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 struct NodeService {
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     id: AvsId,
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     name: AvsId,
     /// The health issues of the node and the AVS, separated by semicolons.
     description: String,
@@ -254,18 +255,19 @@ struct NodeService {
     status: &'static str,
 }
 
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 struct NodeServices {
     services: Vec<NodeService>,
 }
 
 /// Lists the AVSs, for EigenLayer's AVS Node API.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/eigen/node/services",
     operation_id = "listServices",
     responses((status = 200, description = "All AVSs of this node.", body = NodeServices))
-)]
+))]
 async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
     let report = checker.check().await;
     let node = report.node_problems();
@@ -286,7 +288,7 @@ async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
 }
 
 /// Reports an AVS's health, for EigenLayer's AVS Node API.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/eigen/node/services/{avs}/health",
     operation_id = "getServiceHealth",
@@ -297,7 +299,7 @@ async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
         (status = 503, description = "Unhealthy."),
         (status = 404, description = "`unknown-avs`: this node has no such AVS.", body = ErrorBody),
     )
-)]
+))]
 async fn service_health(
     State(checker): State<HealthChecker>,
     extract::Path(avs): extract::Path<String>,

@@ -13,16 +13,16 @@ use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::{AvsId, Bytes, ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, route};
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
 use crate::costs::Costs;
 use crate::error::{ApiResult, ErrorBody};
 use crate::logs::Page;
-use crate::{ApiError, body, schemas};
+#[cfg(feature = "openapi")]
+use crate::schemas;
+use crate::{ApiError, body};
 
 /// The operations on AVSs that the admin listener starts on the node. The node finishes an operation even if the
 /// request's connection breaks.
@@ -86,7 +86,8 @@ pub trait Hosting: Send + Sync + 'static {
 }
 
 /// The body of `POST /v1/avs/{avs}/recover`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RecoverRequest {
     /// The public API URL of a member of the successor cluster. If omitted, this node bootstraps the successor.
@@ -94,7 +95,7 @@ pub struct RecoverRequest {
     pub join: Option<String>,
     /// The id that the successor at `join` must have.
     #[serde(default)]
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub cluster_id: Option<ClusterId>,
     /// Whether to only check that a recovery is possible, without changing anything.
     #[serde(default)]
@@ -102,10 +103,11 @@ pub struct RecoverRequest {
 }
 
 /// The reply to `POST /v1/avs/{avs}/recover`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Recovering {
     /// The successor's epoch.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub epoch: Epoch,
     /// The questions (contract events that become tasks) that were unanswered when the majority was lost. Only the node that bootstraps the
     /// successor reports them.
@@ -115,53 +117,56 @@ pub struct Recovering {
 /// Maximum size of a [`RecoverRequest`].
 const MAX_RECOVER_BYTES: usize = 4096;
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct AddQuery {
     /// Whether this node bootstraps the AVS's cluster.
     #[serde(default)]
     found: bool,
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct RemoveQuery {
     /// Whether to remove the AVS locally, without asking the cluster.
     #[serde(default)]
     force: bool,
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct LogsQuery {
     /// Only lines with a line number greater than this are returned.
     #[serde(default)]
     after: u64,
 }
 
-pub(crate) fn routes() -> OpenApiRouter<Admin> {
-    OpenApiRouter::new()
-        .routes(routes!(list))
-        .routes(routes!(add))
-        .routes(routes!(pause))
-        .routes(routes!(resume))
-        .routes(routes!(remove))
-        .routes(routes!(recover))
-        .routes(routes!(logs))
+pub(crate) fn routes() -> Routes<Admin> {
+    Routes::new()
+        .with(route!(get, "/v1/avs", list))
+        .with(route!(post, "/v1/avs/{avs}/add", add))
+        .with(route!(post, "/v1/avs/{avs}/pause", pause))
+        .with(route!(post, "/v1/avs/{avs}/resume", resume))
+        .with(route!(post, "/v1/avs/{avs}/remove", remove))
+        .with(route!(post, "/v1/avs/{avs}/recover", recover))
+        .with(route!(get, "/v1/avs/{avs}/logs", logs))
 }
 
 /// Lists all AVSs of the node with their phase.
 ///
 /// The command is `eigenshift avs list`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs",
     operation_id = "listAvss",
     responses((status = 200, description = "The AVSs.", body = Vec<AvsEntry>))
-)]
+))]
 async fn list(State(admin): State<Admin>) -> Json<Vec<AvsEntry>> {
     Json(admin.avss.entries())
 }
@@ -173,7 +178,7 @@ fn parse_avs_id(path: AvsPath) -> Result<AvsId, ApiError> {
 /// Starts an AVS that is in the configuration.
 ///
 /// The command is `eigenshift avs add`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/add",
     operation_id = "addAvs",
@@ -189,7 +194,7 @@ fn parse_avs_id(path: AvsPath) -> Result<AvsId, ApiError> {
         (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn add(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -202,7 +207,7 @@ async fn add(
 /// Pauses the AVS on this node.
 ///
 /// The command is `eigenshift avs pause`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/pause",
     operation_id = "pauseAvs",
@@ -215,7 +220,7 @@ async fn add(
         ),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn pause(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(admin.hosting.pause(&parse_avs_id(path)?).await?))
 }
@@ -223,7 +228,7 @@ async fn pause(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
 /// Starts a paused or failed AVS.
 ///
 /// The command is `eigenshift avs resume`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/resume",
     operation_id = "resumeAvs",
@@ -237,7 +242,7 @@ async fn pause(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
         (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn resume(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(admin.hosting.resume(&parse_avs_id(path)?).await?))
 }
@@ -245,7 +250,7 @@ async fn resume(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
 /// Leaves the cluster of a paused or failed AVS, and erases the AVS's data.
 ///
 /// The command is `eigenshift avs remove`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/remove",
     operation_id = "removeAvs",
@@ -260,7 +265,7 @@ async fn resume(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
         (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn remove(
     State(admin): State<Admin>,
     path: AvsPath,
@@ -273,7 +278,7 @@ async fn remove(
 /// Moves to the successor of a cluster that has lost its majority.
 ///
 /// The command is `eigenshift cluster recover`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/recover",
     operation_id = "recoverCluster",
@@ -292,7 +297,7 @@ async fn remove(
         (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
         (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
     )
-)]
+))]
 async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Recovering> {
     let avs = parse_avs_id(path)?;
     let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
@@ -302,13 +307,13 @@ async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
 /// Returns the AVS's newest log lines.
 ///
 /// The command is `eigenshift avs logs`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/logs",
     operation_id = "getLogs",
     params(LogsQuery),
     responses((status = 200, description = "The lines, oldest first.", body = Page))
-)]
+))]
 async fn logs(
     State(admin): State<Admin>,
     path: AvsPath,

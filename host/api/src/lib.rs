@@ -9,7 +9,8 @@
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
 //! - [`costs`]: what each AVS costs, for the admin listener's overview and metrics.
 //! - [`applications`]: requesting tasks and following results, with an API key.
-//! - `openapi`: what the OpenAPI documents share; [`schemas`]: the schemas that cannot be derived.
+//! - `routes`: registers handlers. With the feature `openapi`, `openapi` has what the OpenAPI documents share, and `schemas` the
+//!   schemas that cannot be derived.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
 //! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.
 //!
@@ -33,9 +34,12 @@ pub mod health;
 pub mod hosting;
 pub mod logs;
 pub mod metrics;
+#[cfg(feature = "openapi")]
 mod openapi;
 mod page;
 pub mod public;
+mod routes;
+#[cfg(feature = "openapi")]
 pub mod schemas;
 pub mod serve;
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use eigenshift_types::AvsId;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Maximum lines kept for one AVS.
 pub const MAX_LINES: usize = 1000;
@@ -19,8 +18,9 @@ pub const MAX_BYTES: usize = 256 * 1024;
 pub const MAX_LINE_BYTES: usize = 4096;
 
 /// One line of a log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = LogLine)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = LogLine))]
 pub struct Line {
     /// The line's number in the AVS's log, from 1.
     pub number: u64,
@@ -29,8 +29,9 @@ pub struct Line {
 }
 
 /// The reply to a request for log lines, oldest line first.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = LogPage)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(feature = "openapi", schema(as = LogPage))]
 pub struct Page {
     /// The requested lines that are still in the buffer.
     pub lines: Vec<Line>,

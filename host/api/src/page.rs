@@ -5,8 +5,8 @@
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::header;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+
+use crate::routes::{Routes, route};
 
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -55,19 +55,20 @@ fn reply(content_type: &'static str, content: &'static str) -> Response {
 }
 
 /// Shows the status page: diagnosis, history, questions, plugin and operators.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/",
     operation_id = "getPage",
     responses((status = 200, description = "The page.", body = String, content_type = "text/html"))
-)]
+))]
 async fn index() -> Response {
     reply("text/html; charset=utf-8", include_str!("../page/index.html"))
 }
 
-pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> OpenApiRouter<S> {
-    let page = OpenApiRouter::<S>::new().routes(routes!(index));
-    FILES.into_iter().fold(page, |router, (path, content_type, content)| {
-        router.route(path, get(async move || reply(content_type, content)))
-    })
+pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Routes<S> {
+    let mut page = Routes::new().with(route!(get, "/", index));
+    for (path, content_type, content) in FILES {
+        page.router = page.router.route(path, get(async move || reply(content_type, content)));
+    }
+    page
 }

@@ -3,7 +3,7 @@
 mod state;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -28,13 +28,12 @@ use eigenshift_types::{B256, Certificate, NodeId, ResponseEnvelope, SignedJoin, 
 use http::header;
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use utoipa::openapi::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, committed_document, route};
 use crate::admin::AvsPath;
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::health::{self, HealthChecker, HealthReport};
+#[cfg(feature = "openapi")]
 use crate::openapi::complete;
 use crate::{ApiError, Avss, body, metrics, page};
 
@@ -75,56 +74,56 @@ impl From<Rejection> for ApiError {
 }
 
 /// The listener's routes, grouped by the middleware that they need.
-struct Routes {
-    health: OpenApiRouter<HealthChecker>,
+struct Groups {
+    health: Routes<HealthChecker>,
     /// Throttled, and in need of a health check.
-    reports: OpenApiRouter<Public>,
+    reports: Routes<Public>,
     /// Throttled.
-    queries: OpenApiRouter<Public>,
-    others: OpenApiRouter<Public>,
+    queries: Routes<Public>,
+    others: Routes<Public>,
 }
 
-fn all_routes() -> Routes {
-    Routes {
+fn all_routes() -> Groups {
+    Groups {
         health: health::routes(),
-        reports: OpenApiRouter::new()
-            .routes(routes!(status))
-            .routes(routes!(open_questions))
-            .routes(routes!(search_questions))
-            .routes(routes!(metrics_text)),
-        queries: OpenApiRouter::new()
-            .routes(routes!(document))
-            .routes(routes!(list))
-            .routes(routes!(tasks))
-            .routes(routes!(task))
-            .routes(routes!(observations))
-            .routes(routes!(history))
-            .routes(routes!(event_filters))
-            .routes(routes!(state::state_entry))
-            .routes(routes!(certificates))
-            .routes(routes!(evidence)),
+        reports: Routes::new()
+            .with(route!(get, "/v1/avs/{avs}/status", status))
+            .with(route!(get, "/v1/avs/{avs}/questions", open_questions))
+            .with(route!(get, "/v1/avs/{avs}/questions/search", search_questions))
+            .with(route!(get, "/metrics", metrics_text)),
+        queries: Routes::new()
+            .with(route!(get, "/openapi.json", document))
+            .with(route!(get, "/v1/avs", list))
+            .with(route!(get, "/v1/avs/{avs}/tasks", tasks))
+            .with(route!(get, "/v1/avs/{avs}/tasks/{index}", task))
+            .with(route!(get, "/v1/avs/{avs}/tasks/{index}/observations", observations))
+            .with(route!(get, "/v1/avs/{avs}/history", history))
+            .with(route!(get, "/v1/avs/{avs}/filters/{bundle}", event_filters))
+            .with(route!(get, "/v1/avs/{avs}/state/{key}", state::state_entry))
+            .with(route!(get, "/v1/avs/{avs}/certificates", certificates))
+            .with(route!(get, "/v1/avs/{avs}/evidence", evidence)),
         others: page::routes::<Public>()
-            .routes(routes!(answers))
-            .routes(routes!(explain))
-            .routes(routes!(challenge))
-            .routes(routes!(join))
-            .routes(routes!(join_with_statement))
-            .routes(routes!(response)),
+            .with(route!(get, "/v1/avs/{avs}/tasks/{index}/answers", answers))
+            .with(route!(get, "/v1/avs/{avs}/questions/explain", explain))
+            .with(route!(post, "/v1/avs/{avs}/join/challenge", challenge))
+            .with(route!(post, "/v1/avs/{avs}/join", join))
+            .with(route!(post, "/v1/avs/{avs}/join/statement", join_with_statement))
+            .with(route!(post, "/v1/avs/{avs}/responses", response)),
     }
 }
 
 /// Builds the public listener's routes.
 pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -> Router {
-    let Routes { health, reports, queries, others } = all_routes();
+    let Groups { health, reports, queries, others } = all_routes();
     let checker = HealthChecker::new(env.clone(), avss.clone(), data_dir, io_pool);
-    let health: Router = Router::<HealthChecker>::from(health).with_state(checker.clone());
+    let health: Router = health.router.with_state(checker.clone());
     let public = Public { env, avss, checker, query_lock: Arc::default(), peer_query_lock: Arc::default() };
     // These routes wait for a health check before they take the throttle lock: the wait uses no CPU, and must not block other queries.
-    let reports = Router::<Public>::from(reports)
+    let reports = reports.router
         .route_layer(middleware::from_fn_with_state(public.clone(), throttle))
         .route_layer(middleware::from_fn_with_state(public.clone(), with_health_report));
-    let queries = Router::<Public>::from(queries).route_layer(middleware::from_fn_with_state(public.clone(), throttle));
-    Router::<Public>::from(others)
+    let queries = queries.router.route_layer(middleware::from_fn_with_state(public.clone(), throttle));
+    others.router
         .merge(queries)
         .merge(reports)
         .with_state(public)
@@ -134,9 +133,10 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
 }
 
 /// Describes the public listener's routes.
+#[cfg(feature = "openapi")]
 #[must_use]
-pub fn openapi() -> OpenApi {
-    let Routes { health, reports, queries, others } = all_routes();
+pub fn openapi() -> utoipa::openapi::OpenApi {
+    let Groups { health, reports, queries, others } = all_routes();
     let described = others.merge(queries).merge(reports).into_openapi().merge_from(health.into_openapi());
     complete(
         described,
@@ -146,15 +146,14 @@ pub fn openapi() -> OpenApi {
 }
 
 /// Returns this listener's OpenAPI document.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/openapi.json",
     operation_id = "getOpenApi",
     responses((status = 200, description = "An OpenAPI 3.1 document.", body = Object))
-)]
-async fn document() -> Json<&'static OpenApi> {
-    static DOCUMENT: LazyLock<OpenApi> = LazyLock::new(openapi);
-    Json(LazyLock::force(&DOCUMENT))
+))]
+async fn document() -> Response {
+    committed_document(include_str!("../../../docs/reference/openapi/public.json"))
 }
 
 /// Serves one query at a time, then idles for as long as it took. Queries therefore use at most half a core, which leaves the rest to
@@ -203,12 +202,12 @@ async fn with_health_report(State(public): State<Public>, mut request: Request, 
 }
 
 /// Lists the running AVSs.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs",
     operation_id = "listAvss",
     responses((status = 200, description = "Their ids.", body = Vec<String>))
-)]
+))]
 async fn list(State(public): State<Public>) -> Json<Vec<String>> {
     Json(public.avss.handles().iter().map(|avs| avs.service().avs.to_string()).collect())
 }
@@ -216,35 +215,35 @@ async fn list(State(public): State<Public>) -> Json<Vec<String>> {
 /// Returns the leader, members, settings, bundles and counters.
 ///
 /// `eigenshift status --json` prints the same data.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/status",
     operation_id = "getStatus",
     responses((status = 200, description = "This node's view of the AVS.", body = AvsStatus))
-)]
+))]
 async fn status(State(public): State<Public>, avs: AvsPath) -> ApiResult<AvsStatus> {
     Ok(Json(public.avss.get(&avs?)?.status()))
 }
 
 /// Lists the open questions, and the last ones that were closed without a result.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/questions",
     operation_id = "listQuestions",
     responses((status = 200, description = "Bounded lists, and a summary.", body = Questions))
-)]
+))]
 async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult<Questions> {
     Ok(Json(public.avss.get(&avs?)?.questions()))
 }
 
 /// Searches the open questions, slots and requests, and the ended ones that the ledger retains.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/questions/search",
     operation_id = "searchQuestions",
     params(QuestionSearch),
     responses((status = 200, description = "One page, newest first.", body = QuestionPage))
-)]
+))]
 async fn search_questions(
     State(public): State<Public>,
     avs: AvsPath,
@@ -253,25 +252,26 @@ async fn search_questions(
     Ok(Json(public.avss.get(&avs?)?.search_questions(&search?.0)))
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct ExplainQuery {
     /// The hash of the transaction that asked or answered, `BLOCK:LOG_INDEX` of the event, or a task's index.
-    #[param(pattern = "^(0x[0-9a-fA-F]{64}|[0-9]{1,19}:[0-9]{1,9}|[0-9]{1,9})$")]
+    #[cfg_attr(feature = "openapi", param(pattern = "^(0x[0-9a-fA-F]{64}|[0-9]{1,19}:[0-9]{1,9}|[0-9]{1,9})$"))]
     question: String,
 }
 
 /// Tells the story of a question: its diagnosis, its attempts, and each operator's outcome.
 ///
 /// The node asks all members, for one client at a time.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/questions/explain",
     operation_id = "explainQuestion",
     params(ExplainQuery),
     responses((status = 200, description = "The story, if the ledger has the question.", body = Explanation))
-)]
+))]
 async fn explain(
     State(public): State<Public>,
     avs: AvsPath,
@@ -284,23 +284,24 @@ async fn explain(
     Ok(Json(avs.explain(lookup).await))
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct HistoryQuery {
     /// How far back the history reaches. Default: `1h`.
-    #[param(inline)]
+    #[cfg_attr(feature = "openapi", param(inline))]
     range: Option<Range>,
 }
 
 /// Returns answers, latency and backlog over time, and the activations. A node keeps them in memory.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/history",
     operation_id = "getHistory",
     params(HistoryQuery),
     responses((status = 200, description = "At most 96 points.", body = History))
-)]
+))]
 async fn history(
     State(public): State<Public>,
     avs: AvsPath,
@@ -310,7 +311,7 @@ async fn history(
 }
 
 /// Lists the contract events that a bundle subscribes to.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/filters/{bundle}",
     operation_id = "listFilters",
@@ -322,7 +323,7 @@ async fn history(
             body = Option<Vec<FilterStatus>>
         ),
     )
-)]
+))]
 async fn event_filters(
     State(public): State<Public>,
     path: Result<Path<(String, B256)>, PathRejection>,
@@ -333,12 +334,13 @@ async fn event_filters(
 }
 
 /// Pagination: selects up to `limit` tasks with an index below `before`, newest first.
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct PageQuery {
     /// Selects only entries with an index below this one.
-    #[param(value_type = Option<u32>)]
+    #[cfg_attr(feature = "openapi", param(value_type = Option<u32>))]
     before: Option<TaskIndex>,
     /// The maximum number of entries: at most 100, which is the default.
     limit: Option<usize>,
@@ -353,13 +355,13 @@ impl PageQuery {
 type Page = Result<Query<PageQuery>, QueryRejection>;
 
 /// Lists the newest tasks.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/tasks",
     operation_id = "listTasks",
     params(PageQuery),
     responses((status = 200, description = "The tasks, newest first.", body = Vec<TaskStatus>))
-)]
+))]
 async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<TaskStatus>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
@@ -369,7 +371,7 @@ async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiRes
 type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
 
 /// Returns one task.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/tasks/{index}",
     operation_id = "getTask",
@@ -382,7 +384,7 @@ type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskStatus> {
     let Path((avs, index)) = path?;
     Ok(Json(public.avss.get(&avs)?.task(index).ok_or(ListenerError::UnknownTask { index })?))
@@ -391,7 +393,7 @@ async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskSta
 /// Lists the observations in a task.
 ///
 /// The operators are known to have checked them only if the task has a certificate.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/tasks/{index}/observations",
     operation_id = "listObservations",
@@ -404,7 +406,7 @@ async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskSta
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult<Vec<ObservationStatus>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
@@ -415,7 +417,7 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
 /// Returns each operator's response to a task, or why it is missing.
 ///
 /// The node asks all members. It serves one request at a time, so that unauthenticated clients cannot make it flood its peers.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/tasks/{index}/answers",
     operation_id = "getAnswers",
@@ -428,7 +430,7 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTreeMap<NodeId, Answer>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
@@ -440,13 +442,13 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
 /// Lists the certificates of the newest tasks.
 ///
 /// `before` and `limit` select tasks, and a task can have several certificates.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/certificates",
     operation_id = "listCertificates",
     params(PageQuery),
     responses((status = 200, description = "The certificates, newest first.", body = Vec<Certificate>))
-)]
+))]
 async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Certificate>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
@@ -456,13 +458,13 @@ async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) ->
 /// Lists the evidence of operators that signed conflicting responses.
 ///
 /// `before` is a position in the list, counted from the oldest entry. A reply has at most 16 entries.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/evidence",
     operation_id = "listEvidence",
     params(PageQuery),
     responses((status = 200, description = "The evidence, newest first.", body = Vec<Evidence>))
-)]
+))]
 async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Evidence>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
@@ -474,7 +476,7 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
 }
 
 /// Issues a challenge for a joining operator.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/join/challenge",
     operation_id = "createChallenge",
@@ -487,7 +489,7 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Challenge> {
     let avs = public.avss.get(&avs?)?;
     let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN_BYTES).await?);
@@ -497,7 +499,7 @@ async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> Ap
 }
 
 /// Adds an operator's node to the cluster.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/join",
     operation_id = "join",
@@ -517,7 +519,7 @@ async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> Ap
         (status = 422, description = "A URL of the node is invalid or unreachable.", body = ErrorBody),
         (status = 429, description = "`too-many-joins`: retry.", body = ErrorBody),
     )
-)]
+))]
 async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let signed: SignedJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
@@ -527,7 +529,7 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
 }
 
 /// Adds a node that does not hold its operator's key, using a join authorization.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/join/statement",
     operation_id = "joinWithStatement",
@@ -547,7 +549,7 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
         (status = 422, description = "A URL of the node is invalid or unreachable.", body = ErrorBody),
         (status = 429, description = "`too-many-joins`: retry.", body = ErrorBody),
     )
-)]
+))]
 async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
     let proven: ProvenJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
@@ -557,7 +559,7 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
 }
 
 /// Delivers an operator's signed response to the task's aggregator.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/responses",
     operation_id = "postResponse",
@@ -574,7 +576,7 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
         ),
         (status = 429, description = "`too-many-responses`.", body = ErrorBody),
     )
-)]
+))]
 async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Ack> {
     let avs = public.avss.get(&avs?)?;
     let envelope: ResponseEnvelope = body::json(&public.env, body, MAX_RESPONSE_BYTES).await.inspect_err(|error| {
@@ -584,12 +586,12 @@ async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> Api
 }
 
 /// Returns the metrics in Prometheus's text format.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/metrics",
     operation_id = "getMetrics",
     responses((status = 200, description = "The metrics, each with a help line.", body = String))
-)]
+))]
 async fn metrics_text(State(public): State<Public>, Extension(report): Extension<HealthReport>) -> impl IntoResponse {
     let now = Duration::from_millis(public.env.clock.unix_ms());
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(&public.avss, &report, now))

@@ -18,7 +18,6 @@ use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Registry, RegistryKind, ResponseKey, StakeRegistry, TableRegistry, TaskIndex,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use utoipa::ToSchema;
 
 pub use cursor::Cursor;
 pub use early::ReplyWhen;
@@ -29,38 +28,39 @@ pub use feed::Feed;
 pub const FORMAT: u32 = 1;
 
 /// A task, its certified results, and their proofs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TaskResult {
     /// The version of this format: 1.
     pub format: u32,
     /// EIP-155 id of the AVS's chain.
     pub chain_id: u64,
     /// The address of the AVS's service manager.
-    #[schema(value_type = String, pattern = "^0x[0-9a-fA-F]{40}$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x[0-9a-fA-F]{40}$"))]
     pub service: Address,
     /// The number of the task within its AVS.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub index: TaskIndex,
     pub state: ResultState,
     /// The task's request, in the AVS's own encoding.
-    #[schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$"))]
     pub request: Bytes,
-    #[schema(value_type = ResultBlock)]
+    #[cfg_attr(feature = "openapi", schema(value_type = ResultBlock))]
     pub reference_block: BlockRef,
     /// The timestamp of the reference block, in Unix seconds.
     pub reference_time: u64,
     /// The reference timestamp of the operator table, in Unix seconds. Omitted if the registry has no tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>, nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, nullable = false))]
     pub table_time: Option<u32>,
     #[serde(serialize_with = "write_registry", deserialize_with = "read_registry")]
-    #[schema(value_type = ResultRegistry)]
+    #[cfg_attr(feature = "openapi", schema(value_type = ResultRegistry))]
     pub registry: Registry,
     /// The signature scheme: `bn254`, `bls12-381` or `ecdsa`.
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub scheme: Scheme,
     /// The numbers of the quorums that certify the task, ascending.
-    #[schema(value_type = Vec<u32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u32>))]
     pub quorums: Vec<u8>,
     /// One certificate for each certified response key. Empty while the task is open.
     pub certificates: Vec<ResultCertificate>,
@@ -68,7 +68,8 @@ pub struct TaskResult {
 
 /// How far a task has come. `open`: certificates are missing. `certified`: it has all certificates. `answered`: the contract has an
 /// answer. `expired`, `failed`: it ended without an answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ResultState {
     Open,
@@ -79,58 +80,60 @@ pub enum ResultState {
 }
 
 /// One certified result of a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ResultCertificate {
     /// The response key: the subject of the result.
-    #[schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$"))]
     pub key: ResponseKey,
     /// The result, in the AVS's own encoding.
-    #[schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$"))]
     pub payload: Bytes,
     /// The digest that the plugin, and the contract, derive from the payload.
-    #[schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$"))]
     pub message: B256,
     /// The digest that the operators signed: `message` within the registry's signing domain.
-    #[schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$"))]
     pub digest: B256,
     /// The ABI encoding of the signatures, as the contract takes it. The plugin's `submit` gets the same bytes.
-    #[schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x([0-9a-fA-F]{2})*$"))]
     pub proof: Bytes,
 }
 
 /// The block whose state a task reads, and whose stakes count.
-#[derive(ToSchema)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ResultBlock {
     pub number: u64,
-    #[schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x[0-9a-fA-F]{64}$"))]
     pub hash: B256,
 }
 
 /// The contracts that hold the AVS's operators and check its certificates.
 // `Registry` has another shape for each kind, which generated clients handle badly.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ResultRegistry {
     /// `operator-registry`, `middleware`, `operator-set`, `ecdsa-operator-set` or `ecdsa-stake-registry`.
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     kind: RegistryKind,
     /// The contract that lists the operators. For an operator set, the `CrossChainRegistry`.
-    #[schema(value_type = String, pattern = "^0x[0-9a-fA-F]{40}$")]
+    #[cfg_attr(feature = "openapi", schema(value_type = String, pattern = "^0x[0-9a-fA-F]{40}$"))]
     address: Address,
     /// Operator sets only: the certificate verifier on the AVS's chain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, nullable = false))]
     verifier: Option<Address>,
     /// Operator sets only: the address that EigenLayer knows as the AVS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, nullable = false))]
     avs: Option<Address>,
     /// Operator sets only: the number of the set within the AVS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>, nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, nullable = false))]
     id: Option<u32>,
     /// Stake registries only: a block that is not later than the contract's deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
     block: Option<u64>,
 }
 

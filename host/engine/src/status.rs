@@ -21,7 +21,6 @@ use eigenshift_types::{
     Outcome, Quorums, Service, TaskIndex, U256,
 };
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 pub use crate::diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
 use crate::diagnosis::findings::one_line;
@@ -45,6 +44,7 @@ pub use stories::{
 };
 
 /// Names of earlier releases. These types now derive their own schemas.
+#[cfg(feature = "openapi")]
 #[doc(hidden)]
 pub mod schemas {
     pub use eigenshift_bls::Curve;
@@ -58,11 +58,12 @@ pub mod schemas {
     pub use crate::telemetry::times::TaskTimes;
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MemberStatus {
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub operator: Address,
     /// The member's public API URL.
     pub http_url: String,
@@ -73,7 +74,7 @@ pub struct MemberStatus {
     /// Whether it is healthy, and so eligible to lead and aggregate.
     pub fit: bool,
     /// Its health issues, by reporter: the member itself, or a voter.
-    #[schema(value_type = BTreeMap<String, HealthIssue>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, HealthIssue>))]
     pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// Its share of the stake in the first quorum. None if the operator has no stake.
     #[serde(default)]
@@ -177,13 +178,14 @@ impl<'a> Signers<'a> {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TaskStatus {
-    #[schema(value_type = u32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u32))]
     pub index: TaskIndex,
     /// `open`, `submitting`, `finalized`, `done`, `answered` (on chain, by somebody else), `expired` or `failed`.
     pub phase: String,
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub aggregator: NodeId,
     /// Number of times that the task was reassigned to another aggregator.
     pub assignment_epoch: u64,
@@ -209,18 +211,18 @@ pub struct TaskStatus {
     pub signed: usize,
     /// The signers' accounts. Empty in task lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<schemas::Address>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Address>))]
     pub signers: Vec<Address>,
     /// The transaction whose event created the task. None for other triggers.
     #[serde(default)]
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub event_tx: Option<B256>,
     /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
     pub times: Option<TaskTimes>,
     /// The bundle that runs the task's latest attempt. Nodes of release 0.3 and earlier do not report this.
     #[serde(default)]
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub bundle: Option<B256>,
 }
 
@@ -259,24 +261,26 @@ impl TaskStatus {
 
 /// One operator's observation for a task, as the leader recorded it in the ledger. The task's certificate attests that operators verified
 /// it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ObservationStatus {
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub operator: Address,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub operator_id: OperatorId,
     /// One for each of the task's quorums.
-    #[schema(value_type = Vec<schemas::Quantity>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Quantity>))]
     pub stakes: Vec<U256>,
     /// In the AVS's own encoding.
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub value: Bytes,
 }
 
 /// Progress of a shadow run, which compares a proposed bundle with the active one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ShadowStatus {
     /// Number of tasks on which this node must compare the two.
     pub tasks: u32,
@@ -290,10 +294,11 @@ pub struct ShadowStatus {
     pub example: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BundlesStatus {
     /// The bundle that runs new tasks.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub active: B256,
     /// How long ago this node saw it become active. None if that was before the node's start.
     #[serde(default)]
@@ -306,14 +311,14 @@ pub struct BundlesStatus {
     pub active_tasks: u32,
     /// Name and version of the bundles that are loaded on this node.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
     pub names: BTreeMap<B256, String>,
     /// The plugin's description of how the active bundle encodes requests and results.
     #[serde(default)]
     pub schema: Option<String>,
     /// For a plugin of `AvsBase`: the `avsSchemaHash` that it was built for, which is zero if its contract states none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub schema_hash: Option<B256>,
     /// For a plugin of `AvsBase`: the types and field names of the contract's structs, if its build has recorded them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -330,42 +335,42 @@ pub struct BundlesStatus {
     /// Number of activations so far. The next publisher signature must include this number.
     pub activations: u64,
     /// Previously active bundles, newest last.
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub former: Vec<B256>,
     /// Bundles that are loaded on this node.
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub loaded: Vec<B256>,
     pub proposed: Vec<ProposedStatus>,
     /// Bundles that await approval by this node's operator. This node runs none of their code, even if the cluster has activated one.
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub unapproved: Vec<B256>,
     /// The permissions and limits that each unapproved bundle requests.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, Asks>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Asks>))]
     pub asks: BTreeMap<B256, Asks>,
     /// What this node's configuration lacks for each bundle that waits. A bundle may also be unapproved.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
     pub waiting: BTreeMap<B256, String>,
     /// The former bundles that this node saw rolled back.
     #[serde(default)]
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub rolled_back: Vec<B256>,
     /// None if this node follows no release channel.
     #[serde(default)]
     pub channel: Option<ChannelStatus>,
     /// Proposed bundles that are in a shadow run on this node.
-    #[schema(value_type = BTreeMap<String, ShadowStatus>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, ShadowStatus>))]
     pub shadows: BTreeMap<B256, ShadowStatus>,
     /// Members for which the active bundle produced no response, with the reasons.
-    #[schema(value_type = BTreeMap<String, String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
     pub no_answers: BTreeMap<NodeId, String>,
     /// Members whose responses differed from the others' since the last activation, with the number of tasks.
-    #[schema(value_type = BTreeMap<String, usize>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, usize>))]
     pub disagreements: BTreeMap<NodeId, usize>,
     /// Members that have not reported the active bundle as loaded. They sign nothing until they have loaded it.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, Readiness>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Readiness>))]
     pub left_behind: BTreeMap<NodeId, Readiness>,
 }
 
@@ -395,14 +400,15 @@ impl BundlesStatus {
 }
 
 /// A proposed settings change. The cluster adopts it when a majority of voters approves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProposedSettings {
     /// Identifies the proposal in `eigenshift cluster approve`.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
     /// Human-readable differences from the current settings.
     pub changes: Vec<String>,
-    #[schema(value_type = Vec<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub approved_by: Vec<NodeId>,
     /// How many more voters must approve.
     pub voters_missing: usize,
@@ -421,19 +427,20 @@ impl AvsStatus {
 }
 
 /// One AVS on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AvsStatus {
     pub service: Service,
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub cluster_id: ClusterId,
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub epoch: Epoch,
     /// Raft term.
     pub term: u64,
     /// None if there is no leader, if the leader does not reply to this node, or if this node reaches too few voters to know.
-    #[schema(value_type = Option<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>))]
     pub leader: Option<NodeId>,
     /// Whether this node leads and a majority has confirmed it.
     pub leads: bool,
@@ -452,7 +459,7 @@ pub struct AvsStatus {
     pub proposed_settings: Vec<ProposedSettings>,
     pub bundles: BundlesStatus,
     /// The target of the pending leadership transfer, if there is one.
-    #[schema(value_type = Option<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>))]
     pub hand_over_due: Option<NodeId>,
     pub live_tasks: usize,
     /// Ended tasks that the ledger still retains.

@@ -11,9 +11,8 @@ use http::header;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, route};
 use super::Admin;
 use crate::costs::{AvsCosts, BurnRates, Costs};
 use crate::metrics::{CONTENT_TYPE, Labels, Metric, counter, ether, gauge};
@@ -93,17 +92,17 @@ impl Collector for CostMetrics {
     }
 }
 
-pub(super) fn routes() -> OpenApiRouter<Admin> {
-    OpenApiRouter::new().routes(routes!(cost_metrics))
+pub(super) fn routes() -> Routes<Admin> {
+    Routes::new().with(route!(get, "/metrics", cost_metrics))
 }
 
 /// Returns the costs of all AVSs in Prometheus's text format.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/metrics",
     operation_id = "getCostMetrics",
     responses((status = 200, description = "The metrics.", body = String, content_type = "text/plain"))
-)]
+))]
 async fn cost_metrics(State(admin): State<Admin>) -> Response {
     let mut costs = admin.hosting.costs().await;
     costs.avss.retain(|avs, _| admin.avss.state(avs).is_some());

@@ -8,10 +8,8 @@ use eigenshift_engine::status::{Diagnosis, Headline};
 use eigenshift_types::{Address, AvsId};
 use futures::future::join;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, route};
 use super::Admin;
 use crate::avss::{AvsEntry, Phase};
 use crate::costs::{AvsCosts, BurnRates, SharedCosts, SubmittedRewards};
@@ -20,7 +18,8 @@ use crate::error::{ApiResult, ErrorBody};
 const MAX_ROWS: usize = 100;
 
 /// The reply to `GET /v1/overview`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Overview {
     /// Ordered by id.
     pub avss: Vec<AvsOverview>,
@@ -28,16 +27,17 @@ pub struct Overview {
     /// Number of AVSs on all pages.
     pub total: usize,
     /// The `after` of the next page. Null on the last page.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub next: Option<AvsId>,
     /// The URL of the public listener. Null on an outbound-only node.
     pub public_url: Option<String>,
 }
 
 /// One AVS in the overview. An AVS that is not running has only its phase, its totals and its disk usage.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AvsOverview {
-    #[schema(value_type = String)]
+    #[cfg_attr(feature = "openapi", schema(value_type = String))]
     pub avs: AvsId,
     pub phase: Phase,
     pub failure: Option<ErrorBody>,
@@ -64,7 +64,7 @@ pub struct AvsOverview {
     /// Null if the AVS has no operator set or no rewards coordinator, and until the node has first read that chain.
     pub rewards_submitted: Option<SubmittedRewards>,
     /// The account that sends the AVS's transactions.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub sender: Option<Address>,
     /// In decimal. Null until the node has read it, or if the AVS submits no results on chain.
     pub balance_wei: Option<String>,
@@ -137,9 +137,10 @@ impl AvsOverview {
     }
 }
 
-#[derive(Deserialize, utoipa::IntoParams)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct OverviewQuery {
     /// Only AVSs whose id sorts after this one are returned.
     after: Option<String>,
@@ -147,14 +148,14 @@ struct OverviewQuery {
     limit: Option<usize>,
 }
 
-pub(super) fn routes() -> OpenApiRouter<Admin> {
-    OpenApiRouter::new().routes(routes!(overview))
+pub(super) fn routes() -> Routes<Admin> {
+    Routes::new().with(route!(get, "/v1/overview", overview))
 }
 
 /// Lists the health and the costs of all AVSs.
 ///
 /// The command is `eigenshift status --all`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/overview",
     operation_id = "getOverview",
@@ -163,7 +164,7 @@ pub(super) fn routes() -> OpenApiRouter<Admin> {
         (status = 200, description = "One page of AVSs.", body = Overview),
         (status = 400, description = "`malformed`: the query cannot be parsed.", body = ErrorBody),
     )
-)]
+))]
 async fn overview(
     State(admin): State<Admin>,
     query: Result<Query<OverviewQuery>, QueryRejection>,

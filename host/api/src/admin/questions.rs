@@ -6,30 +6,33 @@ use axum::extract::State;
 use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::avs::unlock::{Unlock, Unlocked};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
+use crate::routes::{Routes, route};
 use super::{Admin, AvsPath, MAX_SMALL_BODY_BYTES, avs_handle};
 use crate::error::{ApiResult, ErrorBody};
-use crate::{body, schemas};
+#[cfg(feature = "openapi")]
+use crate::schemas;
+use crate::{body};
 
 /// The reply to `POST /v1/avs/{avs}/questions/retry`. A question is a contract event that becomes a task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Retried {
     /// How many questions will now be retried without waiting for their backoff.
     pub questions: usize,
 }
 
 /// The reply to `POST /v1/avs/{avs}/questions/abandon`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Abandoned {
     /// How many more voters must agree to abandon the question.
     pub voters_missing: usize,
 }
 
 /// The body of `POST /v1/avs/{avs}/questions/abandon-before`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AbandonBefore {
     /// The first block of the AVS's chain whose questions stay open.
@@ -37,7 +40,8 @@ pub struct AbandonBefore {
 }
 
 /// The reply to `POST /v1/avs/{avs}/questions/abandon-before`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AbandonedBefore {
     /// How many questions got this voter's vote: at most 256. Repeat the request until it is 0.
     pub questions: usize,
@@ -45,18 +49,18 @@ pub struct AbandonedBefore {
     pub voters_missing: usize,
 }
 
-pub(super) fn routes() -> OpenApiRouter<Admin> {
-    OpenApiRouter::new()
-        .routes(routes!(retry_questions))
-        .routes(routes!(abandon_question))
-        .routes(routes!(abandon_before))
-        .routes(routes!(unlock))
+pub(super) fn routes() -> Routes<Admin> {
+    Routes::new()
+        .with(route!(post, "/v1/avs/{avs}/questions/retry", retry_questions))
+        .with(route!(post, "/v1/avs/{avs}/questions/abandon", abandon_question))
+        .with(route!(post, "/v1/avs/{avs}/questions/abandon-before", abandon_before))
+        .with(route!(post, "/v1/avs/{avs}/questions/unlock", unlock))
 }
 
 /// Skips the backoff of a waiting question, or of all if the body is `null`.
 ///
 /// The command is `eigenshift task retry`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/questions/retry",
     operation_id = "retryQuestions",
@@ -69,7 +73,7 @@ pub(super) fn routes() -> OpenApiRouter<Admin> {
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
     let avs = avs_handle(&admin, path)?;
     let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -79,7 +83,7 @@ async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) 
 /// Commits this voter's vote to abandon a waiting question.
 ///
 /// The command is `eigenshift task abandon`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/questions/abandon",
     operation_id = "abandonQuestion",
@@ -92,7 +96,7 @@ async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) 
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
     let avs = avs_handle(&admin, path)?;
     let name: QuestionName = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -102,7 +106,7 @@ async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body)
 /// Commits this voter's votes to abandon the waiting questions before a block.
 ///
 /// The command is `eigenshift task abandon`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/questions/abandon-before",
     operation_id = "abandonQuestionsBefore",
@@ -111,7 +115,7 @@ async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body)
         (status = 200, description = "The number of votes cast.", body = AbandonedBefore),
         (status = 422, description = "`invalid-question`: this node is not a voter.", body = ErrorBody),
     )
-)]
+))]
 async fn abandon_before(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<AbandonedBefore> {
     let avs = avs_handle(&admin, path)?;
     let AbandonBefore { block } = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
@@ -122,7 +126,7 @@ async fn abandon_before(State(admin): State<Admin>, path: AvsPath, body: Body) -
 /// Lets this operator sign a second answer to open questions.
 ///
 /// Without `accept_two_answers`, it changes nothing. The command is `eigenshift task unlock`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/questions/unlock",
     operation_id = "unlockQuestions",
@@ -135,7 +139,7 @@ async fn abandon_before(State(admin): State<Admin>, path: AvsPath, body: Body) -
             body = ErrorBody
         ),
     )
-)]
+))]
 async fn unlock(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Unlocked> {
     let avs = avs_handle(&admin, path)?;
     let request: Unlock = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;

@@ -25,10 +25,8 @@ use std::sync::Arc;
 use axum::Router;
 use eigenshift_env::{Env, Listener};
 use tokio_util::sync::CancellationToken;
-use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{Components, Info, OpenApi};
-use utoipa_axum::router::OpenApiRouter;
 
+use crate::routes::{Routes, route};
 use crate::Avss;
 use crate::error::{unknown_path, wrong_method};
 use crate::hosting::Hosting;
@@ -50,17 +48,21 @@ pub fn may_listen(address: SocketAddr, tls: Option<&Tls>) -> bool {
     tls.is_some() || address.ip().is_loopback()
 }
 
-fn documented_routes() -> OpenApiRouter<Applications> {
-    OpenApiRouter::<Applications>::default()
-        .routes(utoipa_axum::routes!(routes::request_task))
-        .routes(utoipa_axum::routes!(routes::get_result))
-        .routes(utoipa_axum::routes!(stream::follow_results))
-        .routes(utoipa_axum::routes!(routes::get_openapi))
+fn documented_routes() -> Routes<Applications> {
+    Routes::new()
+        .with(route!(post, "/v1/avs/{avs}/tasks", routes::request_task))
+        .with(route!(get, "/v1/avs/{avs}/results/{index}", routes::get_result))
+        .with(route!(get, "/v1/avs/{avs}/results", stream::follow_results))
+        .with(route!(get, "/openapi.json", routes::get_openapi))
 }
 
 /// The OpenAPI description of the listener, generated from its handlers.
+#[cfg(feature = "openapi")]
 #[must_use]
-pub fn openapi() -> OpenApi {
+pub fn openapi() -> utoipa::openapi::OpenApi {
+    use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+    use utoipa::openapi::{Components, Info};
+
     let mut openapi = documented_routes().into_openapi();
     openapi.info = Info::new("EigenShift application API", env!("CARGO_PKG_VERSION"));
     openapi.info.description = Some("Request tasks, and receive their results with proofs.".to_owned());
@@ -71,7 +73,7 @@ pub fn openapi() -> OpenApi {
 
 /// Builds the listener's routes.
 pub fn router(env: Env, avss: Avss, hosting: Arc<dyn Hosting>, clients: Clients) -> Router {
-    let (router, _) = documented_routes().split_for_parts();
+    let router = documented_routes().router;
     let state = Applications { env, avss, hosting, clients };
     router.fallback(unknown_path).method_not_allowed_fallback(wrong_method).with_state(state)
 }

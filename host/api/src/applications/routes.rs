@@ -1,6 +1,5 @@
 //! The routes that reply once: request a task, get a result, get the OpenAPI description.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::Json;
@@ -13,7 +12,6 @@ use eigenshift_engine::results::{ReplyWhen, ResultState, TaskResult};
 use eigenshift_types::{B256, Bytes, TaskIndex, sha256};
 use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
-use utoipa::ToSchema;
 
 use super::Applications;
 use super::caller::Caller;
@@ -29,11 +27,12 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 const JSON_OVERHEAD_BYTES: usize = 1024;
 
 /// A request for a task.
-#[derive(Deserialize, ToSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ApplicationRequest {
     /// The input of the plugin's `task-source`, or the task's request if the plugin has no `task-source`.
-    #[schema(pattern = "^0x([0-9a-fA-F]{2})*$", example = "0x2a")]
+    #[cfg_attr(feature = "openapi", schema(pattern = "^0x([0-9a-fA-F]{2})*$", example = "0x2a"))]
     payload: String,
 }
 
@@ -84,7 +83,7 @@ fn audit(client: &str, avs: &str, triggered: &Triggered) {
 /// Request a task
 ///
 /// Creates a task from the payload, and waits up to `wait` seconds for its result. The AVS must allow applications in its `avs.toml`.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     post,
     path = "/v1/avs/{avs}/tasks",
     operation_id = "requestTask",
@@ -111,7 +110,7 @@ fn audit(client: &str, avs: &str, triggered: &Triggered) {
         (status = 503, description = "No task can be created now. Retry with the same `Idempotency-Key`.", body = ErrorBody),
     ),
     security(("apiKey" = [])),
-)]
+))]
 pub(super) async fn request_task(
     State(state): State<Applications>,
     caller: Caller,
@@ -149,7 +148,7 @@ pub(super) async fn request_task(
 /// Get a result
 ///
 /// Waits up to `wait` seconds until the task is certified or has ended. Works for every retained task of the AVS, whatever created it.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/results/{index}",
     operation_id = "getResult",
@@ -171,7 +170,7 @@ pub(super) async fn request_task(
         (status = 503, description = "The AVS is not running, or this node cannot verify the result now.", body = ErrorBody),
     ),
     security(("apiKey" = [])),
-)]
+))]
 pub(super) async fn get_result(
     State(state): State<Applications>,
     caller: Caller,
@@ -188,14 +187,13 @@ pub(super) async fn get_result(
 }
 
 /// Get this description
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/openapi.json",
     operation_id = "getOpenApi",
     tag = "applications",
     responses((status = 200, description = "The OpenAPI description of this listener.", content_type = "application/json", body = Object)),
-)]
+))]
 pub(super) async fn get_openapi() -> Response {
-    static JSON: LazyLock<String> = LazyLock::new(|| super::openapi().to_json().unwrap_or_default());
-    ([(header::CONTENT_TYPE, "application/json")], JSON.as_str()).into_response()
+    crate::routes::committed_document(include_str!("../../../../docs/reference/openapi/applications.json"))
 }

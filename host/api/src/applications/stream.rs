@@ -26,7 +26,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Sends server-sent events until the client disconnects. `start` comes first. `result` has a `TaskResult`, when a task is certified and
 /// when it ends; a result may repeat. `gap` has a `code`, a `message` and sometimes an `index`, and stands for results that the stream
 /// skips. `end` has a `code` and a `message`, and comes last.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/results",
     operation_id = "followResults",
@@ -45,7 +45,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
         (status = 503, description = "The AVS is not running, or this node is behind `Last-Event-ID`.", body = ErrorBody),
     ),
     security(("apiKey" = [])),
-)]
+))]
 pub(super) async fn follow_results(
     State(state): State<Applications>,
     caller: Caller,

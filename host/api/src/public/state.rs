@@ -18,7 +18,7 @@ impl From<ProofError> for ApiError {
 }
 
 /// Returns an entry of the shared map, with its Merkle proof.
-#[utoipa::path(
+#[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/state/{key}",
     operation_id = "getStateEntry",
@@ -32,7 +32,7 @@ impl From<ProofError> for ApiError {
         ),
         (status = 503, description = "`state-missing`: this node does not have the current map.", body = ErrorBody),
     )
-)]
+))]
 pub(super) async fn state_entry(
     State(public): State<Public>,
     path: Result<Path<(String, Bytes)>, PathRejection>,

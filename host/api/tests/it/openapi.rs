@@ -63,7 +63,7 @@ async fn each_listener_serves_its_own_document_and_the_admin_listener_only_with_
     for (router, document) in [(public_router(), public::openapi()), (admin_router(), admin::openapi())] {
         let (status, body) = ask(router, "GET", "/openapi.json", &[("authorization", bearer.as_str())]).await;
         assert_eq!(status, 200);
-        assert!(body == document.to_json().unwrap().into_bytes(), "{}", document.info.title);
+        assert!(body == (document.to_pretty_json().unwrap() + "\n").into_bytes(), "{}", document.info.title);
     }
     assert_eq!(refusal(admin_router(), "GET", "/openapi.json", &[]).await, refused(401, "unauthorized"));
 }

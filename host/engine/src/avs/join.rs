@@ -11,9 +11,9 @@ use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Accepted, Command, State};
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
-use eigenshift_types::{
-    Address, B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin, schemas,
-};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{Address, B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin};
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
@@ -28,26 +28,28 @@ use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::RequestCode;
 
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChallengeRequest {
     /// The highest version of the ledger that the node supports.
     pub ledger: u32,
 }
 
 /// What a member sends to an operator that wants to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Challenge {
     pub service: Service,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub cluster_id: ClusterId,
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub epoch: Epoch,
     /// The member that issued the challenge. Only this member accepts a join for it.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub issuer: NodeId,
     /// Valid for a minute and for one join.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub challenge: B256,
 }
 

@@ -48,14 +48,15 @@ pub struct Succession {
 }
 
 /// The questions that had no result when the majority was lost, as this node knows them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct OpenAtLoss {
     /// Whether the successor will answer them. False if the plugin cannot tell which ones are already answered on chain.
     pub are_answered: bool,
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub count: usize,
     /// The oldest open questions, each as `BLOCK:LOG_INDEX` with the hash of the transaction that emitted the event.
-    #[schema(value_type = Vec<Vec<String>>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<Vec<String>>))]
     pub oldest: Vec<(String, B256)>,
 }
 

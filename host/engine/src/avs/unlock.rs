@@ -6,10 +6,11 @@
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::Signable;
-use eigenshift_types::{B256, Bytes, TaskIndex, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, Bytes, TaskIndex};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::AvsHandle;
 use crate::logic::dry_run;
@@ -24,12 +25,13 @@ const MAX_LISTED: usize = 20;
 const MAX_QUESTIONS_PER_AUDIT_LINE: usize = 100;
 
 /// Which questions to unlock, and for what.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum UnlockScope {
     /// Those answered under this bundle, or before ledger version 5. The active bundle may replace each answer once.
     /// If this is the active bundle itself, only the questions without a certificate, on which operators may be split.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     From(B256),
     /// Those with an older operator table. They may be signed under the table with this reference timestamp.
     Table(u32),
@@ -38,7 +40,8 @@ pub enum UnlockScope {
 }
 
 /// A request to unlock questions on this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Unlock {
     pub scope: UnlockScope,
@@ -48,12 +51,13 @@ pub struct Unlock {
 }
 
 /// What an unlock has covered, or would cover.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Unlocked {
     /// False for a preview.
     pub is_applied: bool,
     /// The active bundle, which gives the new answers.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub bundle: B256,
     /// The number of questions.
     pub total: usize,
@@ -62,7 +66,8 @@ pub struct Unlocked {
 }
 
 /// A question's answers before and after an unlock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct UnlockedQuestion {
     /// `BLOCK:LOG_INDEX` for an event, `NAME@START` for a slot, or a request's key.
     pub id: String,
@@ -76,18 +81,20 @@ pub struct UnlockedQuestion {
 }
 
 /// The response under one response key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct UnlockAnswer {
     pub key: String,
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub payload: Bytes,
     /// The plugin's digest. For a response from before ledger version 5, the digest that was signed.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub message: B256,
 }
 
 /// An open question that this node's signing guard holds up.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BlockedQuestion {
     /// `BLOCK:LOG_INDEX` for an event, `NAME@START` for a slot, or a request's key.
     pub id: String,

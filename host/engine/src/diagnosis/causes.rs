@@ -3,14 +3,12 @@
 use eigenshift_types::NodeId;
 use eigenshift_types::logic::CallError;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::reason;
 
 /// Who must act so that a question gets its answer.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema, strum::IntoStaticStr,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case", const_into_str)]
 pub enum Party {
@@ -45,7 +43,8 @@ pub(crate) enum Owner {
 macro_rules! causes {
     ($($(#[$meta:meta])* $variant:ident = $name:literal, $owner:ident, $title:literal, $next_step:literal;)*) => {
         /// Why a question has no answer yet.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+        #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
         #[serde(rename_all = "kebab-case")]
         pub enum Cause {
             $($(#[$meta])* $variant,)*
@@ -196,7 +195,8 @@ impl Cause {
 }
 
 /// The first cause that holds a question up.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Diagnosis {
     pub cause: Cause,
     pub party: Party,
@@ -206,14 +206,15 @@ pub struct Diagnosis {
     pub detail: String,
     pub next_step: String,
     /// The first 16 members that have the problem.
-    #[schema(value_type = Vec<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub nodes: Vec<NodeId>,
     /// False if the cause is inferred, or rests on the word of one other member.
     pub is_confirmed: bool,
 }
 
 /// The open questions, slots and requests that share a cause and a party, with the diagnosis of the oldest.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DiagnosisGroup {
     pub diagnosis: Diagnosis,
     pub count: usize,
@@ -223,7 +224,8 @@ pub struct DiagnosisGroup {
 }
 
 /// Whether questions are being answered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Progress {
     /// Nothing is open, and nothing was answered in the last five minutes.
@@ -238,7 +240,8 @@ pub enum Progress {
 }
 
 /// The one sentence that says how an AVS is doing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Headline {
     pub progress: Progress,
     /// Written by the node; it contains no text of a plugin or another member.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_ledger::State;
 use eigenshift_types::logic::{CallError, EventFilter, Observation, Signable, Subscription, Task};
-use eigenshift_types::{B256, Bytes, CollectTree, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, Bytes, CollectTree};
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
@@ -117,14 +119,15 @@ pub enum LoadFailure {
 }
 
 /// The permissions and limits that a bundle requests, as human-readable text. The operator reviews them before approving the bundle.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Asks {
     /// What the plugin may access, and the resources that it may use.
     pub all: Vec<String>,
     /// The entries of `all` that exceed what the last approved bundle (`before`) requests.
     pub new: Vec<String>,
     /// The last bundle that the operator approved.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub before: B256,
 }
 

@@ -11,7 +11,9 @@ use std::time::Duration;
 use eigenshift_chain::refunds::{self, LossReason, Mined, Outcome};
 use eigenshift_chain::{Chain, Error, Fees, SignedTransaction, networks};
 use eigenshift_types::logic::TransactionError;
-use eigenshift_types::{Address, Amount, B256, U256, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{Address, Amount, B256, U256};
 use futures::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -97,10 +99,11 @@ impl PaymentError {
 }
 
 /// What the AVS's transactions cost this node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SpendingStatus {
     /// The account that sends the transactions.
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub account: Address,
     /// The cost of today's transactions (UTC), less their refunds. Transactions without a receipt count at their maximum cost.
     pub today: Amount,
@@ -124,15 +127,16 @@ pub struct SpendingStatus {
 }
 
 /// The sender account's unmined transactions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PendingStatus {
     pub count: u64,
     /// The nonce that must be mined next.
     pub nonce: u64,
     /// The fee cap of that nonce's transaction, per gas. Null if it is another program's.
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub offered_fee: Option<Amount>,
-    #[schema(value_type = Option<String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>))]
     pub base_fee: Option<Amount>,
 }
 

@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodeSignature, SignedJoin, TaskIndex};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -79,17 +81,18 @@ pub(crate) struct Standing {
 }
 
 /// What the leader did about a trigger.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case", tag = "outcome")]
 pub enum Triggered {
     /// The leader created this task.
     Task {
-        #[schema(value_type = u32)]
+        #[cfg_attr(feature = "openapi", schema(value_type = u32))]
         index: TaskIndex,
     },
     /// The leader sent this transaction, which creates the task on chain. The cluster starts the task once the transaction is confirmed.
     Planned {
-        #[schema(value_type = schemas::Hex32)]
+        #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
         tx: B256,
     },
     /// The plugin wants no task, for this reason.
@@ -109,12 +112,13 @@ pub(crate) enum Admission {
 }
 
 /// An aggregator's reply to a response that it did not reject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Ack {
     /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
     /// it, because they resend a response until its response key is certified.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub boot_id: B256,
     /// False if the aggregator has not opened the task yet. The aggregator then buffers the response for a minute.
     pub counted: bool,
@@ -147,45 +151,49 @@ pub(crate) struct RelayedBatch {
 }
 
 /// A member, and the message that its operator signed to join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct MemberRecord {
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
     pub join: SignedJoin,
 }
 
 /// The cluster's reply to a successful join.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Joined {
     /// The new member's node id.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub node: NodeId,
     /// All members, including the new one. The new member checks each operator's signature before it trusts a node key.
     pub members: Vec<MemberRecord>,
 }
 
 /// An operator's join authorization, and its node's proof that it wants to join now.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProvenJoin {
     pub statement: SignedJoin,
     /// Issued by the member that receives the request.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub challenge: B256,
     /// The newest block that the node knows.
     pub block: BlockRef,
     /// A random id of this join attempt. The joining node keeps it only in memory, and only until it receives a reply, so a node that still
     /// knows this id cannot have voted yet.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub attempt: B256,
     /// The node key's signature over all other fields.
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub proof: NodeSignature,
 }
 
 /// The settings that a cluster should have next.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Proposal {
     /// One more than the number of changes so far.
     pub revision: u64,

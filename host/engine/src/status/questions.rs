@@ -1,23 +1,25 @@
 //! The open and the recently closed questions, as operators see them.
 
 use eigenshift_ledger::queue::Closing;
-use eigenshift_types::{B256, NodeId, TaskIndex, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use super::stakes::NeededOperator;
 use crate::diagnosis::causes::{Diagnosis, DiagnosisGroup, Headline};
 
 /// A question that has a task, or is waiting for a retry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QuestionStatus {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
     /// The transaction that emitted the event.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub tx: B256,
     /// The question's task. None until a task has been created for it.
-    #[schema(value_type = Option<u32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>))]
     pub task: Option<TaskIndex>,
     /// Time since the block that contains its event.
     pub age_seconds: u64,
@@ -28,7 +30,7 @@ pub struct QuestionStatus {
     /// The error that holds it up, or else what it waits for. The text may come from another member.
     pub reason: String,
     /// Voters whose operators want to abandon it.
-    #[schema(value_type = Vec<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub abandoned_by: Vec<NodeId>,
     /// None from nodes of release 0.3 and earlier.
     #[serde(default)]
@@ -38,13 +40,14 @@ pub struct QuestionStatus {
     pub request: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClosedQuestion {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub tx: B256,
-    #[schema(value_type = Option<u32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>))]
     pub task: Option<TaskIndex>,
     pub why: Closing,
     /// The start of its decoded request, if this node knows that.
@@ -53,11 +56,12 @@ pub struct ClosedQuestion {
 }
 
 /// A question that the active bundle rejects. The next activation reopens it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeclinedQuestion {
     /// `BLOCK:LOG_INDEX` of its event.
     pub id: String,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub tx: B256,
     /// The plugin's text, as the leader reported it.
     pub reason: String,
@@ -67,11 +71,12 @@ pub struct DeclinedQuestion {
 }
 
 /// A schedule's slot or an application's request, after a failed attempt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WaitingTrigger {
     /// `slot START of NAME`, or `request`.
     pub name: String,
-    #[schema(value_type = Option<u32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>))]
     pub task: Option<TaskIndex>,
     pub attempts: u32,
     pub reason: String,
@@ -79,16 +84,18 @@ pub struct WaitingTrigger {
 }
 
 /// A slot or request that gets no further attempt.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClosedTrigger {
     pub name: String,
-    #[schema(value_type = u32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u32))]
     pub task: TaskIndex,
     pub why: Closing,
 }
 
 /// After an activation, a sweep offers the new bundle the unanswered events from block `floor` to block `cursor`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SweepStatus {
     pub floor: u64,
     /// The block that the sweep has reached. None while no sweep runs.
@@ -97,7 +104,8 @@ pub struct SweepStatus {
 }
 
 /// The lists of questions are sorted oldest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Questions {
     /// The 1,024 oldest open questions. A search pages through all.
     pub open: Vec<QuestionStatus>,
@@ -121,7 +129,8 @@ pub struct Questions {
 }
 
 /// Summary of the open questions: contract events that the plugin turns into tasks, and that have no result yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QuestionsStatus {
     /// Total number, including `waiting` and `backlog`.
     pub open: usize,
@@ -174,7 +183,8 @@ pub struct QuestionsStatus {
 }
 
 /// This node's calls of `on-task-request` and `observe` for bundles whose `limits.time` exceeds 10 seconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LongCallsStatus {
     pub running: usize,
     /// Number of calls that wait for a slot.

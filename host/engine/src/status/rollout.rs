@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use eigenshift_ledger::apply::bundles::{ReadyStake, ready_stakes};
 use eigenshift_ledger::{Member, State};
 use eigenshift_types::logic::{EventFilter, Subscription};
-use eigenshift_types::{Address, B256, CollectTree, NodeId, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{Address, B256, CollectTree, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Longer reasons are truncated for display.
 const MAX_REASON_CHARS: usize = 256;
@@ -19,7 +20,8 @@ fn printable(text: &str) -> String {
 }
 
 /// Whether a member can run a proposed bundle. The reasons are the member's own words.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Readiness {
     Ready,
@@ -63,14 +65,15 @@ pub(super) fn left_behind(state: &State, own: NodeId, own_wait: Option<&String>)
 }
 
 /// Contract events that a bundle subscribes to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FilterStatus {
     /// None for the AVS's own chain.
     pub chain: Option<u64>,
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub address: Address,
     /// Values of the first topic. An empty list matches every event.
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub topics: Vec<B256>,
     /// An entry with this field selects nothing itself. It bounds the events that other entries select.
     pub from_block: Option<u64>,
@@ -92,25 +95,26 @@ impl FilterStatus {
 }
 
 /// A proposed plugin bundle. It becomes active when members with enough stake have loaded it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProposedStatus {
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
     /// The member that proposed it.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub by: NodeId,
     /// Members that have it loaded.
-    #[schema(value_type = Vec<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub ready: Vec<NodeId>,
     /// Members that refuse to run it, with their reasons.
-    #[schema(value_type = BTreeMap<String, String>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, String>))]
     pub refused: BTreeMap<NodeId, String>,
     /// One for each quorum, according to the stakes in the ledger. Empty while the ledger has none, and from release 0.2 or earlier.
     #[serde(default)]
     pub stakes: Vec<ReadyStake>,
     /// All members. Empty from release 0.2 or earlier.
     #[serde(default)]
-    #[schema(value_type = BTreeMap<String, Readiness>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Readiness>))]
     pub members: BTreeMap<NodeId, Readiness>,
 }
 
@@ -164,7 +168,8 @@ fn describe_stake(stake: &ReadyStake, names_quorum: bool) -> String {
 }
 
 /// The release channel that this node follows. Anybody can read it, so it must not contain credentials.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChannelStatus {
     /// A registry reference or a URL.
     pub source: String,
@@ -184,17 +189,19 @@ impl ChannelStatus {
 }
 
 /// Why the last check of a channel failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChannelError {
     pub code: String,
     pub message: String,
 }
 
 /// A release that a channel offered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ChannelRelease {
     /// The digest of its bundle.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
     /// The number of activations for which it is signed.
     pub sequence: u64,

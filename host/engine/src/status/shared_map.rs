@@ -1,14 +1,16 @@
 //! Shared state, as operators and users see it.
 
-use eigenshift_types::{B256, Bytes, NodeId, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, Bytes, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The map that the operators share, as of the contract's checkpoint.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StateStatus {
     /// Zero for the empty map.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub root: B256,
     /// The block of the first event that the map does not include.
     pub next_block: u64,
@@ -25,7 +27,7 @@ pub struct StateStatus {
     /// The size of all versions on this node's disk.
     pub disk_bytes: u64,
     /// The members that say they have the map, including this node. A large cluster is polled in turns, so some may be missing.
-    #[schema(value_type = Vec<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<u64>))]
     pub holders: Vec<NodeId>,
     /// Why this node cannot read the checkpoint, or get or store the map.
     pub problem: Option<String>,
@@ -49,20 +51,21 @@ impl StateStatus {
 }
 
 /// An entry of the shared map, with the proof that the contract's `stateContains` and OpenZeppelin's `MerkleProof` take.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StateProof {
     /// The contract accepts the proof only while it has this root.
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub root: B256,
     /// The block of the first event that the map does not include.
     pub next_block: u64,
     /// That event's log index.
     pub next_log: u32,
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub key: Bytes,
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub value: Bytes,
-    #[schema(value_type = Vec<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Vec<schemas::Hex32>))]
     pub proof: Vec<B256>,
 }
 

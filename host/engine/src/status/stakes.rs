@@ -3,16 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_ledger::{Member, State, Task};
-use eigenshift_types::{Address, B256, CollectTree, Quorums, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{Address, B256, CollectTree, Quorums};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::diagnosis::rules::can_certify;
 
 /// A member whose stake counts for questions, slots or requests that have no certified result yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NeededOperator {
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub operator: Address,
     pub questions: usize,
     /// For how many of them the other members have too little stake.

@@ -1,13 +1,15 @@
 //! Single questions as teams and operators look them up: rows of a search, and the whole story of one.
 
-use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, TaskIndex, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{Address, B256, BlockRef, Bytes, Certificate, NodeId, TaskIndex};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::diagnosis::causes::{Cause, Diagnosis};
 use crate::telemetry::answers::SignedAnswer;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum QuestionKind {
     /// An event of the AVS's chain.
@@ -20,7 +22,8 @@ pub enum QuestionKind {
     Request,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum QuestionState {
     Open,
@@ -31,15 +34,16 @@ pub enum QuestionState {
 }
 
 /// A question, slot or request that the ledger retains.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QuestionRow {
     /// `BLOCK:LOG_INDEX` of an event. For a slot or request, the task's index.
     pub id: String,
     pub kind: QuestionKind,
     /// The transaction that emitted the event.
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub tx: Option<B256>,
-    #[schema(value_type = Option<u32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>))]
     pub task: Option<TaskIndex>,
     pub state: QuestionState,
     /// Why it is closed, or that somebody else has answered it. The text may come from a plugin or another member.
@@ -49,14 +53,14 @@ pub struct QuestionRow {
     /// Attempts that failed, or that the plugin postponed. Once a question has ended, only those that this node remembers.
     pub failed_attempts: u32,
     /// The bundle of the latest attempt.
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub bundle: Option<B256>,
     /// That bundle's name and version, if this node has loaded it.
     pub version: Option<String>,
     /// From the task's creation to its answer, if this node saw both.
     pub latency_ms: Option<u64>,
     /// The transaction that carries the answer. While the question is open, it may not be mined.
-    #[schema(value_type = Option<schemas::Hex32>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex32>))]
     pub answer_tx: Option<B256>,
     /// Set while the question is open.
     pub diagnosis: Option<Diagnosis>,
@@ -70,16 +74,17 @@ pub struct QuestionRow {
 }
 
 /// Selects questions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, utoipa::IntoParams)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 pub struct QuestionSearch {
     /// The start of an id or a transaction's hash, a task's index, or a part of a cause, error, version, or decoded
     /// request or result. Case is ignored, and so is anything after 128 bytes.
     pub text: Option<String>,
-    #[param(inline)]
+    #[cfg_attr(feature = "openapi", param(inline))]
     pub state: Option<QuestionState>,
-    #[param(inline)]
+    #[cfg_attr(feature = "openapi", param(inline))]
     pub cause: Option<Cause>,
     /// The number of matching rows to skip.
     pub offset: Option<usize>,
@@ -87,7 +92,8 @@ pub struct QuestionSearch {
     pub limit: Option<usize>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QuestionPage {
     /// Newest first.
     pub rows: Vec<QuestionRow>,
@@ -96,16 +102,17 @@ pub struct QuestionPage {
 }
 
 /// An attempt that has ended, as this node saw it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AttemptRecord {
     /// Counted from 1.
     pub number: u32,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub bundle: B256,
     /// The bundle's name and version, if this node has loaded it.
     pub version: Option<String>,
     /// Its last aggregator.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub aggregator: NodeId,
     /// Unix time.
     pub ended_at_ms: u64,
@@ -119,7 +126,8 @@ pub struct AttemptRecord {
     pub detail: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum OperatorState {
     /// Its signature is in the certificate.
@@ -133,12 +141,13 @@ pub enum OperatorState {
 }
 
 /// What one operator did with a question. Except for `certified`, this is its own word.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct OperatorOutcome {
     /// None if the operator has stake, but is not a member.
-    #[schema(value_type = Option<u64>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>))]
     pub node: Option<NodeId>,
-    #[schema(value_type = schemas::Address)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Address))]
     pub operator: Address,
     /// Its share of the first quorum.
     pub stake_percent: Option<u8>,
@@ -155,14 +164,15 @@ pub struct OperatorOutcome {
 }
 
 /// Everything that a node knows about one question.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Story {
     pub question: QuestionRow,
     pub reference_block: Option<BlockRef>,
     /// That block's timestamp, if the ledger has it.
     pub reference_time: Option<u64>,
     /// The task's request, if there is a task. That of an administrator or an application is withheld.
-    #[schema(value_type = Option<schemas::Hex>)]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<schemas::Hex>))]
     pub request: Option<Bytes>,
     /// Whether an attempt is in progress. It is not in `attempts`.
     pub is_running: bool,
@@ -179,7 +189,8 @@ pub struct Story {
 }
 
 /// The questions that have one name. A transaction may ask several.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Explanation {
     /// The story of the first open question, or else of the first question. None if the ledger has no such question:
     /// the cluster has not read the event yet, the plugin ignores it, or it ended too long ago.

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex, schemas};
+#[cfg(feature = "openapi")]
+use eigenshift_types::schemas;
+use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::signing::guard::SignedResponse;
 use crate::util::cache::Cache;
 
 /// What one operator did with one task, as its own node reports it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
     Signed {
@@ -25,17 +28,18 @@ pub enum Answer {
 }
 
 /// A response that an operator signed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignedAnswer {
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub key: ResponseKey,
-    #[schema(value_type = schemas::Hex32)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
     pub digest: B256,
     /// The first 256 bytes of the payload.
-    #[schema(value_type = schemas::Hex)]
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex))]
     pub payload: Bytes,
     /// Size of the whole payload, in bytes.
-    #[schema(value_type = u64)]
+    #[cfg_attr(feature = "openapi", schema(value_type = u64))]
     pub size: usize,
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_types::logic::EventFilter;
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -14,9 +13,10 @@ use super::{Manifest, Trigger};
 const MAX_SOURCE_CHAINS: usize = 8;
 
 /// `[[chain]]`. A call reads the chain at its *anchor*: its last block whose timestamp is at most that of the call's block, minus `lag`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(inline, description = "")]
+#[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub struct SourceChain {
     /// EIP-155 id of the chain. It must differ from the id of the AVS's chain.
     #[serde(with = "Number::<1, MAX_CHAIN_ID>")]

@@ -24,6 +24,8 @@
 mod asks;
 mod chains;
 mod read;
+#[cfg(feature = "schema")]
+mod schema;
 mod shared_state;
 mod subscriptions;
 mod time;
@@ -39,14 +41,14 @@ use eigenshift_types::logic::{
     ApplicationSettings, BatchSettings, DEFAULT_CALL_TIME, MAX_CALL_TIME, Numbering, ObserveSettings, Subscription,
 };
 use eigenshift_types::{B256, Bytes, CollectTree, TaskIndex};
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
 use crate::egress::Rule;
 pub use asks::Ask;
 pub use chains::SourceChain;
-pub use read::schema;
+#[cfg(feature = "schema")]
+pub use schema::schema;
 pub use shared_state::{StateEvents, StateTable};
 use subscriptions::SubscriptionTable;
 pub use transactions::{Function, Receiver, TransactionRule};
@@ -101,7 +103,8 @@ impl fmt::Display for Import {
 }
 
 /// Resource limits of one plugin call. They are the same on every operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Limits {
     /// How much one call may compute. A WebAssembly instruction costs about 1 unit of fuel. For every 10 s of `time`,
@@ -117,7 +120,7 @@ pub struct Limits {
     /// How long `on-task-request` and `observe` may take, including their requests: 10 s to 15 minutes. All other
     /// functions have 10 s. More than 10 s needs ledger version 5. Nodes of release 0.3 refuse this key.
     #[serde(with = "Period::<DEFAULT_CALL_MS, MAX_CALL_MS>")]
-    #[schemars(extend("default" = "10s"))]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "10s")))]
     pub time: Duration,
 }
 
@@ -128,7 +131,8 @@ impl Default for Limits {
 }
 
 /// Limits on HTTP requests to other hosts. Needs `http` in `imports`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Http {
     /// Where requests may go: scheme, host and, if it is not the default, port. `https://*.example.org` allows every name below
@@ -144,7 +148,7 @@ pub struct Http {
     /// Timeout of a request, from the DNS lookup to the last byte of the response. A request also ends with its call.
     /// If `limits.time` exceeds 10 s, that is the default.
     #[serde(with = "Period::<100, MAX_CALL_MS>")]
-    #[schemars(extend("default" = "5s"))]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "5s")))]
     pub timeout: Duration,
     /// Maximum number of concurrent requests in one call.
     #[serde(with = "Number::<1, 16>")]
@@ -177,7 +181,8 @@ impl Default for Http {
 }
 
 /// Limits on the AVS's key-value store. Every operator has its own store. Needs `keyvalue` in `imports`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Keyvalue {
     /// Maximum total size of all keys and values, in bytes.
@@ -200,9 +205,10 @@ impl Default for Keyvalue {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 pub enum ConfigType {
     // Text without control characters.
     String,
@@ -222,9 +228,10 @@ pub struct ConfigKey {
 }
 
 /// One configuration value.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 struct ConfigTable {
     /// Type of the value.
     #[serde(rename = "type")]
@@ -232,7 +239,7 @@ struct ConfigTable {
     /// The value when the operator sets none. Without a default the operator has to set one. `combine`, `on-submit-task-to-leader` and
     /// `on-leader-process-task-response` always get the default, because their results must be equal on every operator.
     #[serde(default)]
-    #[schemars(with = "ConfigValue")]
+    #[cfg_attr(feature = "schema", schemars(with = "ConfigValue"))]
     default: Option<ConfigValue>,
     /// Explains the value to operators.
     #[serde(default, with = "One::<Line<KIB>>")]
@@ -283,9 +290,10 @@ fn config<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String,
 }
 
 /// `[[golden]]`: a task with a known result.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(inline, description = "")]
+#[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub struct Golden {
     /// Index of the task.
     #[serde(default, with = "Number::<0, { u32::MAX as u64 }>")]
@@ -298,9 +306,10 @@ pub struct Golden {
     pub digest: B256,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 struct ObserveTable {
     /// Maximum size of a value that `observe` returns, in bytes. The values of all operators are logged with the task.
     #[serde(with = "Number::<1, 4096>")]
@@ -308,7 +317,7 @@ struct ObserveTable {
     /// How long the leader waits for more observations once enough stake has reported: 0 to `limits.time`. Without a
     /// wait, the fastest operators alone determine the result.
     #[serde(with = "Period::<0, MAX_CALL_MS>")]
-    #[schemars(extend("default" = "300ms"))]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "300ms")))]
     wait: Duration,
 }
 
@@ -324,16 +333,17 @@ fn observe<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ObserveS
     Ok(Some(ObserveSettings { max_bytes, wait }))
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 struct BatchTable {
     /// Maximum number of answers in one transaction. The cluster's `max-open-tasks` also limits it.
     #[serde(with = "Number::<2, 64>")]
     size: u32,
     /// How long a certified answer waits for others: 0 to 5 minutes. It never waits beyond half of its task's lifetime.
     #[serde(with = "Period::<0, 300_000>")]
-    #[schemars(extend("default" = "10s"))]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "10s")))]
     wait: Duration,
 }
 
@@ -349,9 +359,10 @@ fn batch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BatchSetti
     Ok(Some(BatchSettings { size, wait }))
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 struct ApplicationsTable {
     /// Maximum rate of the tasks that applications request, for the whole cluster.
     #[serde(with = "Number::<1, 60_000>")]
@@ -370,9 +381,10 @@ fn applications<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<App
 }
 
 /// How the host runs calls.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Default, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 struct Runtime {
     /// How many calls one instance of the component serves. With 0 every call gets a fresh instance: that costs a Rust plugin almost
     /// no time, but other languages must start their runtime. A reused instance still has the memory of earlier calls, and
@@ -385,16 +397,18 @@ fn reuse_calls<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Err
     Runtime::deserialize(deserializer).map(|runtime| runtime.reuse_calls)
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(inline))]
 enum World {
     #[serde(rename = "0.1")]
     V01,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 enum NumberingName {
     Cluster,
     Contract,
@@ -412,9 +426,10 @@ const fn default_rollback() -> bool {
 }
 
 /// A parsed and checked `avs.toml`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(title = "avs.toml", description = "")]
+#[cfg_attr(feature = "schema", schemars(title = "avs.toml", description = ""))]
 pub struct Manifest {
     /// Name of the plugin. Operators see it.
     #[serde(with = "One::<Line<64>>")]
@@ -431,7 +446,7 @@ pub struct Manifest {
     /// 2^31, and on ledger version 5 the cluster numbers all other tasks from there. Without this key, nodes infer it
     /// from the plugin's tasks. Nodes of release 0.3 refuse this key.
     #[serde(default, deserialize_with = "numbering")]
-    #[schemars(with = "NumberingName", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "NumberingName", extend("default" = null)))]
     pub numbering: Option<Numbering>,
     /// The lowest index that the plugin returns. It must exceed those that the cluster assigned under earlier
     /// versions. Needs `numbering = "contract"`.
@@ -445,7 +460,7 @@ pub struct Manifest {
     /// A response may then have 4,096 bytes. Only for plugins of `AvsBase`. It is the default for those that use `http` or
     /// `keyvalue`, unless their SDK is older than release 0.5. Nodes of release 0.4 refuse this key, and plugins that agree.
     #[serde(default)]
-    #[schemars(with = "bool", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "bool", extend("default" = null)))]
     pub agree: Option<bool>,
     /// Whether the plugin gets the errors of the operator's endpoint, storage and HTTP policy, so that it can fall back.
     /// By default, the node discards such a call and retries it, except in `observe`. Nodes of release 0.4 refuse this key.
@@ -463,58 +478,58 @@ pub struct Manifest {
     /// The map that operators share, and whose Merkle root the service manager keeps. Needs `state` in `imports`, and the export `fold`.
     /// Nodes of release 0.4 refuse this table.
     #[serde(default)]
-    #[schemars(with = "StateTable", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "StateTable", extend("default" = null)))]
     pub state: Option<StateTable>,
     /// Names of the secrets that the operator has to provide, such as API keys. Needs `secrets` in `imports`.
     #[serde(default, with = "List::<Name<64>, 16>")]
     pub secrets: BTreeSet<String>,
     /// Configuration values that an operator may set: one table `[config.NAME]` for each. Needs `config` in `imports`.
     #[serde(default, deserialize_with = "config")]
-    #[schemars(with = "BTreeMap<String, ConfigTable>", extend("maxProperties" = 64))]
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, ConfigTable>", extend("maxProperties" = 64)))]
     pub config: BTreeMap<String, ConfigKey>,
     /// Source chains: other chains that the plugin reads, or whose events create tasks. Needs `chains` in `imports`. Every operator
     /// needs an endpoint for each of them. Nodes of release 0.2 refuse this table.
     #[serde(default, rename = "chain", deserialize_with = "chains::deserialize")]
-    #[schemars(length(max = 8))]
+    #[cfg_attr(feature = "schema", schemars(length(max = 8)))]
     pub chains: Vec<SourceChain>,
     /// Timers, schedules and contract events that create tasks. For each of them the leader calls `on-trigger`, so the component has to
     /// export `task-source`.
     #[serde(default, rename = "trigger", deserialize_with = "triggers::deserialize")]
-    #[schemars(with = "Vec<TriggerTable>", length(max = 16))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<TriggerTable>", length(max = 16)))]
     pub triggers: Vec<Trigger>,
     /// Limits the events that `[[trigger]]` or `event-filters` select to a range of blocks. Without bounds, a new
     /// version also gets earlier events whose deadline has not passed. Nodes of release 0.3 refuse this table.
     #[serde(default, rename = "subscription", deserialize_with = "subscriptions::deserialize")]
-    #[schemars(with = "Vec<SubscriptionTable>", length(max = 16))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<SubscriptionTable>", length(max = 16)))]
     pub subscriptions: Vec<Subscription>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
     #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]
-    #[schemars(with = "Vec<TransactionTable>", length(max = 16), extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<TransactionTable>", length(max = 16), extend("default" = null)))]
     pub transactions: Vec<TransactionRule>,
     #[serde(skip)]
     gas_floors: Vec<GasFloor>,
     /// How many calls one instance serves. 0: every call gets a fresh instance.
     #[serde(default, rename = "runtime", deserialize_with = "reuse_calls")]
-    #[schemars(with = "Runtime", description = "How the host runs calls.", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "Runtime", description = "How the host runs calls.", extend("default" = null)))]
     pub reuse_calls: u32,
     /// Tasks with known results. Every operator runs them when it loads the bundle, and refuses the bundle if a result differs.
     #[serde(default, deserialize_with = "entries::<16, _, _>")]
-    #[schemars(length(max = 16))]
+    #[cfg_attr(feature = "schema", schemars(length(max = 16)))]
     pub golden: Vec<Golden>,
     /// For operators that observe different values. Required if and only if the component exports `observer`. The table may be empty.
     #[serde(default, deserialize_with = "observe")]
-    #[schemars(with = "ObserveTable", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "ObserveTable", extend("default" = null)))]
     pub observe: Option<ObserveSettings>,
     /// Lets many answers share one transaction and one signature check. The service manager must inherit `Batches.sol`. The table may be
     /// empty. Nodes of release 0.2 refuse it.
     #[serde(default, deserialize_with = "batch")]
-    #[schemars(with = "BatchTable", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "BatchTable", extend("default" = null)))]
     pub batch: Option<BatchSettings>,
     /// Lets applications request tasks through the operators' application listeners. Every operator works for these tasks, and pays for
     /// their transactions. The table may be empty. Nodes of release 0.2 refuse it.
     #[serde(default, deserialize_with = "applications")]
-    #[schemars(with = "ApplicationsTable", extend("default" = null))]
+    #[cfg_attr(feature = "schema", schemars(with = "ApplicationsTable", extend("default" = null)))]
     pub applications: Option<ApplicationSettings>,
 }
 

@@ -3,15 +3,15 @@
 use eigenshift_state::{MAX_BYTES, Settings};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
-use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::values::{Emitter, Fixed, List, Number, One, entries};
 use super::{KIB, MIB};
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 pub struct StateTable {
     /// Maximum size of the map: its keys and values, and 4 bytes for each entry. Operators keep up to 64 times as much on disk.
     #[serde(with = "Number::<KIB, MAX_BYTES>")]
@@ -24,7 +24,7 @@ pub struct StateTable {
     pub blocks_per_step: u64,
     /// The events that `step` gets. A new version's filters apply from the contract's checkpoint on.
     #[serde(deserialize_with = "entries::<16, _, _>")]
-    #[schemars(length(min = 1, max = 16))]
+    #[cfg_attr(feature = "schema", schemars(length(min = 1, max = 16)))]
     pub events: Vec<StateEvents>,
 }
 
@@ -34,9 +34,10 @@ impl Default for StateTable {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(inline, description = "")]
+#[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub struct StateEvents {
     /// The contract that emits the events: `service-manager`, or an address on the AVS's chain.
     #[serde(with = "One::<Emitter>")]

@@ -3,7 +3,6 @@
 use alloy_primitives::FixedBytes;
 use eigenshift_types::logic::{EventFilter, Subscription};
 use eigenshift_types::{Address, B256};
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -12,9 +11,10 @@ use super::values::{Fixed, List, MAX_CHAIN_ID, Number, One, entries};
 /// The largest integer that editors read exactly from the JSON schema.
 const MAX_BLOCK: u64 = (1 << 53) - 1;
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 pub(super) struct SubscriptionTable {
     /// The `id` of the `[[chain]]` on which the contract is. Without this key, it is on the AVS's chain.
     #[serde(default, with = "Number::<1, MAX_CHAIN_ID>")]

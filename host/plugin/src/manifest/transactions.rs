@@ -10,7 +10,6 @@ use eigenshift_config::toml::{TomlError, from_str_strict};
 use eigenshift_config::{FromText, InvalidText};
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, Amount, keccak256};
-use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
 use super::Manifest;
@@ -136,8 +135,9 @@ impl FromText for Function {
 }
 
 /// Allows transactions to some contracts. By default: to every function of the service manager, without value.
-#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "TransactionTable", inline, description = "")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(with = "TransactionTable", inline, description = ""))]
 pub struct TransactionRule {
     pub receiver: Receiver,
     /// `None` allows all functions that delegate no privileges.
@@ -147,9 +147,10 @@ pub struct TransactionRule {
 }
 
 /// One `[[transactions]]` of `avs.toml`: a rule, and the gas floor of its transactions.
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-#[schemars(inline, description = "")]
+#[cfg_attr(feature = "schema", schemars(inline, description = ""))]
 pub(super) struct TransactionTable {
     /// The contract to call: `service-manager`, an address, or `any`: the contracts that the operator allows, if you do not know their
     /// addresses.
@@ -159,11 +160,11 @@ pub(super) struct TransactionTable {
     /// functions except those that delegate the account's privileges: `nameSubmitter(address,bool)`,
     /// `transferOwnership(address)`, and `submitBatch`, which can call them.
     #[serde(default, deserialize_with = "functions")]
-    #[schemars(with = "List::<Function, 64>")]
+    #[cfg_attr(feature = "schema", schemars(with = "List::<Function, 64>"))]
     functions: Option<Vec<Function>>,
     /// Maximum value of one transaction: `0.5 ether`, `20 gwei`.
     #[serde(default, with = "One::<Amount>")]
-    #[schemars(extend("default" = "0 ether"))]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "0 ether")))]
     max_value: Amount,
     /// The lowest gas limit of these transactions. Set it if the contract catches the failure of an inner call, such as
     /// a callback: an estimate leaves that call too little gas. They are not sent in batches. Nodes of release 0.3

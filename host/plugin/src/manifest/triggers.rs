@@ -6,7 +6,6 @@ use std::time::Duration;
 use alloy_primitives::FixedBytes;
 use eigenshift_config::Cron;
 use eigenshift_types::{Address, B256};
-use schemars::JsonSchema;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -60,9 +59,10 @@ impl Trigger {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
-#[schemars(inline)]
+#[cfg_attr(feature = "schema", schemars(inline))]
 enum TriggerType {
     Timer,
     Cron,
@@ -70,14 +70,15 @@ enum TriggerType {
     Event,
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-#[schemars(inline, extend("allOf" = [
+#[cfg_attr(feature = "schema", schemars(inline, extend("allOf" = [
     { "if": { "properties": { "type": { "const": "timer" } } }, "then": { "required": ["name", "every"] } },
     { "if": { "properties": { "type": { "const": "cron" } } }, "then": { "required": ["name", "schedule"] } },
     { "if": { "properties": { "type": { "const": "blocks" } } }, "then": { "required": ["name", "every"] } },
     { "if": { "properties": { "type": { "const": "event" } } }, "then": { "required": ["address", "topics"] } },
-]))]
+])))]
 pub(super) struct TriggerTable {
     /// What creates tasks: a fixed period, a cron schedule, a number of blocks, or a contract event. Nodes of release 0.2 refuse `cron`
     /// and `blocks`.
@@ -88,11 +89,11 @@ pub(super) struct TriggerTable {
     /// For `timer`, the period: 1 s to 366 days. Nodes of release 0.2 refuse the unit `d`, and more than 720 h. For `blocks`, a number of
     /// blocks of the AVS's chain.
     #[serde(default)]
-    #[schemars(with = "Every")]
+    #[cfg_attr(feature = "schema", schemars(with = "Every"))]
     every: Option<Every>,
     /// A cron expression in UTC, such as `0 0 * * *`.
     #[serde(default, deserialize_with = "schedule")]
-    #[schemars(with = "One::<Line<256>>")]
+    #[cfg_attr(feature = "schema", schemars(with = "One::<Line<256>>"))]
     schedule: Option<Cron>,
     /// The `id` of the `[[chain]]` on which the contract is. Without this key, it is on the AVS's chain. With it, the leader calls
     /// `on-chain-event`, so the component also has to export `eigenshift:chains/events`.
@@ -103,7 +104,7 @@ pub(super) struct TriggerTable {
     address: Option<FixedBytes<20>>,
     /// Events with one of these first topics create tasks. An empty list stands for every event of the contract.
     #[serde(default, deserialize_with = "topics")]
-    #[schemars(with = "List::<Fixed<32>, 64>")]
+    #[cfg_attr(feature = "schema", schemars(with = "List::<Fixed<32>, 64>"))]
     topics: Option<Vec<B256>>,
 }
 

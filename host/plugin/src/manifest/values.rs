@@ -12,6 +12,7 @@ use std::time::Duration;
 use alloy_primitives::{Address, FixedBytes};
 use eigenshift_config::{FromText, ValueError};
 use eigenshift_types::{Amount, InvalidAmount, duration};
+#[cfg(feature = "schema")]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
@@ -73,6 +74,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_PERIOD_DAYS: u32 = 366;
 const MAX_PERIOD_BLOCKS: u64 = 10_000_000;
 const MAX_LAG_DAYS: u32 = 7;
+#[cfg(feature = "schema")]
 const DAYS_PATTERN: &str = "^[0-9]+(ms|s|m|h|d)$";
 
 /// The largest integer that every JSON parser represents exactly.
@@ -147,6 +149,7 @@ pub(super) trait Kind {
     type Value;
     fn parse(text: &str) -> Result<Self::Value, InvalidValue>;
     /// Returns the JSON schema that editors validate the value against.
+    #[cfg(feature = "schema")]
     fn schema() -> Schema;
 }
 
@@ -169,6 +172,7 @@ macro_rules! kinds {
                 $parse(text)
             }
 
+            #[cfg(feature = "schema")]
             fn schema() -> Schema {
                 $schema
             }
@@ -176,6 +180,7 @@ macro_rules! kinds {
     )*};
 }
 
+#[cfg(feature = "schema")]
 const HEX: &str = "^0x([0-9a-fA-F]{2})*$";
 
 kinds! {
@@ -338,6 +343,7 @@ impl<const MIN: u64, const MAX: u64> Period<MIN, MAX> {
 
 macro_rules! schemas {
     ($([$($generic:tt)*] $of:ty => $schema:expr;)*) => {$(
+        #[cfg(feature = "schema")]
         impl<$($generic)*> JsonSchema for $of {
             fn inline_schema() -> bool {
                 true
