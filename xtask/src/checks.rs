@@ -63,6 +63,13 @@ pub fn clippy(workspace: &Workspace, folder: &Path) -> Result<()> {
     workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))
 }
 
+/// Lints the program with the features that `cargo install` selects. The tests enable more, such as `openapi`.
+pub fn installed_features(workspace: &Workspace) -> Result<()> {
+    let mut check = workspace.cargo(&workspace.root);
+    check.args(["clippy", "--package", "eigenshift", "--locked", "--", "-D", "warnings"]);
+    workspace::run(&mut check, "cargo clippy for the installed program")
+}
+
 pub fn doctests(workspace: &Workspace) -> Result<()> {
     let mut cargo = workspace.cargo(&workspace.root);
     workspace::run_quietly(cargo.args(["test", "--workspace", "--locked", "--doc"]), "the examples in comments")
@@ -76,10 +83,15 @@ pub fn plugin_tests(workspace: &Workspace) -> Result<()> {
     workspace::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
 }
 
-/// Returns the path of `cargo-deny` or `cargo-nextest`.
-pub fn tool(workspace: &Workspace, name: &str) -> Result<PathBuf> {
-    let what = "cargo-deny (checks licences) and cargo-nextest (runs tests)";
+/// Returns the path of `cargo-deny` or `shellcheck`.
+fn tool(workspace: &Workspace, name: &str) -> Result<PathBuf> {
+    let what = "cargo-deny (checks licences) and shellcheck (a linter)";
     Ok(packages::python(workspace, &workspace.root.join("xtask/tools"), "tools", what)?.join("bin").join(name))
+}
+
+pub fn ci_scripts(workspace: &Workspace) -> Result<()> {
+    let mut shellcheck = workspace.child(tool(workspace, "shellcheck")?, &workspace.root);
+    workspace::run(shellcheck.args([".ci/run", ".ci/dependencies"]), "shellcheck")
 }
 
 fn deny(workspace: &Workspace, arguments: &[&str]) -> Result<()> {

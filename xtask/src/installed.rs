@@ -19,7 +19,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
     let mut install = workspace.cargo(&folder);
     install.env("CARGO_TARGET_DIR", workspace.target()).args(["install", "--locked", "--git"]);
     install.arg(format!("file://{}", workspace.root.display())).arg("--root").arg(&folder).arg("eigenshift");
-    workspace::run(&mut install, "cargo install")?;
+    crate::machine_code::build_within_budgets(workspace, &mut install, "cargo install")?;
     // The demo must need neither the repository nor a compiler.
     let mut demo = Command::new(folder.join("bin/eigenshift"));
     demo.env_clear().env("HOME", &home).current_dir(&home).args(["demo", "--tasks", "4"]);

@@ -13,6 +13,7 @@
 //! - `bench`: runs the benchmarks. `node` measures a node alone, `mcl` the library that the curve arithmetic is compared with, and `scale`
 //!   draws how costs grow with the number of operators. `peers` compares EigenShift with a central aggregator and etcd.
 //! - `installed`: installs the program as a user would, and tries it. `package` builds packages, and `packaged` tries them.
+//! - `machine_code`: checks each crate's share of the release build against its budget.
 //! - `macos`: type-checks the program for macOS.
 //! - `page`: opens a node's page in a browser, and checks metrics, dashboard and alerts.
 //! - `openapi`: checks a real node against its OpenAPI documents.
@@ -32,6 +33,8 @@ mod chaos;
 mod checks;
 mod contracts;
 mod demo_plugin;
+#[cfg(test)]
+mod dependencies;
 mod docs;
 mod endurance;
 mod forge;
@@ -41,6 +44,7 @@ mod go;
 mod go_bindings;
 mod installed;
 mod languages;
+mod machine_code;
 mod macos;
 mod mcl;
 mod node;
@@ -118,6 +122,8 @@ enum Command {
     Projects,
     /// Install the program from this clone's last commit, and run its demo in an empty folder
     Installed,
+    /// Build the release program, and compare each crate's optimized machine code with its budget
+    MachineCode,
     /// Build an archive, a Debian package and a container image into target/packages
     Package {
         /// Build for 64-bit Arm
@@ -214,6 +220,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
         Command::Projects => stages::named(workspace, "projects"),
         Command::Installed => installed::check(workspace),
+        Command::MachineCode => node::build_release(workspace).map(drop),
         Command::Package { arm64 } => {
             package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE })
         }

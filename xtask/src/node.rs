@@ -27,11 +27,11 @@ fn cpu_seconds(process: &Running) -> Result<f64> {
     Ok(ticks / 100.0)
 }
 
-/// Builds the program as it is released, and returns its path.
+/// Builds the program as it is released, checks its budgets of machine code, and returns its path.
 pub fn build_release(workspace: &Workspace) -> Result<PathBuf> {
     let mut build = workspace.cargo(&workspace.root);
     build.args(["build", "--release", "--locked", "--package", "eigenshift"]);
-    workspace::run(&mut build, "building eigenshift")?;
+    crate::machine_code::build_within_budgets(workspace, &mut build, "building eigenshift")?;
     Ok(workspace.target().join("release/eigenshift"))
 }
 

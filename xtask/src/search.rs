@@ -12,7 +12,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use serde::{Deserialize, Serialize};
 
 use crate::stages::needs::Need;
-use crate::{chaos, checks, fuzz, parallel, sim, suite};
+use crate::{chaos, fuzz, parallel, sim, suite};
 
 /// A run stops after this many failures. They probably have one cause, such as a program that does not start.
 const MAX_FAILURES: usize = 20;
@@ -44,7 +44,7 @@ struct Kind {
 const KINDS: [Kind; 5] = [
     Kind { name: "seeds", require: |_| Ok(()), build: sim::search },
     Kind { name: "planted", require: |_| Ok(()), build: sim::planted::search },
-    Kind { name: "properties", require: require_nextest, build: properties },
+    Kind { name: "properties", require: |workspace| Need::Tests.provide(workspace), build: properties },
     Kind { name: "fuzz", require: fuzz::require_tools, build: fuzz::search },
     Kind { name: "chaos", require: chaos::require_tools, build: chaos::search },
 ];
@@ -133,21 +133,15 @@ fn run(search: &Search<'_>, file: &Path, time_left: impl Fn() -> Option<Duration
     Ok(())
 }
 
-fn require_nextest(workspace: &Workspace) -> Result<()> {
-    Need::Tests.provide(workspace)?;
-    checks::tool(workspace, "cargo-nextest").map(drop)
-}
-
-/// Runs the first tier's tests with cargo-nextest, each in a process of its own. A trial is a seed for the property tests.
+/// Runs the first tier's tests. A trial is a seed for the property tests.
 fn properties(workspace: &Workspace) -> Result<Search<'_>> {
-    let program = checks::tool(workspace, "cargo-nextest")?;
-    suite::Suite::build(workspace)?;
+    let suite = suite::Suite::build(workspace)?;
     let trial = move |number: u64, _| {
-        let variables = ["PROPTEST_RNG_SEED", "EIGENSHIFT_TEST_SEED"].map(|name| (name, (number + 1).to_string()));
-        let words = variables.clone().map(|(name, seed)| format!("{name}={seed}")).join(" ");
-        let mut nextest = workspace.child(&program, &workspace.root);
-        nextest.envs(variables).args(["nextest", "run", "--workspace", "--locked"]);
-        workspace::run(&mut nextest, &format!("`{words} cargo nextest run`"))
+        let seed = number + 1;
+        let variables = ["PROPTEST_RNG_SEED", "EIGENSHIFT_TEST_SEED"].map(|name| (name, seed.to_string().into()));
+        let options = suite::Options { variables: variables.into(), serial: false };
+        let command = format!("`PROPTEST_RNG_SEED={seed} EIGENSHIFT_TEST_SEED={seed} cargo xtask test tests`");
+        suite.run_default(&options).context(command)
     };
     Ok(Search { threads: 1, trial: Box::new(trial) })
 }

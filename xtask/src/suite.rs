@@ -216,7 +216,7 @@ impl<'a> Suite<'a> {
     }
 
     /// Runs the tests that are not ignored. Fails if an ignored test belongs to no stage.
-    pub fn run_default(&self) -> Result<()> {
+    pub fn run_default(&self, options: &Options) -> Result<()> {
         for program in self.programs {
             if let Some(test) =
                 self.list(program, true)?.iter().find(|test| Group::of(&program.package, test).is_none())
@@ -227,7 +227,7 @@ impl<'a> Suite<'a> {
                 );
             }
         }
-        self.run(self.programs.iter().map(|program| (program, None)).collect(), &Options::default())
+        self.run(self.programs.iter().map(|program| (program, None)).collect(), options)
     }
 
     /// Runs the ignored tests of a group whose names `is_wanted` accepts.

@@ -79,7 +79,7 @@ const STAGES: &[Stage] = {
             &[
                 ("plugins", guests::build),
                 ("releases", releases::check_surface),
-                ("tests", |workspace| Suite::build(workspace)?.run_default()),
+                ("tests", |workspace| Suite::build(workspace)?.run_default(&Options::default())),
             ],
         ),
         stage(First, "doctests", &[Tests], &[("examples", checks::doctests)]).in_background(),
@@ -128,12 +128,14 @@ const STAGES: &[Stage] = {
         stage(
             Extended,
             "sources",
-            &[Node, Python],
+            &[Node, Python, Linters],
             &[
                 ("planted", sim::check_patches),
                 ("fuzz-lock", fuzz::check_lock_file),
                 ("contracts", contracts::check),
                 ("licences", checks::licences),
+                ("ci-scripts", checks::ci_scripts),
+                ("installed-features", checks::installed_features),
             ],
         )
         .in_background(),

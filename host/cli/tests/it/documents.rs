@@ -29,7 +29,6 @@ const OTHERS: &[&str] = &[
     "cargo add ",
     "cargo build ",
     "cargo install --locked --path host/cli",
-    "cargo nextest run",
     "cargo run ",
     "cargo test",
     "cast ",

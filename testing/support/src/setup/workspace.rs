@@ -14,6 +14,9 @@ pub fn lints_in_build() -> bool {
     std::env::var_os("EIGENSHIFT_LINT_IN_BUILD").is_some()
 }
 
+/// The cache folder, relative to the repository, if the user's is read-only.
+const FALLBACK_CACHE: &str = "target/cache/eigenshift";
+
 /// The folders of the repository and of the user's cache.
 pub struct Workspace {
     pub root: PathBuf,
@@ -25,7 +28,28 @@ impl Workspace {
     pub fn find() -> Result<Self> {
         let cache = eigenshift_build::cache_folder()
             .context("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder")?;
-        Ok(Self { root: crate::root(), cache })
+        Self::with_cache(crate::root(), cache)
+    }
+
+    /// If `cache` cannot be written, uses a folder in `target` instead, with links to the packages that `cache` has.
+    fn with_cache(root: PathBuf, cache: PathBuf) -> Result<Self> {
+        let open_lock = |cache: &Path| {
+            std::fs::create_dir_all(cache.join("locks"))?;
+            File::options().create(true).append(true).open(cache.join("locks/writable"))
+        };
+        if open_lock(&cache).is_ok() {
+            return Ok(Self { root, cache });
+        }
+        let own = root.join(FALLBACK_CACHE);
+        open_lock(&own).with_context(|| format!("cannot write {} or {}: set XDG_CACHE_HOME", cache.display(), own.display()))?;
+        for entry in cache.read_dir().into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            // Only finished packages never change. The link exists after the first call.
+            if name != "wasm-std" && !name.to_string_lossy().ends_with(".partial") {
+                drop(std::os::unix::fs::symlink(entry.path(), own.join(name)));
+            }
+        }
+        Ok(Self { root, cache: own })
     }
 
     /// The workspace of the plugins.
@@ -83,6 +107,10 @@ impl Workspace {
     pub fn child(&self, program: impl AsRef<OsStr>, folder: &Path) -> Command {
         let mut child = Command::new(program);
         child.current_dir(folder);
+        // `eigenshift plugin build` and Go have caches too.
+        if self.cache.ends_with(FALLBACK_CACHE) {
+            child.envs(self.cache.parent().map(|caches| ("XDG_CACHE_HOME", caches)));
+        }
         // Cargo sets these for the programs and tests that it runs. Some build scripts read them, and would run again after every change.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
@@ -187,4 +215,27 @@ pub fn write_if_changed(path: &Path, bytes: &[u8]) -> Result<bool> {
         .and_then(|()| std::fs::rename(&partial, path))
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::setup::packages::cached;
+
+    #[test]
+    fn a_cache_that_is_missing_or_cannot_be_written_still_provides_packages() {
+        let folder = tempfile::tempdir().unwrap();
+        let user_cache = folder.path().join("missing/cache");
+        let find = || Workspace::with_cache(folder.path().join("clone"), user_cache.clone()).unwrap();
+        let install = |name: &str, text: &str| {
+            let package = cached(&find(), name, name, |folder| Ok(std::fs::write(folder.join("file"), text)?)).unwrap();
+            std::fs::read_to_string(package.join("file")).unwrap()
+        };
+        assert_eq!((install("old", "first").as_str(), find().cache), ("first", user_cache.clone()));
+        // Permissions do not stop root, but a file in the place of a folder does.
+        remove_folder(&user_cache.join("locks")).unwrap();
+        std::fs::write(user_cache.join("locks"), "").unwrap();
+        assert_eq!([install("old", "second"), install("new", "second")], ["first", "second"]);
+        assert!(!user_cache.join("new").exists());
+    }
 }
