@@ -9,8 +9,11 @@ const THIRD_PARTY: [&str; 3] = [
     "build/serde-json-0123456789abcdef/output",
     "deps/libserde_json-0123456789abcdef.rlib",
 ];
-const OWN: [&str; 3] =
-    [".fingerprint/eigenshift-types-fedcba9876543210/lib", "deps/libeigenshift_types-fedcba9876543210.rlib", "eigenshift"];
+const OWN: [&str; 3] = [
+    ".fingerprint/eigenshift-types-fedcba9876543210/lib",
+    "deps/libeigenshift_types-fedcba9876543210.rlib",
+    "eigenshift",
+];
 
 /// Runs the script in a new clone, which has been built if the command is `save`. Returns the built files that it has afterwards.
 fn run(command: &str, lock: &str, cache: &Path) -> Vec<&'static str> {

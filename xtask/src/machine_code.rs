@@ -25,7 +25,8 @@ pub fn build_within_budgets(workspace: &Workspace, cargo: &mut Command, what: &s
         eprintln!("the budgets in {BUDGETS} are not checked: they are for Linux on x86_64");
         return Ok(());
     }
-    let budgets = std::fs::read_to_string(workspace.root.join(BUDGETS)).with_context(|| format!("cannot read {BUDGETS}"))?;
+    let budgets =
+        std::fs::read_to_string(workspace.root.join(BUDGETS)).with_context(|| format!("cannot read {BUDGETS}"))?;
     let budgets = parse_budgets(&budgets)?;
     let sizes = measure(&messages)?;
     eprintln!("{:<24}{:>8}{:>8}", "optimized machine code", "KiB", "budget");
@@ -112,7 +113,9 @@ mod tests {
         for budgets in [format!("eigenshift-ledger {}", size - 1), String::new()] {
             assert!(check(&budgets).unwrap_err().contains(&format!("eigenshift-ledger has {size} KiB")));
         }
-        assert!(check(&format!("eigenshift-ledger {size}\neigenshift-team 1")).unwrap_err().contains("no optimized code"));
+        assert!(
+            check(&format!("eigenshift-ledger {size}\neigenshift-team 1")).unwrap_err().contains("no optimized code")
+        );
     }
 
     #[test]
@@ -120,7 +123,8 @@ mod tests {
         let read = |file: &str| std::fs::read_to_string(eigenshift_testing::root().join(file)).unwrap();
         let budgets = parse_budgets(&read(BUDGETS)).unwrap();
         let manifest = read("Cargo.toml");
-        let crates = manifest.lines().filter(|line| line.contains("path = \"host/")).filter_map(|line| line.split(' ').next());
+        let crates =
+            manifest.lines().filter(|line| line.contains("path = \"host/")).filter_map(|line| line.split(' ').next());
         for name in crates.chain(["eigenshift"]) {
             assert_ne!(budgets.contains_key(name), manifest.contains(&format!("\n{name}.opt-level = 0\n")), "{name}");
         }

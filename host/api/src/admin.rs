@@ -10,7 +10,7 @@ mod overview;
 mod questions;
 
 use std::net::SocketAddr;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -32,7 +32,6 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-use crate::routes::{Routes, committed_document, route};
 use self::audit::{AuditFilter, Shed};
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
@@ -41,6 +40,7 @@ use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_meth
 use crate::hosting::{self, Hosting};
 #[cfg(feature = "openapi")]
 use crate::openapi::{complete, require_admin_token};
+use crate::routes::{Routes, committed_document, route};
 #[cfg(feature = "openapi")]
 use crate::schemas;
 use crate::{ApiError, Avss, Logs, body, page};
@@ -232,7 +232,8 @@ pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token
         Admin { env, avss, logs, hosting, token, checks: Checks::default(), audit: Arc::default(), task_requests };
     // A browser cannot send the token when it loads the page.
     let page_files = page::routes::<Admin>().router.method_not_allowed_fallback(wrong_method);
-    all_routes().router
+    all_routes()
+        .router
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(admin.clone(), authorize))

@@ -16,9 +16,9 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::routes::{Routes, route};
 use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
 use crate::error::ErrorBody;
+use crate::routes::{Routes, route};
 use crate::{ApiError, Avss};
 
 /// Below this much free disk space, a node will soon be unable to persist what it acknowledges.

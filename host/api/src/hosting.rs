@@ -14,12 +14,12 @@ use eigenshift_types::ids::InvalidId;
 use eigenshift_types::{AvsId, Bytes, ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
 
-use crate::routes::{Routes, route};
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
 use crate::costs::Costs;
 use crate::error::{ApiResult, ErrorBody};
 use crate::logs::Page;
+use crate::routes::{Routes, route};
 #[cfg(feature = "openapi")]
 use crate::schemas;
 use crate::{ApiError, body};

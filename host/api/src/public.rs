@@ -3,7 +3,7 @@
 mod state;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -29,12 +29,12 @@ use http::header;
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use crate::routes::{Routes, committed_document, route};
 use crate::admin::AvsPath;
 use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
 use crate::health::{self, HealthChecker, HealthReport};
 #[cfg(feature = "openapi")]
 use crate::openapi::complete;
+use crate::routes::{Routes, committed_document, route};
 use crate::{ApiError, Avss, body, metrics, page};
 
 /// Maximum size of a join request.
@@ -119,11 +119,13 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
     let health: Router = health.router.with_state(checker.clone());
     let public = Public { env, avss, checker, query_lock: Arc::default(), peer_query_lock: Arc::default() };
     // These routes wait for a health check before they take the throttle lock: the wait uses no CPU, and must not block other queries.
-    let reports = reports.router
+    let reports = reports
+        .router
         .route_layer(middleware::from_fn_with_state(public.clone(), throttle))
         .route_layer(middleware::from_fn_with_state(public.clone(), with_health_report));
     let queries = queries.router.route_layer(middleware::from_fn_with_state(public.clone(), throttle));
-    others.router
+    others
+        .router
         .merge(queries)
         .merge(reports)
         .with_state(public)

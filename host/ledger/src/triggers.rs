@@ -28,7 +28,8 @@ impl State {
         push_bounded(&mut self.triggers, trigger, max);
     }
 
-    pub(crate) fn release_trigger(&mut self, trigger: &TriggerId) {
+    /// Forgets that a trigger was consumed.
+    pub fn release_trigger(&mut self, trigger: &TriggerId) {
         while let Some(at) = self.triggers.iter().position(|known| known == trigger) {
             self.triggers.remove(at);
             self.trigger_hashes.0.remove(at);
@@ -38,23 +39,5 @@ impl State {
     pub(crate) fn has_trigger(&self, trigger: &TriggerId) -> bool {
         debug_assert_eq!(self.triggers.len(), self.trigger_hashes.0.len());
         self.trigger_hashes.0.contains(&hash(trigger)) && self.triggers.contains(trigger)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_hashes_follow_evictions_releases_and_snapshots() {
-        let trigger = |number: u32| TriggerId::Request { key: number.to_string() };
-        let mut state = State::default();
-        (0..1030).for_each(|number| state.push_trigger(trigger(number)));
-        state.release_trigger(&trigger(7));
-        assert_eq!(
-            [5, 6, 7, 1029, 1030].map(|number| state.is_used(&trigger(number))),
-            [false, true, false, true, false]
-        );
-        assert!(State::restore(&state.snapshot()).unwrap() == state);
     }
 }

@@ -16,13 +16,3 @@ pub fn text(ms: u64) -> String {
 pub fn text_of(duration: Duration) -> String {
     text(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_duration_has_the_largest_unit_that_leaves_a_whole_number() {
-        assert_eq!([0, 1500, 90_000, 120_000, 86_400_000].map(text), ["0ms", "1500ms", "90s", "2m", "24h"]);
-    }
-}

@@ -12,10 +12,10 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
 
-use crate::routes::{Routes, route};
 use super::Admin;
 use crate::costs::{AvsCosts, BurnRates, Costs};
 use crate::metrics::{CONTENT_TYPE, Labels, Metric, counter, ether, gauge};
+use crate::routes::{Routes, route};
 
 const COUNTERS: [Metric<AvsCosts, f64>; 6] = [
     ("avs_gas_paid_ether", "Fees in the receipts of the AVS's transactions", |costs| ether(costs.gas_paid)),

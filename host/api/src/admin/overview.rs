@@ -9,11 +9,11 @@ use eigenshift_types::{Address, AvsId};
 use futures::future::join;
 use serde::{Deserialize, Serialize};
 
-use crate::routes::{Routes, route};
 use super::Admin;
 use crate::avss::{AvsEntry, Phase};
 use crate::costs::{AvsCosts, BurnRates, SharedCosts, SubmittedRewards};
 use crate::error::{ApiResult, ErrorBody};
+use crate::routes::{Routes, route};
 
 const MAX_ROWS: usize = 100;
 

@@ -7,12 +7,12 @@ use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::avs::unlock::{Unlock, Unlocked};
 use serde::{Deserialize, Serialize};
 
-use crate::routes::{Routes, route};
 use super::{Admin, AvsPath, MAX_SMALL_BODY_BYTES, avs_handle};
+use crate::body;
 use crate::error::{ApiResult, ErrorBody};
+use crate::routes::{Routes, route};
 #[cfg(feature = "openapi")]
 use crate::schemas;
-use crate::{body};
 
 /// The reply to `POST /v1/avs/{avs}/questions/retry`. A question is a contract event that becomes a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,10 +26,10 @@ use axum::Router;
 use eigenshift_env::{Env, Listener};
 use tokio_util::sync::CancellationToken;
 
-use crate::routes::{Routes, route};
 use crate::Avss;
 use crate::error::{unknown_path, wrong_method};
 use crate::hosting::Hosting;
+use crate::routes::{Routes, route};
 pub use clients::{Client, Clients};
 pub use tls::{Tls, TlsError};
 

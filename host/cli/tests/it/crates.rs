@@ -150,3 +150,19 @@ fn no_two_folders_of_a_crate_import_each_other() {
         }
     }
 }
+
+/// Cargo would ignore them silently.
+#[test]
+fn a_library_whose_unit_tests_are_off_has_none() {
+    for name in ORDER {
+        let folder = root().join("host").join(name);
+        if std::fs::read_to_string(folder.join("Cargo.toml")).unwrap().contains("[lib]\ntest = false") {
+            let grep = Command::new("grep")
+                .args(["-rlE", r"#\[(cfg\(|tokio::)?test"])
+                .arg(folder.join("src"))
+                .output()
+                .unwrap();
+            assert_eq!(grep.status.code(), Some(1), "move to `tests`: {}", String::from_utf8_lossy(&grep.stdout));
+        }
+    }
+}

@@ -43,6 +43,7 @@ mod projects;
 mod publishing;
 mod questions;
 mod recording;
+mod releases;
 mod requests;
 mod rescue;
 mod service;

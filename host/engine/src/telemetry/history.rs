@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use eigenshift_types::B256;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -28,6 +28,7 @@ mod ring;
 mod table;
 mod takeover;
 mod timers;
+mod triggers;
 mod units;
 mod version_4;
 mod version_5;

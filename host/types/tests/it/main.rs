@@ -8,6 +8,9 @@
     reason = "tests stop at the first surprise"
 )]
 
+mod domains;
+mod text;
+
 use alloy_primitives::{Address, B256, Bytes, U256, U512, address, b256, hex, keccak256};
 use eigenshift_types::frame::{self, FrameError};
 use eigenshift_types::{

@@ -41,7 +41,8 @@ impl Workspace {
             return Ok(Self { root, cache });
         }
         let own = root.join(FALLBACK_CACHE);
-        open_lock(&own).with_context(|| format!("cannot write {} or {}: set XDG_CACHE_HOME", cache.display(), own.display()))?;
+        open_lock(&own)
+            .with_context(|| format!("cannot write {} or {}: set XDG_CACHE_HOME", cache.display(), own.display()))?;
         for entry in cache.read_dir().into_iter().flatten().flatten() {
             let name = entry.file_name();
             // Only finished packages never change. The link exists after the first call.

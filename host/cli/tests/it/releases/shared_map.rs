@@ -7,9 +7,9 @@ use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::test_each_release;
 use serde_json::Value;
 
-use crate::ecdsa::{Avs, Plugin};
-use crate::questions::restore_chains;
-use crate::{current, includes, pack, read_json, unpack};
+use super::ecdsa::{Avs, Plugin};
+use super::questions::restore_chains;
+use super::{current, includes, pack, read_json, unpack};
 
 const ARCHIVE: &str = "shared-map.tar.gz";
 const ACCOUNTS: [Address; 3] = [Address::repeat_byte(1), Address::repeat_byte(2), Address::repeat_byte(3)];

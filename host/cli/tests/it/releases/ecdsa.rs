@@ -11,8 +11,8 @@ use eigenshift_testing::nodes::example;
 use eigenshift_testing::releases::Release;
 use serde_json::{Value, json};
 
-use crate::chain::Chain;
-use crate::node::Member;
+use super::chain::Chain;
+use super::node::Member;
 
 const ID: &str = "frozen";
 const CHAIN_ID: u64 = 31337;

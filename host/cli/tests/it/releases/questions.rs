@@ -8,9 +8,9 @@ use eigenshift_testing::releases::{self, Release};
 use eigenshift_testing::test_each_release;
 use serde_json::{Value, json};
 
-use crate::ecdsa::{Avs, Plugin};
-use crate::node::Member;
-use crate::{current, includes, pack, read_json, unpack};
+use super::ecdsa::{Avs, Plugin};
+use super::node::Member;
+use super::{current, includes, pack, read_json, unpack};
 
 struct Case {
     archive: &'static str,

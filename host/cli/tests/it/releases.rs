@@ -1,13 +1,6 @@
 //! The stored data and the HTTP replies of earlier releases are still valid.
 //!
 //! `cargo xtask freeze` writes the files in `testing/releases` with the ignored tests here, and with the release's program.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "tests fail by panicking"
-)]
 
 mod answers;
 mod chain;

@@ -9,8 +9,8 @@ use eigenshift_testing::releases::{self, Release, V0_3, V0_4};
 use eigenshift_testing::test_each_release;
 use serde_json::Value;
 
-use crate::ecdsa::{Avs, Plugin};
-use crate::{COMMAND_TIMEOUT, current};
+use super::ecdsa::{Avs, Plugin};
+use super::{COMMAND_TIMEOUT, current};
 
 const REFERENCE: &str = "team/frozen:stable";
 const MANIFEST_PATH: &str = "/v2/team/frozen/manifests/stable";

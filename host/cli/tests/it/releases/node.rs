@@ -10,7 +10,7 @@ use eigenshift_testing::wait::Wait;
 use eigenshift_types::B256;
 use serde_json::Value;
 
-use crate::COMMAND_TIMEOUT;
+use super::COMMAND_TIMEOUT;
 
 const WAIT: Wait = Wait { timeout: COMMAND_TIMEOUT, interval: Duration::from_millis(100) };
 

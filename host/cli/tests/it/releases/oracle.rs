@@ -15,9 +15,9 @@ use eigenshift_testing::process::free_port;
 use eigenshift_testing::releases::{Release, V0_1, V0_2};
 use eigenshift_types::Bundle;
 
-use crate::chain::Chain;
-use crate::current;
-use crate::node::Member;
+use super::chain::Chain;
+use super::current;
+use super::node::Member;
 
 pub const API_KEY: &str = "test";
 const API_CLIENT: &str = r#"

@@ -4,8 +4,8 @@ use eigenshift_testing::nodes::Node;
 use eigenshift_testing::nodes::http::{self, Reply};
 use serde_json::{Value, json};
 
-use crate::COMMAND_TIMEOUT;
-use crate::oracle::{API_KEY, Oracle};
+use super::COMMAND_TIMEOUT;
+use super::oracle::{API_KEY, Oracle};
 
 /// Listener, method, path and body of requests. They change nothing that another one needs.
 const REQUESTS: [(bool, &str, &str, &str); 29] = [
