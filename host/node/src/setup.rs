@@ -47,7 +47,8 @@ pub struct AvsSetup {
     /// only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
     /// The lowest threshold in percent that this operator accepts for observers and served results, if the contract has no
-    /// `thresholdPercentage()`. `None` selects 67, or the cluster's lower threshold if this node has bootstrapped it.
+    /// `thresholdPercentage()`. Values above 67 count as 67. `None` selects 67, or the cluster's lower threshold if this node has bootstrapped
+    /// it, or was its member before release 0.6.
     pub min_threshold: Option<u8>,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,

@@ -172,7 +172,12 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let first = stored.filter(|_| options.is_bootstrap || !fresh).unwrap_or(u8::MAX).min(DEFAULT_MIN_THRESHOLD);
     let pinning_guard = guard.clone();
     let pinned = io_pool.run(move || pinning_guard.pin_threshold(first)).await.map_err(|_| GuardError::Closed)??;
-    let own_minimum = options.min_threshold.map_or(pinned, |configured| configured.min(pinned));
+    let own_minimum = options.min_threshold.unwrap_or(pinned).min(DEFAULT_MIN_THRESHOLD);
+    if own_minimum < DEFAULT_MIN_THRESHOLD {
+        tracing::info!(
+            "unless the contract states a threshold, this node accepts {own_minimum} %: `thresholds` in [avs.cluster] sets that"
+        );
+    }
     let required_stake =
         RequiredStake::new(env.clone(), Arc::clone(&options.chain), service.service_manager, own_minimum);
     let evidence_env = env.clone();
@@ -214,6 +219,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
             env.clone(),
             Arc::clone(&options.chain),
             options.source,
+            options.registry,
             replica.clone(),
             table_store,
         ),

@@ -74,7 +74,6 @@ pub(crate) struct TaskOperators {
 /// The table that was in force at `head`.
 #[derive(Clone)]
 struct TableChoice {
-    registry: Registry,
     head: Header,
     table: Table,
 }
@@ -84,6 +83,8 @@ pub(crate) struct OperatorSets {
     chain: Arc<dyn Chain>,
     /// The chain on which operators register. Usually the same as `chain`.
     source: Arc<dyn Chain>,
+    /// The registry in the operator's own configuration.
+    registry: Registry,
     /// Keyed by registry contract and block hash. Sets from operator tables are keyed by certificate verifier contract and Merkle root.
     by_location: Cache<(Address, B256), Arc<OperatorSet>, MAX_CACHED>,
     /// The reads that will fill `by_location`.
@@ -92,7 +93,7 @@ pub(crate) struct OperatorSets {
     latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     history: History,
     /// The newest table of a block, by the block's hash.
-    own_tables: Cache<B256, (Registry, Option<Table>), MAX_CACHED>,
+    own_tables: Cache<B256, Option<Table>, MAX_CACHED>,
     /// Keyed by a question's own table, so that a backlog shares one search.
     choices: Cache<u32, TableChoice, MAX_CACHED>,
     tables: TableStore,
@@ -102,10 +103,18 @@ pub(crate) struct OperatorSets {
 }
 
 impl OperatorSets {
-    pub fn new(env: Env, chain: Arc<dyn Chain>, source: Arc<dyn Chain>, replica: Replica, tables: TableStore) -> Self {
+    pub fn new(
+        env: Env,
+        chain: Arc<dyn Chain>,
+        source: Arc<dyn Chain>,
+        registry: Registry,
+        replica: Replica,
+        tables: TableStore,
+    ) -> Self {
         Self {
             chain,
             source,
+            registry,
             replica,
             history: History::default(),
             own_tables: Cache::default(),
@@ -116,6 +125,12 @@ impl OperatorSets {
             latest_reply: Mutex::default(),
             decoded: Cache::default(),
         }
+    }
+
+    /// Reads from a registry that a forged ledger names would fill the caches: a table's root does not commit to its accounts.
+    fn check_registry(&self, settings: &Settings) -> Result<(), Error> {
+        let is_own = is_same_registry(&settings.registry, &self.registry);
+        if is_own { Ok(()) } else { Err(Error::InvalidInput(OTHER_REGISTRY.to_owned())) }
     }
 
     /// Whether an account is currently registered as an operator.
@@ -131,6 +146,7 @@ impl OperatorSets {
 
     /// Reads the operators that may respond to a task with this reference block.
     pub async fn at(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
+        self.check_registry(settings)?;
         let quorums = &settings.quorums.numbers;
         if let Some(registry) = settings.registry.tables() {
             let table = self.history.table(self.chain.as_ref(), &settings.registry, block).await?;
@@ -184,13 +200,13 @@ impl OperatorSets {
         let own_time = own.as_ref().map(|table| table.time);
         let mut table = own.filter(|table| still_holds(table, block) || is_pinned(table)).or_else(|| {
             let known = self.choices.get(&own_time?)?;
-            (known.registry == settings.registry && still_holds(&known.table, &known.head)).then_some(known.table)
+            still_holds(&known.table, &known.head).then_some(known.table)
         });
         if table.is_none() {
             let asked = block.block.number;
             table = self.history.table_in_force(self.chain.as_ref(), &registry, asked, own_time, &head).await?;
             if let Some((time, table)) = own_time.zip(table.clone()) {
-                self.choices.put(time, TableChoice { registry: settings.registry, head, table });
+                self.choices.put(time, TableChoice { head, table });
             }
         }
         let table = table::check_usable(table, &settings.registry, block.timestamp)?;
@@ -217,12 +233,12 @@ impl OperatorSets {
     }
 
     async fn own_table(&self, settings: &Settings, block: &Header) -> Result<Option<Table>, Error> {
-        let known = self.own_tables.get(&block.block.hash).filter(|(registry, _)| *registry == settings.registry);
-        if let Some((_, table)) = known {
+        self.check_registry(settings)?;
+        if let Some(table) = self.own_tables.get(&block.block.hash) {
             return Ok(table);
         }
         let table = self.history.newest_table(self.chain.as_ref(), &settings.registry, block).await?;
-        self.own_tables.put(block.block.hash, (settings.registry, table.clone()));
+        self.own_tables.put(block.block.hash, table.clone());
         Ok(table)
     }
 

@@ -16,11 +16,15 @@ use eigenshift_types::{Address, B256, Quorums};
 pub(crate) const DEFAULT_MIN_THRESHOLD: u8 = 67;
 /// How long the contract's terms are used without another read.
 const TERMS_LIFETIME: Duration = Duration::from_secs(120);
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a failed read is not repeated. The callers that have waited for it get its error at once.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 sol! {
     function thresholdPercentage() returns (uint8);
     function quorums() returns (bytes);
+    /// The name in the price oracle.
+    function quorumNumbers() returns (bytes);
 }
 
 /// What the service manager requires of an answer. A field is `None` if the contract has no such getter.
@@ -66,7 +70,9 @@ impl ContractTerms {
             Some(_) => {
                 "; the contract requires more than the cluster: raise `thresholds` with `eigenshift cluster set`"
             }
-            None => "; to accept the cluster's lower threshold, set the same `thresholds` in this node's [avs.cluster]",
+            None => {
+                "; to accept the cluster's lower threshold, copy its `quorums`, `thresholds` and `allow-minority-thresholds` from `eigenshift cluster settings --toml` to this node's [avs.cluster]"
+            }
         };
         Ok(Requirement { quorums, advice })
     }
@@ -78,36 +84,40 @@ pub(crate) struct RequiredStake {
     service_manager: Address,
     /// In percent. It applies if the contract states no threshold.
     own_minimum: u8,
-    /// The terms, and when they were read (monotonic). Locked during a read, so that concurrent callers share it.
-    terms: tokio::sync::Mutex<Option<(ContractTerms, Duration)>>,
+    /// The latest read, and when it expires (monotonic). Locked during a read, so that concurrent callers share it.
+    latest: tokio::sync::Mutex<Option<(Result<ContractTerms, Error>, Duration)>>,
 }
 
 impl RequiredStake {
     pub fn new(env: Env, chain: Arc<dyn Chain>, service_manager: Address, own_minimum: u8) -> Self {
-        Self { env, chain, service_manager, own_minimum, terms: Default::default() }
+        Self { env, chain, service_manager, own_minimum, latest: Default::default() }
     }
 
     /// What this operator requires for a task with these quorums.
     #[eigenshift_env::boxed]
     pub async fn of(&self, task: &Quorums) -> Result<Requirement, RequirementError> {
-        let terms = self.env.timeout(READ_TIMEOUT, self.terms()).await;
-        let terms = terms.unwrap_or(Err(Error::Timeout { what: "reading the contract's threshold" }))?;
-        terms.requirement(task, self.own_minimum)
+        let mut latest = self.latest.lock().await;
+        if let Some((terms, _)) = latest.as_ref().filter(|(_, expiry)| self.env.clock.monotonic() < *expiry) {
+            return terms.clone()?.requirement(task, self.own_minimum);
+        }
+        let terms = self.env.timeout(READ_TIMEOUT, self.read_terms()).await;
+        let terms = terms.unwrap_or(Err(Error::Timeout { what: "reading the contract's threshold" }));
+        let lifetime = if terms.is_ok() { TERMS_LIFETIME } else { FAILURE_LIFETIME };
+        *latest = Some((terms.clone(), self.env.clock.monotonic() + lifetime));
+        terms?.requirement(task, self.own_minimum)
     }
 
-    async fn terms(&self) -> Result<ContractTerms, Error> {
-        let mut known = self.terms.lock().await;
-        let now = self.env.clock.monotonic();
-        if let Some((terms, _)) = known.as_ref().filter(|(_, read_at)| now < *read_at + TERMS_LIFETIME) {
-            return Ok(terms.clone());
-        }
+    async fn read_terms(&self) -> Result<ContractTerms, Error> {
         let head = self.chain.head().await?.block.hash;
-        let threshold = self.read(thresholdPercentageCall {}, head).await?;
-        // Without a threshold, a function of that name may mean something else.
-        let quorums = if threshold.is_some() { self.read(quorumsCall {}, head).await? } else { None };
-        let terms = ContractTerms { threshold, quorums: quorums.map(Vec::from) };
-        *known = Some((terms.clone(), now));
-        Ok(terms)
+        // Without a threshold, a function named `quorums` may mean something else.
+        let Some(threshold) = self.read(thresholdPercentageCall {}, head).await? else {
+            return Ok(ContractTerms::default());
+        };
+        let quorums = match self.read(quorumsCall {}, head).await? {
+            None => self.read(quorumNumbersCall {}, head).await?,
+            quorums => quorums,
+        };
+        Ok(ContractTerms { threshold: Some(threshold), quorums: quorums.map(Vec::from) })
     }
 
     /// `None` if the contract has no such function.

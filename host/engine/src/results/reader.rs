@@ -220,6 +220,9 @@ impl ResultReader {
     async fn result(&self, task: &Task) -> Result<TaskResult, ResultError> {
         let state = state_of(task);
         let result = TaskResult { state, ..self.open_result(&task.spec)? };
+        if state == ResultState::Certified && task.certificates.is_empty() {
+            return Err(invalid(&task.spec, "the ledger has no certificate for it"));
+        }
         // The voters may have failed a task because they found it invalid.
         if matches!(state, ResultState::Open | ResultState::Failed) || task.certificates.is_empty() {
             return Ok(result);

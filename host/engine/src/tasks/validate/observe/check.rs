@@ -33,6 +33,12 @@ pub(super) async fn shortfall(
     entries: &[Entry],
 ) -> Result<Option<String>, NoResponse> {
     let Requirement { quorums, advice } = ctx.required_stake.of(&spec.quorums).await?;
+    // Any observer would reach the threshold of such a quorum.
+    if let Some(empty) =
+        set.quorums.iter().find(|quorum| quorums.numbers.contains(&quorum.number) && quorum.total_stake.get().is_zero())
+    {
+        return Ok(Some(format!("quorum {} has no stake", empty.number)));
+    }
     let observers = entries.iter().filter_map(|entry| Some(set.operators.get(entry.position)?.address));
     Ok(missing_stake(set, &quorums, observers).map(|missing| format!("there are too few observers: {missing}{advice}")))
 }
