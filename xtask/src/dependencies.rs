@@ -26,7 +26,7 @@ fn run(command: &str, lock: &str, cache: &Path) -> Vec<&'static str> {
         std::fs::write(file, "").unwrap();
     }
     let mut script = Command::new(eigenshift_testing::root().join(".ci/dependencies"));
-    script.arg(command).current_dir(&clone).env("XDG_CACHE_HOME", cache).env_remove("CARGO_TARGET_DIR");
+    script.args([command, "host"]).current_dir(&clone).env("XDG_CACHE_HOME", cache).env_remove("CARGO_TARGET_DIR");
     assert!(script.status().unwrap().success());
     THIRD_PARTY.into_iter().chain(OWN).filter(|file| built.join(file).exists()).collect()
 }
@@ -40,7 +40,7 @@ fn a_clone_of_any_commit_gets_only_the_third_party_crates_of_the_latest_run() {
         assert_eq!(run("restore", lock, cache.path()), THIRD_PARTY);
     }
     run("save", &other_lock, cache.path());
-    assert_eq!(cache.path().join("eigenshift").read_dir().unwrap().count(), 1);
+    assert_eq!(cache.path().join("eigenshift/dependencies/host").read_dir().unwrap().count(), 1);
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all
     let folder = tempfile::tempdir().unwrap();
     let out = demo(folder.path(), &[]).success();
     assert_passed(&out, 16);
-    assert_shown(&std::fs::read_to_string(root().join("README.md")).unwrap(), "cargo xtask demo", &out);
+    assert_shown(&std::fs::read_to_string(root().join("README.md")).unwrap(), "eigenshift demo", &out);
     let summary = summary(&out);
     let stopped = value(&summary, "killed").trim_start_matches("operator ").trim_end_matches(", while it led");
     let led = value(&summary, "operators that led").strip_suffix(" (at least 3 wanted)").unwrap();
