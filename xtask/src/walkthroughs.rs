@@ -54,6 +54,7 @@ anvil() {
     await 8545 'GET / HTTP/1.0\r\n\r\n' HTTP "$logs/chain"
 }
 eigenshift() {
+    if [ "$1" = demo ]; then return; fi
     # The other operators of the configuration do not run yet, and the doctor says so.
     if [ "$1" = doctor ]; then
         if command eigenshift doctor > "$logs/doctor"; then return 1; fi
@@ -159,8 +160,7 @@ fn read(workspace: &Workspace, page: &str) -> Result<String> {
 /// Runs the pages for operators: first four nodes in a clone of the repository, then a single node in a separate folder.
 fn operate(workspace: &Workspace) -> Result<()> {
     let example = read(workspace, "examples/price-oracle/README.md")?;
-    let commands =
-        script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
+    let commands =script(&example).replace("\"$(cargo xtask anvil)\"", "anvil");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     // A running node would create files while its folder is being deleted.
     // Exit codes are ignored: nodes that all stop at once may be unable to hand over their work.

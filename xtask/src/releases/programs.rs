@@ -1,5 +1,6 @@
 //! Builds the binaries of a release from the git history, once. They are kept in the cache folder.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -42,14 +43,14 @@ pub fn unpack(workspace: &Workspace, release: Release) -> Result<PathBuf> {
     Ok(folder)
 }
 
-/// Whether the release's lock file has the same third-party crates as this checkout's.
+/// Whether this checkout's lock file has all third-party crates of the release's, in the same versions.
 pub fn has_same_libraries(workspace: &Workspace, release: Release) -> bool {
     let checksums =
-        |lock: &str| Vec::from_iter(lock.lines().filter(|line| line.starts_with("checksum")).map(str::to_owned));
+        |lock: &str| BTreeSet::from_iter(lock.lines().filter(|line| line.starts_with("checksum")).map(str::to_owned));
     let theirs =
         workspace.child("git", &workspace.root).args(["show", &format!("{}:Cargo.lock", release.commit)]).output();
     let ours = read(&workspace.root.join("Cargo.lock")).unwrap_or_default();
-    theirs.is_ok_and(|theirs| checksums(&String::from_utf8_lossy(&theirs.stdout)) == checksums(&ours))
+    theirs.is_ok_and(|theirs| checksums(&String::from_utf8_lossy(&theirs.stdout)).is_subset(&checksums(&ours)))
 }
 
 /// Returns the folder with the release's `eigenshift`, `member` and `replay`.

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use eigenshift_engine::Triggered;
 use eigenshift_engine::results::{ReplyWhen, ResultState, TaskResult};
 use eigenshift_types::{B256, Bytes, TaskIndex, sha256};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 
 use super::Applications;

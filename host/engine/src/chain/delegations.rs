@@ -13,7 +13,7 @@ use eigenshift_chain::registry::permissions;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_env::Env;
 use eigenshift_ledger::State;
-use eigenshift_types::{Address, NodeId, NodePublicKey, Registry, Service, SignedJoin};
+use eigenshift_types::{Address, ClusterId, NodeId, NodePublicKey, Registry, Service, SignedJoin};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
@@ -46,10 +46,10 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
-    /// `None` unless the join is signed, and is for this AVS. The ledger has checked both, but it may be forged.
-    fn of(signed: &SignedJoin, service: &Service) -> Option<Self> {
+    /// `None` unless the join is signed, and is for this cluster. The ledger has checked both, but it may be forged.
+    fn of(signed: &SignedJoin, service: &Service, cluster: ClusterId) -> Option<Self> {
         let join = &signed.join;
-        let signer = signed.signer().filter(|_| join.service == *service)?;
+        let signer = signed.signer().filter(|_| join.service == *service && join.cluster_id == cluster)?;
         Some(Self { operator: join.operator, key: join.node_key, signer })
     }
 }
@@ -124,6 +124,7 @@ pub(crate) struct Delegations {
     source: Arc<dyn Chain>,
     replica: Replica,
     service: Service,
+    cluster: ClusterId,
     /// The registry in the operator's own configuration.
     registry: Registry,
     /// Each member's current join, and what it says.
@@ -133,8 +134,8 @@ pub(crate) struct Delegations {
 }
 
 impl Delegations {
-    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service: Service, registry: Registry) -> Self {
-        Self { env, source, replica, service, registry, joins: Mutex::default(), known: Cache::default() }
+    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service: Service, cluster: ClusterId, registry: Registry) -> Self {
+        Self { env, source, replica, service, cluster, registry, joins: Mutex::default(), known: Cache::default() }
     }
 
     /// The credentials of all members, unverified. Reads the ledger, so do not call it within a ledger read.
@@ -147,7 +148,7 @@ impl Delegations {
         joins.retain(|node, (join, _)| state.members.get(node).is_some_and(|member| member.join == *join));
         let mut credentials = BTreeMap::new();
         for (node, member) in &state.members {
-            let recover = || (member.join.clone(), Credential::of(&member.join, &self.service));
+            let recover = || (member.join.clone(), Credential::of(&member.join, &self.service, self.cluster));
             credentials.extend(joins.entry(*node).or_insert_with(recover).1.map(|credential| (*node, credential)));
         }
         credentials
@@ -313,9 +314,10 @@ mod tests {
         let genuine = joins.next().unwrap();
         let service = genuine.join.service.clone();
         let is_operators = |join: &SignedJoin, service: &Service| {
-            Credential::of(join, service).is_some_and(|credential| credential.signer == credential.operator)
+            Credential::of(join, service, genuine.join.cluster_id).is_some_and(|credential| credential.signer == credential.operator)
         };
         assert!(is_operators(&genuine, &service));
+        assert!(Credential::of(&genuine, &service, ClusterId(eigenshift_types::B256::repeat_byte(0xee))).is_none());
         let mut other_key = genuine.clone();
         other_key.join.node_key = joins.next().unwrap().join.node_key;
         assert!(!is_operators(&other_key, &service));

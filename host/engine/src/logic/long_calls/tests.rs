@@ -199,7 +199,7 @@ fn frozen_store(release: Release) -> (store::ResultStore, SavedResults) {
     let env = Env::real();
     let pool = env.threads.pool("disk", 1, 1).unwrap();
     let responses = vec![Bytes::from_static(b"paid"), Bytes::new()];
-    let results = [(B256::repeat_byte(1), store::SavedResult { finished_at_ms: 1_700_000_000_000, responses })];
+    let results = [(B256::repeat_byte(1), SavedResult { finished_at_ms: 1_700_000_000_000, responses })];
     (store::ResultStore { env, pool, directory: release.frozen().join("long-results") }, results.into())
 }
 
