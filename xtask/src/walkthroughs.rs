@@ -160,7 +160,7 @@ fn read(workspace: &Workspace, page: &str) -> Result<String> {
 /// Runs the pages for operators: first four nodes in a clone of the repository, then a single node in a separate folder.
 fn operate(workspace: &Workspace) -> Result<()> {
     let example = read(workspace, "examples/price-oracle/README.md")?;
-    let commands =script(&example).replace("\"$(cargo xtask anvil)\"", "anvil");
+    let commands = script(&example).replace("\"$(cargo xtask anvil)\"", "anvil");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     // A running node would create files while its folder is being deleted.
     // Exit codes are ignored: nodes that all stop at once may be unable to hand over their work.

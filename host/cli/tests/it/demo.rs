@@ -52,16 +52,6 @@ fn tasks(out: &str) -> Vec<(usize, String, String, String)> {
 }
 
 #[test]
-fn one_operator_is_enough_for_a_demo() {
-    let _alone = alone();
-    let folder = tempfile::tempdir().unwrap();
-    let out = demo(folder.path(), &["--operators", "1", "--tasks", "2"]).success();
-    assert_passed(&out, 2);
-    assert!(out.contains("the leader is not killed"), "{out}");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "it left files in the current folder");
-}
-
-#[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all_sixteen() {
     let _alone = alone();
@@ -135,16 +125,18 @@ fn a_folder_without_plugins_is_refused_with_the_way_to_build_them() {
 }
 
 #[test]
-fn the_binary_alone_runs_the_demo() {
+fn the_binary_alone_runs_a_demo_with_one_operator() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("eigenshift");
     // If this process wrote the copy, a child of another test could inherit the open file, and the copy would not start (ETXTBSY).
     finish(Command::new("cp").arg(PROGRAM).arg(&binary), TIMEOUT).success();
     let mut command = Command::new(&binary);
-    command.args(["demo", "--every", "100ms", "--tasks", "2", "--operators", "2"]);
+    command.args(["demo", "--every", "100ms", "--tasks", "2", "--operators", "1"]);
     let out = finish(command.current_dir(folder.path()).env_clear(), TIMEOUT).success();
     assert_passed(&out, 2);
+    assert!(out.contains("the leader is not killed"), "{out}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "it left files beside the binary");
 }
 
 #[test]

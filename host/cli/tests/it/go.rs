@@ -129,7 +129,7 @@ fn a_plugin_that_registers_too_late_is_told_where_to_register() {
 
 #[test]
 #[ignore = "needs Go: run `cargo xtask test go`"]
-fn each_fault_of_a_running_plugin_ends_with_its_cause_before_the_deadline() {
+fn a_build_is_reproducible_and_each_fault_of_its_plugin_ends_with_its_cause_before_the_deadline() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     server.set_nonblocking(true).unwrap();
     let dial = format!("dial {}", server.local_addr().unwrap());
@@ -147,9 +147,13 @@ fn each_fault_of_a_running_plugin_ends_with_its_cause_before_the_deadline() {
     let task = |number, request| format!("[[task]]\nname = \"case-{number}\"\nrequest = \"{request}\"\n");
     let tasks: String = cases.iter().enumerate().map(|(number, (request, _))| task(number, request)).collect();
 
-    let project = project();
+    let [(project, component), (_, in_another_folder)] = [project(), project()].map(|project| {
+        plugin(project.path(), &["build"]).success();
+        let component = std::fs::read(project.path().join("plugin.wasm")).unwrap();
+        (project, component)
+    });
+    assert!(component == in_another_folder, "the components differ");
     write(&project, "tasks.toml", &tasks);
-    plugin(project.path(), &["build"]).success();
     // Only the spinning goroutine needs more than 3 million.
     let tested = test_with_fuel(&project, 10_000_000);
     for (number, (request, cause)) in cases.into_iter().enumerate() {
@@ -164,14 +168,4 @@ fn each_fault_of_a_running_plugin_ends_with_its_cause_before_the_deadline() {
     write(&project, "tasks.toml", &format!("[[task]]\nname = \"collect\"\nrequest = \"collect\"\n{call}"));
     let tested = test_with_fuel(&project, 1_000_000_000);
     assert!(tested.out.contains(answered) && !tested.out.contains("TWO RESULTS"), "{tested:#?}");
-}
-
-#[test]
-#[ignore = "needs Go: run `cargo xtask test go`"]
-fn a_build_in_another_folder_gives_the_same_component() {
-    let [first, second] = [project(), project()].map(|project| {
-        plugin(project.path(), &["build"]).success();
-        std::fs::read(project.path().join("plugin.wasm")).unwrap()
-    });
-    assert!(first == second, "the components differ");
 }

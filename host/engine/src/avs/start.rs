@@ -200,8 +200,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let configured = (!is_fallback).then_some(started_with);
     let table_store =
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
-    let delegations =
-        Delegations::new(env.clone(), Arc::clone(&options.source), replica.clone(), service.clone(), identity.cluster, options.registry);
+    let delegations = Delegations::new(
+        env.clone(),
+        Arc::clone(&options.source),
+        replica.clone(),
+        service.clone(),
+        identity.cluster,
+        options.registry,
+    );
     let result_store =
         ResultStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("results") };
     let saved_results = result_store.read().await;

@@ -134,7 +134,14 @@ pub(crate) struct Delegations {
 }
 
 impl Delegations {
-    pub fn new(env: Env, source: Arc<dyn Chain>, replica: Replica, service: Service, cluster: ClusterId, registry: Registry) -> Self {
+    pub fn new(
+        env: Env,
+        source: Arc<dyn Chain>,
+        replica: Replica,
+        service: Service,
+        cluster: ClusterId,
+        registry: Registry,
+    ) -> Self {
         Self { env, source, replica, service, cluster, registry, joins: Mutex::default(), known: Cache::default() }
     }
 
@@ -314,7 +321,8 @@ mod tests {
         let genuine = joins.next().unwrap();
         let service = genuine.join.service.clone();
         let is_operators = |join: &SignedJoin, service: &Service| {
-            Credential::of(join, service, genuine.join.cluster_id).is_some_and(|credential| credential.signer == credential.operator)
+            Credential::of(join, service, genuine.join.cluster_id)
+                .is_some_and(|credential| credential.signer == credential.operator)
         };
         assert!(is_operators(&genuine, &service));
         assert!(Credential::of(&genuine, &service, ClusterId(eigenshift_types::B256::repeat_byte(0xee))).is_none());
