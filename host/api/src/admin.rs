@@ -36,7 +36,9 @@ use self::audit::{AuditFilter, Shed};
 use self::checks::Checks;
 pub use self::overview::{AvsOverview, Overview};
 pub use self::questions::{AbandonBefore, Abandoned, AbandonedBefore, Retried};
-use crate::error::{ApiResult, ErrorBody, ListenerError, unknown_path, wrong_method};
+#[cfg(feature = "openapi")]
+use crate::error::ErrorBody;
+use crate::error::{ApiResult, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 #[cfg(feature = "openapi")]
 use crate::openapi::{complete, require_admin_token};

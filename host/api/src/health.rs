@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
+#[cfg(feature = "openapi")]
 use crate::error::ErrorBody;
 use crate::routes::{Routes, route};
 use crate::{ApiError, Avss};

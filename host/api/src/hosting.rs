@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
 use crate::costs::Costs;
-use crate::error::{ApiResult, ErrorBody};
+use crate::error::ApiResult;
+#[cfg(feature = "openapi")]
+use crate::error::ErrorBody;
 use crate::logs::Page;
 use crate::routes::{Routes, route};
 #[cfg(feature = "openapi")]

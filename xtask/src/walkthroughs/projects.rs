@@ -5,7 +5,7 @@ use eigenshift_testing::releases::RELEASES;
 use eigenshift_testing::setup::workspace::Workspace;
 
 use super::{run_script, run_script_in};
-use crate::suite::Suite;
+use crate::suite::{ONLY_VARIABLE, Suite};
 
 /// Shell functions for [`NPM`] and [`PYPI`]. `enable_services` gives a project access to HTTP, state and configuration.
 const FUNCTIONS: &str = r#"
@@ -139,10 +139,11 @@ pub fn test_with_libraries(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Builds, tests and runs the projects that each release has generated.
+/// Builds, tests and runs the projects that each release has generated. `--only 0.5` selects one release.
 pub fn test_release_projects(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
-    for release in &RELEASES {
+    let only = std::env::var(ONLY_VARIABLE).unwrap_or_default();
+    for release in RELEASES.iter().filter(|release| release.version.contains(&only)) {
         let what = format!("the projects of release {}", release.version);
         println!("building {what}");
         let archive = release.frozen().join("projects.tar.gz");

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Admin, AvsPath, MAX_SMALL_BODY_BYTES, avs_handle};
 use crate::body;
-use crate::error::{ApiResult, ErrorBody};
+use crate::error::ApiResult;
+#[cfg(feature = "openapi")]
+use crate::error::ErrorBody;
 use crate::routes::{Routes, route};
 #[cfg(feature = "openapi")]
 use crate::schemas;

@@ -17,7 +17,9 @@ use super::Applications;
 use super::caller::Caller;
 use super::clients::{Client, Resource};
 use super::error::Refusal;
-use crate::error::{ErrorBody, ListenerError};
+#[cfg(feature = "openapi")]
+use crate::error::ErrorBody;
+use crate::error::ListenerError;
 use crate::{ApiError, body};
 
 /// The longest time that a request waits for a result.

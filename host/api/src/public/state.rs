@@ -9,7 +9,9 @@ use eigenshift_types::Bytes;
 
 use super::Public;
 use crate::ApiError;
-use crate::error::{ApiResult, ErrorBody};
+use crate::error::ApiResult;
+#[cfg(feature = "openapi")]
+use crate::error::ErrorBody;
 
 impl From<ProofError> for ApiError {
     fn from(error: ProofError) -> Self {

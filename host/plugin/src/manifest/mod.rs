@@ -50,12 +50,10 @@ pub use chains::SourceChain;
 #[cfg(feature = "schema")]
 pub use schema::schema;
 pub use shared_state::{StateEvents, StateTable};
-use subscriptions::SubscriptionTable;
+use transactions::GasFloor;
 pub use transactions::{Function, Receiver, TransactionRule};
-use transactions::{GasFloor, TransactionTable};
 pub(crate) use transactions::{delegates_privileges, signature};
 pub use triggers::Trigger;
-use triggers::TriggerTable;
 pub use values::{ConfigValue, InvalidValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
@@ -495,17 +493,17 @@ pub struct Manifest {
     /// Timers, schedules and contract events that create tasks. For each of them the leader calls `on-trigger`, so the component has to
     /// export `task-source`.
     #[serde(default, rename = "trigger", deserialize_with = "triggers::deserialize")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<TriggerTable>", length(max = 16)))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<triggers::TriggerTable>", length(max = 16)))]
     pub triggers: Vec<Trigger>,
     /// Limits the events that `[[trigger]]` or `event-filters` select to a range of blocks. Without bounds, a new
     /// version also gets earlier events whose deadline has not passed. Nodes of release 0.3 refuse this table.
     #[serde(default, rename = "subscription", deserialize_with = "subscriptions::deserialize")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<SubscriptionTable>", length(max = 16)))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<subscriptions::SubscriptionTable>", length(max = 16)))]
     pub subscriptions: Vec<Subscription>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
     #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]
-    #[cfg_attr(feature = "schema", schemars(with = "Vec<TransactionTable>", length(max = 16), extend("default" = null)))]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<transactions::TransactionTable>", length(max = 16), extend("default" = null)))]
     pub transactions: Vec<TransactionRule>,
     #[serde(skip)]
     gas_floors: Vec<GasFloor>,

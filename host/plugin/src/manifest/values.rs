@@ -14,7 +14,9 @@ use eigenshift_config::{FromText, ValueError};
 use eigenshift_types::{Amount, InvalidAmount, duration};
 #[cfg(feature = "schema")]
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde::{Deserialize, Deserializer, de};
+#[cfg(feature = "schema")]
+use serde::{Serialize, Serializer, ser};
 
 use super::Import;
 use super::transactions::{Function, Receiver};
@@ -204,6 +206,7 @@ kinds! {
     [] Amount => Self, amount, pattern(5, 96, "^[0-9][0-9.]* (ether|gwei|wei)$");
 }
 
+#[cfg(feature = "schema")]
 fn pattern(min: u64, max: u64, pattern: &str) -> Schema {
     json_schema!({ "type": "string", "minLength": min, "maxLength": max, "pattern": pattern })
 }
@@ -267,6 +270,7 @@ impl<'de, K: Kind> Deserialize<'de> for Item<K> {
 }
 
 /// A serializer that always fails, so that the schema gets no default for a string. The key's description states the default.
+#[cfg(feature = "schema")]
 fn no_default<S: Serializer>(_: S) -> Result<S::Ok, S::Error> {
     Err(ser::Error::custom("not written"))
 }
@@ -276,6 +280,7 @@ impl<K: Kind> One<K> {
         Item::<K>::deserialize(deserializer).map(|Item(_, value)| value.into())
     }
 
+    #[cfg(feature = "schema")]
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
         no_default(serializer)
     }
@@ -294,6 +299,7 @@ impl<K: Kind, const MAX: usize> List<K, MAX> {
         Ok(items.into_iter().map(|Item(_, value)| value).collect())
     }
 
+    #[cfg(feature = "schema")]
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
         no_default(serializer)
     }
@@ -320,6 +326,7 @@ impl<const MIN: u64, const MAX: u64> Number<MIN, MAX> {
         number.ok_or_else(|| de::Error::custom(format_args!("write a whole number from {MIN} to {MAX}")))
     }
 
+    #[cfg(feature = "schema")]
     pub fn serialize<T: Serialize, S: Serializer>(number: &T, serializer: S) -> Result<S::Ok, S::Error> {
         number.serialize(serializer)
     }
@@ -336,6 +343,7 @@ impl<const MIN: u64, const MAX: u64> Period<MIN, MAX> {
         time.map(Into::into).ok_or_else(|| de::Error::custom(fix()))
     }
 
+    #[cfg(feature = "schema")]
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
         no_default(serializer)
     }
