@@ -24,7 +24,7 @@
 //!   [`StateMachine::approved_digest`]). Nodes stop following a leader that sends any of these.
 //! - Only voters are elected. Voters change one at a time, within the approved limit, and only an absent one loses its seat.
 //! - Each call is checked against the role of its [`Sender`], and [charged](Charge) to that member's budget, before it is served.
-//! - A node notices when its log [stalls](Group::stall) or has [reverted](Group::reverted).
+//! - A node notices when its log [stalls](Group::stall) or has [reverted](Group::reverted), and when its [signing guard](Group::check_guard) has.
 //! - A node serves a request only if the peer's TLS key belongs to the member named as the sender, and the cluster, epoch and group match.
 //! - A member without a listener never becomes a voter. Other hosts keep only its newest reversed connection.
 //! - All input from other hosts has a size limit, which is checked before decoding.

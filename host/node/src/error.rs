@@ -243,8 +243,8 @@ pub enum NodeError {
     /// The Raft group of the AVS ended with an error.
     #[error("the Raft group stopped on this node: {0}")]
     GroupStopped(String),
-    /// Another member holds this node's own signature over a log entry that its data directory lacks. The directory was restored from a
-    /// backup, its machine was rolled back, or a copy runs elsewhere. The node could vote or sign twice.
+    /// The Raft log or the signing guard lacks something that this node once stored. The data directory or the AVS's folder in it was
+    /// restored from a backup, the machine was rolled back, or a copy runs elsewhere. The node could vote or sign twice.
     #[error(
         "node {node} runs on an old copy of its data directory, and has forgotten what it signed since; `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` rejoins under a new node id"
     )]

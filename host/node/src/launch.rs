@@ -295,7 +295,7 @@ impl Start {
             publishers: Publishers { accounts: options.publishers, threshold: publisher_threshold },
             first_bundle,
             urls: node.urls.clone(),
-            group,
+            group: group.clone(),
             replica,
             guard: directory.join(GUARD_FILE),
             evidence: directory.join(EVIDENCE_FILE),
@@ -312,7 +312,12 @@ impl Start {
             bls_pool: node.bls_pool.clone(),
             io_pool: node.io_pool.clone(),
         };
-        let handle = eigenshift_engine::avs::start(&node.env, engine).await?;
+        let started = eigenshift_engine::avs::start(&node.env, engine).await;
+        if started.is_err() {
+            // The engine has the group check the signing guard.
+            node.check_reversion(&record, &group).await?;
+        }
+        let handle = started?;
         resources.handle = Some(handle.clone());
         node.totals.add_handle(&handle);
         // The signing guard exists now. The next start must find it.

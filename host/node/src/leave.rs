@@ -8,6 +8,7 @@ use eigenshift_engine::ledger::CommandError;
 use eigenshift_engine::{LedgerClient, Replica};
 use eigenshift_ledger::Command;
 use eigenshift_types::AvsId;
+use tokio::sync::watch;
 
 use crate::error::NodeError;
 use crate::identity::Record;
@@ -50,15 +51,24 @@ impl Inner {
         Ok(())
     }
 
+    /// Returns the signing guard's write count, or `None` if the guard is missing or damaged.
+    async fn guard_writes(&self, avs: &AvsId, record: &Record) -> Result<Option<watch::Receiver<u64>>, NodeError> {
+        let path = self.directory(avs).join(GUARD_FILE);
+        let owner = Owner { node: record.node, key: self.key.public() };
+        let service = record.service.clone();
+        self.disk(move |env| Ok(Guard::open(env, &path, owner, service, false).ok().map(|guard| guard.writes()))).await
+    }
+
     /// Runs only the Raft group, without the AVS's logic and without signing, until the cluster has removed this node.
-    /// Returns whether this request is known to have ended the membership.
+    /// Returns whether this request is known to have ended the membership, and the signing guard has passed its check.
     async fn request_removal(&self, avs: &AvsId, record: &Record) -> Result<bool, NodeError> {
+        let guard_writes = self.guard_writes(avs, record).await?;
         let replica = Replica::default();
         let group = self.start_group(record, &replica).await?;
         let ledger = self.ledger(record, &replica, &group);
         let mut blocker = "there is currently no leader".to_owned();
         let result = tokio::select! {
-            result = self.wait_until_removed(record, &group, &ledger, &mut blocker) => result,
+            result = self.wait_until_removed(record, &group, &ledger, guard_writes, &mut blocker) => result,
             () = self.env.clock.sleep(REMOVAL_TIMEOUT) => Err(None),
             () = self.stop.cancelled() => Err(Some(NodeError::Stopping)),
         };
@@ -72,9 +82,14 @@ impl Inner {
         record: &Record,
         group: &Group,
         ledger: &LedgerClient,
+        guard_writes: Option<watch::Receiver<u64>>,
         blocker: &mut String,
     ) -> Result<bool, Option<NodeError>> {
         // An outdated guard must not be sealed.
+        let is_guard_current = match guard_writes {
+            Some(writes) => group.check_guard(writes).await,
+            None => false,
+        };
         self.check_reversion(record, group).await?;
         let mut removed = group.removed();
         let mut is_removal_requested = false;
@@ -114,7 +129,7 @@ impl Inner {
                 None => {}
             }
             tokio::select! {
-                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(is_accepted) },
+                changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(is_accepted && is_guard_current) },
                 () = self.env.clock.sleep(RETRY_INTERVAL) => {}
             }
         }

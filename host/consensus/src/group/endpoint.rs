@@ -72,6 +72,7 @@ pub(crate) struct Endpoint {
     appends_in_progress: Arc<()>,
     ballot: Ballot,
     witness: Witness,
+    guard_witness: Witness,
 }
 
 fn malformed(why: &str) -> Refusal {
@@ -163,6 +164,7 @@ impl Endpoint {
             appends_in_progress: Arc::default(),
             ballot: Ballot::default(),
             witness: Witness::default(),
+            guard_witness: Witness::default(),
         }
     }
 
@@ -278,6 +280,7 @@ impl Endpoint {
             Query::Announce => self.book.announce(from, std::str::from_utf8(body).ok()?),
             Query::IsHalted => self.is_halted(),
             Query::Watermark => return self.witness.exchange(&self.book, from, body).map(CallReply::Ask),
+            Query::GuardWatermark => return self.guard_witness.exchange(&self.book, from, body).map(CallReply::Ask),
         }))
     }
 

@@ -31,14 +31,14 @@ mod watermark;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_types::{AvsId, B256, ClusterId, Epoch, NodeId, NodeKey};
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::applier::{Applier, Raft};
 use crate::error::{AskError, Error, ProposeError};
@@ -64,7 +64,7 @@ use network::{GroupClient, Network};
 use options::raft_config;
 pub use progress::Stall;
 pub(crate) use propose::Proposer;
-use watermark::ReversionCheck;
+use watermark::{GuardCheck, ReversionCheck};
 
 /// Raft timeouts. All members of a group must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +145,7 @@ struct GroupInner {
     applied: watch::Receiver<Option<u64>>,
     removed: watch::Receiver<bool>,
     reverted: watch::Receiver<Option<bool>>,
+    guard_check: mpsc::Sender<GuardCheck>,
     stopped: watch::Receiver<Option<String>>,
     stop: watch::Sender<bool>,
 }
@@ -342,18 +343,21 @@ impl Group {
             poll_interval: timing.election_max,
         };
         let (reverted_sender, reverted) = watch::channel(None);
+        let (guard_check, guard_check_receiver) = mpsc::channel(1);
         let reversion = ReversionCheck {
             client: Arc::clone(&client),
             store: group_store,
             applied: applied.clone(),
             key,
             found,
+            run: B256::from(env.random_32()),
+            needs_flush: AtomicBool::new(false),
             reverted: reverted_sender,
         };
         env.spawn(until_stopped(stop_receiver.clone(), check.run()));
         env.spawn(until_stopped(stop_receiver.clone(), failover.run()));
         env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run()));
-        env.spawn(until_stopped(stop_receiver.clone(), reversion.run()));
+        env.spawn(until_stopped(stop_receiver.clone(), reversion.run(guard_check_receiver)));
         env.spawn(until_stopped(stop_receiver.clone(), regain_leadership(raft.clone(), Arc::clone(&client))));
         env.spawn(until_stopped(stop_receiver, renew_snapshots(raft.clone(), Arc::clone(&client))));
         Ok(Self(Arc::new(GroupInner {
@@ -372,6 +376,7 @@ impl Group {
             applied,
             removed,
             reverted,
+            guard_check,
             stopped,
             stop,
         })))

@@ -28,6 +28,8 @@ pub(super) enum Query {
     Watermark,
     /// See [`crate::Group::announce_url`].
     Announce,
+    /// Like [`Self::Watermark`], for the signing guard. Since release 0.6.
+    GuardWatermark,
 }
 
 impl Query {
@@ -41,6 +43,7 @@ impl Query {
             Self::IsHalted => ("is-halted", Sender::Member, QUERIES),
             Self::Watermark => ("watermark", Sender::Member, QUERIES),
             Self::Announce => ("announce", Sender::Voter, CHECKS),
+            Self::GuardWatermark => ("guard-watermark", Sender::Member, QUERIES),
         }
     }
 

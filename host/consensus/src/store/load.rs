@@ -56,7 +56,10 @@ pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, L
     let corrupt = |what: String| Error::Corrupt { group: group.clone(), what };
     let transaction = db.begin_read().map_err(redb::Error::from)?;
     let meta = transaction.open_table(META).map_err(table_error)?;
-    let identity = read_meta(&meta, group, key::IDENTITY)?;
+    let identity = read_meta::<Identity>(&meta, group, key::IDENTITY)?;
+    let guard_writes = read_meta::<(Identity, u64)>(&meta, group, key::GUARD_WRITES)?
+        .filter(|(owner, _)| Some(owner) == identity.as_ref())
+        .map_or(0, |(_, count)| count);
     let vote = read_meta::<VoteRecord>(&meta, group, key::VOTE)?.map(Into::into);
     let committed = read_meta::<LogIdRecord>(&meta, group, key::COMMITTED)?.map(Into::into);
     let former = read_meta(&meta, group, key::FORMER)?.unwrap_or_default();
@@ -76,7 +79,8 @@ pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, L
         }
         last = Some(decode_entry(value.value(), index).map_err(|error| corrupt(error.to_string()))?.log_id());
     }
-    Ok((identity, LogView { vote, committed, purged, former, first: first.unwrap_or(0), last, ..LogView::default() }))
+    let first = first.unwrap_or(0);
+    Ok((identity, LogView { vote, committed, purged, former, guard_writes, first, last, ..LogView::default() }))
 }
 
 fn table_error(error: TableError) -> Error {

@@ -49,6 +49,8 @@ pub(super) struct LogView {
     pub(super) purged: Option<LogId>,
     /// Removed members, as they were when the log was opened.
     pub(super) former: Vec<Peer>,
+    /// The signing guard's write count, as it was when the log was opened.
+    pub(super) guard_writes: u64,
     /// The lowest index that the log can contain.
     pub(super) first: u64,
     pub(super) last: Option<LogId>,
@@ -159,6 +161,16 @@ impl GroupStore {
     /// Stores the removed members. They are persisted together with the next write that a caller waits for.
     pub(crate) async fn save_former_members(&self, former: &[Peer]) -> io::Result<()> {
         self.enqueue(set(key::FORMER, former), None).await
+    }
+
+    /// Returns the signing guard's write count that was stored before the log was opened.
+    pub(crate) fn guard_writes(&self) -> u64 {
+        self.view.lock().guard_writes
+    }
+
+    /// Stores the signing guard's write count. It is persisted together with the next write that a caller waits for.
+    pub(crate) async fn save_guard_writes(&self, owner: &Identity, count: u64) -> io::Result<()> {
+        self.enqueue(set(key::GUARD_WRITES, &(owner, count)), None).await
     }
 
     async fn enqueue(&self, change: Change, on_written: Option<OnWritten>) -> io::Result<()> {

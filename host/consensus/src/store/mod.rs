@@ -42,7 +42,10 @@ pub(crate) mod key {
     pub(crate) const IDENTITY: &str = "identity";
     /// The removed members. Without this record, a member that restarts could not tell them about their removal.
     pub(crate) const FORMER: &str = "former";
-    pub(crate) const ALL: [&str; 5] = [VOTE, COMMITTED, PURGED, IDENTITY, FORMER];
+    /// The write count of the host's signing guard, with the identity that it belongs to. Releases before 0.6 leave this record behind
+    /// when they erase a log.
+    pub(crate) const GUARD_WRITES: &str = "guard writes";
+    pub(crate) const ALL: [&str; 6] = [VOTE, COMMITTED, PURGED, IDENTITY, FORMER, GUARD_WRITES];
 }
 
 /// Capacity of the writer's queue. When it is full, the groups' tasks wait without blocking the runtime's threads.

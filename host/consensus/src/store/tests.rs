@@ -501,3 +501,17 @@ fn records_on_disk_are_pinned() {
         records.iter().map(|record| format!("{} {:08x}", record.len(), crc32fast::hash(record))).collect();
     assert_eq!(digests, ["29 5b5325f8", "43 2e5c178b", "50 7c552410", "125 d5768254", "61 4be307c2"]);
 }
+
+#[tokio::test]
+async fn a_guard_count_is_kept_only_for_the_identity_that_stored_it() {
+    let former = Identity { node: NodeId(2), ..identity() };
+    for (owner, expected) in [(identity(), 7), (former, 0)] {
+        let directory = tempfile::tempdir().unwrap();
+        let (store, log) = open(directory.path()).await;
+        log.save_guard_writes(&owner, 7).await.unwrap();
+        drop(log);
+        store.close().await;
+        let (_store, log) = open(directory.path()).await;
+        assert_eq!(log.guard_writes(), expected);
+    }
+}

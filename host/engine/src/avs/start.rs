@@ -167,6 +167,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let fresh = options.fresh;
     let open_file = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
     let guard = io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??;
+    if !group.check_guard(guard.writes()).await {
+        return Err(GuardError::Reverted.into());
+    }
     // A new member has its ledger from the leader. Any other node's first start with this release pins what it has stored.
     let stored = replica.read(|state| state.settings.as_ref()?.quorums.thresholds.iter().copied().min());
     let first = stored.filter(|_| options.is_bootstrap || !fresh).unwrap_or(u8::MAX).min(DEFAULT_MIN_THRESHOLD);

@@ -102,6 +102,25 @@ fn signed_responses_are_durable_before_record_returns() {
     }
     let after = Guard::open(&fixture.env, &copy, fixture.owner, fixture.service.clone(), false).unwrap();
     assert_eq!(after.signed(TASK).unwrap(), [signed("a", 1)]);
+    // With a lower count, the crash would look like a restore.
+    assert_eq!([*guard.writes().borrow(), *after.writes().borrow()], [1, 1]);
+}
+
+#[test]
+fn the_write_count_skips_refusals_and_survives_checkpoints_pruning_and_a_handover() {
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
+    // More than the journal holds.
+    for task in 0..20_u32 {
+        guard.record(task, &[signed("a", 1)], &[]).unwrap();
+    }
+    guard.record(TASK, &[signed("a", 2)], &[]).unwrap_err();
+    assert_eq!(guard.prune(Floor { index: u32::MAX, block: u64::MAX }).unwrap(), 20);
+    assert_eq!(*guard.writes().borrow(), 20);
+    drop(guard);
+    let next_node = Owner { node: NodeId(9), ..fixture.owner };
+    Guard::pass_on(&fixture.env, &fixture.path(), fixture.owner, next_node).unwrap();
+    assert_eq!(*fixture.open_as(next_node, true).unwrap().writes().borrow(), 20);
 }
 
 #[test]

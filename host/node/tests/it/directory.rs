@@ -236,6 +236,68 @@ async fn a_guard_does_not_count_as_complete_after_a_forced_removal() {
     cluster.end().await;
 }
 
+/// Copies the files in an operator's folder `avs/ID`, and restarts its node, which then signs a task.
+async fn back_up_and_sign(cluster: &mut Cluster, number: usize) -> Vec<(PathBuf, Vec<u8>)> {
+    cluster.stop(number).await;
+    let entries = std::fs::read_dir(file(cluster, number, &format!("avs/{AVS}"))).unwrap();
+    let paths = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    let backup = paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect();
+    cluster.run(number, cluster.native(number)).await;
+    let index = cluster.request("after the backup", *b"x").await;
+    let (task, _) = cluster.ended(index).await;
+    assert!(cluster.signers(&task).contains(&number));
+    backup
+}
+
+fn restore(backup: &[(PathBuf, Vec<u8>)]) {
+    for (path, bytes) in backup {
+        std::fs::write(path, bytes).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_guard_beside_a_current_log_is_detected_without_a_witness() {
+    let mut cluster = Cluster::start(Plan::of(1)).await;
+    let backup = back_up_and_sign(&mut cluster, 0).await;
+    cluster.stop(0).await;
+    for _ in 0..2 {
+        restore(&backup);
+        let error = start_error(&cluster).await;
+        assert!(matches!(error, NodeError::Reverted { .. }), "{error:?}");
+        // The refused start must not have lowered the count in the log, which the second start then depends on.
+        std::fs::remove_file(file(&cluster, 0, &format!("avs/{AVS}/reverted"))).unwrap();
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_guard_is_not_sealed_and_its_operator_can_rejoin() {
+    let mut cluster = Cluster::start(Plan { failover: true, ..Plan::of(3) }).await;
+    let avs = cluster.service.avs.clone();
+    let backup = back_up_and_sign(&mut cluster, 2).await;
+    let (node, handle) = cluster.operators[2].running.take().unwrap();
+    drop(handle);
+    within("a pause", node.pause(&avs)).await.unwrap();
+    restore(&backup);
+    let error = refused(within("a refusal", node.remove(&avs, false)).await);
+    assert!(matches!(error, NodeError::Reverted { .. }), "{error:?}");
+    // The commands that the message names.
+    node.remove(&avs, true).await.unwrap();
+    let options = cluster.avs_options(2, cluster.native(2)).await;
+    let handle = within("a rejoin", node.rejoin(options)).await.unwrap();
+    let id = handle.identity().node;
+    cluster.operators[2].running = Some((node, handle));
+    let index = cluster.request("after the rejoin", *b"x").await;
+    let (task, outcome) = cluster.ended(index).await;
+    assert_eq!((outcome, cluster.signers(&task)), (Outcome::Done, vec![0, 1, 2]));
+    cluster.stop(2).await;
+    let key = identity::node_key(&cluster.env, &cluster.operators[2].directory).unwrap().public();
+    let path = file(&cluster, 2, &format!("avs/{AVS}/guard.redb"));
+    let guard = Guard::open(&cluster.env, &path, Owner { node: id, key }, cluster.service.clone(), false);
+    assert_eq!(guard.unwrap().predecessor, None);
+    cluster.end().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_bootstrap_names_the_fix_and_succeeds_after_it() {
     let cluster = Cluster::prepare(&Plan::of(1)).await;

@@ -5,9 +5,11 @@
 //! because a copy under another id would not know what the first node has signed since.
 //!
 //! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
-//! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator.
+//! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator. `count` makes a
+//! restored copy detectable.
 
 pub(crate) mod blocked;
+mod count;
 mod floor;
 mod group;
 mod handover;
@@ -70,6 +72,9 @@ pub enum GuardError {
         "the signing guard is missing though this node is a member: what it signed is unknown; rejoin with an empty data directory"
     )]
     Missing,
+    /// The guard lacks writes that the node has made. The node reports this as `log-reverted`.
+    #[error("the signing guard is an old copy: what this node signed since is unknown; rejoin under a new node id")]
+    Reverted,
     /// The plugin or native logic returned a response that conflicts with one that was already signed.
     #[error("digest {signed} was signed for this task and key before; {asked} is refused")]
     Equivocation { signed: B256, asked: B256 },
@@ -186,6 +191,7 @@ pub struct Guard {
     service: Service,
     group: Arc<Group>,
     unlocks: watch::Sender<()>,
+    writes: watch::Sender<u64>,
     /// The node from which the owner has inherited this guard, if that node [sealed](Self::seal) it.
     pub predecessor: Option<Owner>,
     pub(crate) blocked: Arc<Blocked>,
@@ -200,8 +206,9 @@ impl Guard {
         }
         let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
         let mut predecessor: Option<Owner> = None;
+        let mut writes = 0;
         database.write(|write| {
-            write.open_table(SIGNED).map_err(storage)?;
+            writes = count::read(write)?;
             write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
             let mut owners = write.open_table(OWNER).map_err(storage)?;
             let found = owners.get("owner").map_err(storage)?.map(|record| record.value().to_vec());
@@ -227,6 +234,7 @@ impl Guard {
             service,
             group: Arc::default(),
             unlocks: watch::Sender::new(()),
+            writes: watch::Sender::new(writes),
             predecessor,
             blocked: Arc::default(),
         })
@@ -342,10 +350,9 @@ impl Guard {
 
     /// Persists all writes, or none.
     fn store(&self, writes: &[Write]) -> Result<(), GuardError> {
-        let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut added = vec![Vec::new(); writes.len()];
         let mut replaced: Vec<TaskIndex> = Vec::new();
-        database.write(|write| {
+        self.write_counted(|write| {
             let mut records = Vec::new();
             for (Write { task, responses, dropped, answer, .. }, added) in writes.iter().zip(&mut added) {
                 self.check_floor(write, task)?;
@@ -359,7 +366,7 @@ impl Guard {
                 records.extend(self.add_trigger(write, task, responses)?);
             }
             // The journal cannot express the deletions of a replacement, which therefore takes a full commit.
-            Ok::<_, GuardError>(replaced.is_empty().then(|| frame::canonical(&records)))
+            Ok(replaced.is_empty().then_some(records))
         })?;
         let avs = self.service.avs.as_str();
         for (write, added) in writes.iter().zip(added) {
