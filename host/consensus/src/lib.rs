@@ -21,7 +21,8 @@
 //!   was committed before.
 //! - A single Byzantine member cannot take over the group. A node follows only a leader that the voters elected. It refuses log entries
 //!   that contradict committed ones, and memberships and snapshots that the members have not approved ([`StateMachine::approved_members`],
-//!   [`StateMachine::approved_digest`]). Nodes stop following a leader that sends any of these.
+//!   [`StateMachine::approved_digest`]). Nodes stop following a leader that sends any of these. The voters confirm the whole content of a
+//!   snapshot, and of a membership that a lagging node can no longer judge.
 //! - Only voters are elected. Voters change one at a time, within the approved limit, and only an absent one loses its seat.
 //! - Each call is checked against the role of its [`Sender`], and [charged](Charge) to that member's budget, before it is served.
 //! - A node notices when its log [stalls](Group::stall) or has [reverted](Group::reverted), and when its [signing guard](Group::check_guard) has.

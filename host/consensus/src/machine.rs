@@ -39,6 +39,10 @@ pub trait StateMachine: Send + 'static {
     /// Replaces the whole state with the one in a snapshot. After an error, the group stops on this node.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError>;
 
+    /// Returns a new machine that has applied nothing, and shares no state with this one. The group replays its log there, to confirm
+    /// another member's snapshot.
+    fn blank(&self) -> Box<dyn StateMachine>;
+
     /// Returns the index of the last applied entry, if the state tracks it. The group uses it to refuse a snapshot with missing entries.
     fn applied(&self) -> Option<u64> {
         None
@@ -119,6 +123,12 @@ impl Machine {
         };
         env.threads.serve(name, body.boxed())?;
         Ok(Self(sender))
+    }
+
+    /// Starts a [`StateMachine::blank`] on a thread of its own.
+    pub(crate) async fn start_blank(&self, env: &Env) -> io::Result<Self> {
+        let blank = self.run(|machine| machine.blank()).await?;
+        Self::start(env, "ledger-replay", blank)
     }
 
     async fn run<T: Send + 'static>(
@@ -203,6 +213,10 @@ mod tests {
         fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
             self.0 = u64::from_be_bytes(bytes.try_into().unwrap());
             Ok(())
+        }
+
+        fn blank(&self) -> Box<dyn StateMachine> {
+            Box::new(Self(0))
         }
 
         fn applied(&self) -> Option<u64> {

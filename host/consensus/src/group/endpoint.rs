@@ -279,6 +279,7 @@ impl Endpoint {
             Query::IsAbsent => self.log.absences.is_absent(&self.elections, NodeId(number?)).await,
             Query::Announce => self.book.announce(from, std::str::from_utf8(body).ok()?),
             Query::IsHalted => self.is_halted(),
+            Query::HasMembership | Query::HasSnapshot => return self.log.confirm(from, query, body).await,
             Query::Watermark => return self.witness.exchange(&self.book, from, body).map(CallReply::Ask),
             Query::GuardWatermark => return self.guard_witness.exchange(&self.book, from, body).map(CallReply::Ask),
         }))

@@ -3,30 +3,38 @@
 //! Raft trusts its leader. A Byzantine leader could contradict committed entries, make itself the only voter, or replace the whole state.
 //! The *approved state* is the part of the state that a leader cannot change alone, such as the list of members. A node checks incoming
 //! entries against its own committed entries, and membership changes against the approved members. It accepts a snapshot only if the other
-//! voters have the same approved state.
+//! voters have the same approved state, and their [history](super::history) produces the same snapshot.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
 use eigenshift_types::{B256, NodeId};
-use futures::future::{Either, select};
+use futures::future::{Either, join, select};
 use openraft::RaftState;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use super::absence::Absences;
 use super::election_check::{ElectionCheck, Poll};
+use super::history::{History, claim, membership_digest, snapshot_digest};
 use super::membership_rule::{self, Violation};
+use super::network::GroupClient;
+use super::query::{Query, verdict};
 use crate::applier::Raft;
 use crate::machine::{ApprovedMembers, Machine, MachineError};
 use crate::raft::{LogId, Types};
 use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord, VoteRecord};
+use crate::transport::CallError;
 use crate::transport::rpc::{AppendCall, Call, CallReply, CallResult, Refusal, code};
 
 /// How long this node waits for committed entries to be applied before it checks a membership change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long this node waits for the voters to replay their logs. It is below the leader's timeout for installing a snapshot.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub(crate) struct LogCheck {
     pub(super) raft: Raft,
@@ -34,6 +42,7 @@ pub(crate) struct LogCheck {
     pub(super) applied: watch::Receiver<Option<u64>>,
     pub(super) env: Env,
     pub(super) absences: Absences,
+    pub(super) history: Weak<History>,
     /// [`StateMachine::approved_digest_in`](crate::StateMachine::approved_digest_in) of the group's state machine.
     pub(super) approved_digest_in: fn(&[u8]) -> Result<B256, MachineError>,
 }
@@ -59,6 +68,38 @@ fn check_ids(state: &RaftState<Types>, leader: VoteRecord, claimed: &[LogIdRecor
         }
     }
     Ok(())
+}
+
+/// Whether the voters confirm the content in a [`claim`].
+///
+/// A voter of release 0.5 or earlier does not know the query, and counts as a confirmation. So the caller must also run the weaker poll
+/// that those releases know.
+async fn voters_confirm_content(elections: &ElectionCheck, poll: Poll) -> bool {
+    let classify = |voter: NodeId, reply: Result<CallReply, CallError>| match &reply {
+        Ok(_) => verdict(&reply),
+        Err(CallError::Refused(refusal)) if refusal.code == code::UNKNOWN_REQUEST => Some(true),
+        Err(_) => elections.client.has_recently_reached(voter).then_some(false),
+    };
+    elections.voters_confirm(poll, classify).await
+}
+
+/// Takes a new snapshot when a member refuses the last one, or a membership entry. The new snapshot includes all changes that the members
+/// have approved in the meantime, and is not older than the voters' own snapshots.
+pub(super) async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>) {
+    loop {
+        client.unconfirmed.notified().await;
+        if raft.trigger().snapshot().await.is_err() {
+            return;
+        }
+        client.env.clock.sleep(client.timing.election_max).await;
+        // The voters cannot confirm a membership entry that they have purged. Purge it too, so that the member gets the snapshot instead.
+        let change = raft.metrics().borrow_watched().committed_membership_config.log_id().map(|id| id.index);
+        if let Some(index) = change
+            && raft.trigger().purge_log(index).await.is_err()
+        {
+            return;
+        }
+    }
 }
 
 impl LogCheck {
@@ -132,13 +173,18 @@ impl LogCheck {
         }
         let approved = self.machine.approved_members().await.map_err(stopped)?;
         let judged = self.judge_change(elections, leader, (&before.membership, next), approved.as_ref());
-        // This node may be catching up on an old change. Accept the change if the voters have already applied it.
+        // This node may be catching up on an old change. Accept the change if the voters have applied the same entry.
         let has_applied = |voter, reply| match reply {
             Ok(CallReply::Probe { as_of, .. }) => Some(as_of >= Some(index)),
             // The leader's word must not suffice whenever another voter restarts.
             _ => elections.client.has_recently_reached(voter).then_some(false),
         };
-        let is_past = elections.voters_confirm(Poll::new(leader, Call::Probe), has_applied);
+        let has_index = elections.voters_confirm(Poll::new(leader, Call::Probe), has_applied);
+        let content = Poll::new(leader, claim(Query::HasMembership, index, membership_digest(id, next)));
+        let is_past = async {
+            let (has_index, has_content) = join(has_index, voters_confirm_content(elections, content)).await;
+            has_index && has_content
+        };
         // If both wait for silent voters in turn, the leader's append times out. A verdict without I/O comes first.
         let (judged, is_past) = match select(pin!(judged), pin!(is_past)).await {
             Either::Left((Err(violation), is_past)) if !violation.is_certain() => (Err(violation), is_past.await),
@@ -159,8 +205,8 @@ impl LogCheck {
         Ok(CallReply::Approved { applied, digest, members })
     }
 
-    /// Checks a snapshot that ends at log entry `last`. The other voters must have applied at least that far, and have the same membership
-    /// and approved state.
+    /// Checks a snapshot that ends at log entry `last`. The other voters must have applied at least that far, have the same membership and
+    /// approved state, and have had the same whole state at `last`.
     pub(crate) async fn check_snapshot(
         &self,
         elections: &ElectionCheck,
@@ -174,25 +220,42 @@ impl LogCheck {
             return Err(Refusal::new(code::NOT_APPROVED, Violation::NotOneStep.to_string()));
         }
         let digest_in = self.approved_digest_in;
-        let claimed = self.machine.compute(move || digest_in(&snapshot)).await.map_err(stopped)?;
+        let digests = move || (digest_in(&snapshot), snapshot_digest(last, &snapshot));
+        let (claimed, whole) = self.machine.compute(digests).await.map_err(stopped)?;
         let claimed = claimed.map_err(|error| Refusal::new(code::MALFORMED, error.to_string()))?;
         let own_members = MembershipRecord::from(self.raft.metrics().borrow_watched().membership_config.membership());
         let own_digest = self.machine.approved_digest().await.map_err(stopped)?;
         // A new member has nothing to compare the snapshot with.
         let is_change =
             !own_members.configs.is_empty() && (own_members != claimed_members.membership || own_digest != claimed);
+        let has_timed_out = AtomicBool::new(false);
         let is_same = |voter, reply| match reply {
             Ok(CallReply::Approved { applied: Some(applied), digest, members }) => {
                 let is_caught_up = last.is_none_or(|last| applied >= last.index);
                 Some(is_caught_up && digest == claimed && members == *claimed_members)
             }
-            Err(_) => (is_change && elections.client.has_recently_reached(voter)).then_some(false),
+            Err(error) => {
+                has_timed_out.fetch_or(matches!(error, CallError::Timeout(_)), Ordering::Relaxed);
+                (is_change && elections.client.has_recently_reached(voter)).then_some(false)
+            }
             // A member that has applied nothing yet can neither confirm nor contradict the snapshot.
             _ => None,
         };
-        if elections.voters_confirm(Poll::new(NodeId(leader.node), Call::Approved), is_same).await {
+        let leader = NodeId(leader.node);
+        if !elections.voters_confirm(Poll::new(leader, Call::Approved), is_same).await {
+            return Err(Refusal::new(
+                code::NOT_APPROVED,
+                "the voters do not confirm the snapshot's members and settings",
+            ));
+        }
+        let mut content = Poll::new(leader, claim(Query::HasSnapshot, last.map_or(0, |last| last.index), whole));
+        // If the outcome depends on silent voters, the group may need this node for its quorum. The others keep their digest for a retry.
+        if !has_timed_out.load(Ordering::Relaxed) {
+            content.timeout = REPLAY_TIMEOUT;
+        }
+        if voters_confirm_content(elections, content).await {
             return Ok(());
         }
-        Err(Refusal::new(code::NOT_APPROVED, "the voters do not confirm the snapshot's members and settings"))
+        Err(Refusal::new(code::NOT_APPROVED, "the voters do not confirm the snapshot's content"))
     }
 }

@@ -13,6 +13,7 @@ mod failover;
 mod gate;
 mod health;
 mod heartbeater;
+mod history;
 mod leadership;
 mod log_check;
 mod membership;
@@ -59,6 +60,7 @@ pub(crate) use heartbeater::Heartbeater;
 pub use leadership::Leadership;
 use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
+use log_check::renew_snapshots;
 use membership_check::MembershipCheck;
 use network::{GroupClient, Network};
 use options::raft_config;
@@ -169,18 +171,6 @@ impl Drop for GroupInner {
     }
 }
 
-/// Takes a new snapshot when a member refuses the last one. The new snapshot includes all changes that the members have approved in the
-/// meantime.
-async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>) {
-    loop {
-        client.snapshot_refused.notified().await;
-        if raft.trigger().snapshot().await.is_err() {
-            return;
-        }
-        client.env.clock.sleep(client.timing.election_max).await;
-    }
-}
-
 /// Campaigns as soon as a member's higher term has ended this node's leadership. Its followers vote for no other candidate until their
 /// leases expire, so that member causes no outage, and gets no chance to lead.
 async fn regain_leadership(raft: Raft, client: Arc<GroupClient>) {
@@ -263,7 +253,7 @@ impl Group {
             committed,
             transfer: watch::Sender::new(None),
             recheck_members: Arc::clone(&recheck_members),
-            snapshot_refused: Notify::new(),
+            unconfirmed: Notify::new(),
             claims: parking_lot::Mutex::default(),
             outbid: Notify::new(),
             refusals: parking_lot::Mutex::default(),
@@ -305,12 +295,14 @@ impl Group {
             confirmed: parking_lot::Mutex::default(),
             shunned: parking_lot::Mutex::default(),
         };
+        let history = history::History::new(group_store.clone(), machine.clone(), env.clone());
         let log = LogCheck {
             raft: raft.clone(),
             machine,
             applied: applied.clone(),
             env: env.clone(),
             absences: absence::Absences::default(),
+            history: Arc::downgrade(&history),
             approved_digest_in,
         };
         let endpoint = Endpoint::new(avs, identity, book.clone(), recheck_members, proposer.clone(), elections, log);
@@ -358,6 +350,7 @@ impl Group {
         env.spawn(until_stopped(stop_receiver.clone(), failover.run()));
         env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run()));
         env.spawn(until_stopped(stop_receiver.clone(), reversion.run(guard_check_receiver)));
+        env.spawn(until_stopped(stop_receiver.clone(), history.run()));
         env.spawn(until_stopped(stop_receiver.clone(), regain_leadership(raft.clone(), Arc::clone(&client))));
         env.spawn(until_stopped(stop_receiver, renew_snapshots(raft.clone(), Arc::clone(&client))));
         Ok(Self(Arc::new(GroupInner {

@@ -78,8 +78,8 @@ pub(crate) struct GroupClient {
     pub(crate) transfer: watch::Sender<Option<(VoteRecord, u64)>>,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
-    /// Notified when a member refuses this node's snapshot, because the snapshot predates a change that the members have approved.
-    pub(crate) snapshot_refused: Notify,
+    /// Notified when a member refuses this node's snapshot or membership entry, because the voters do not confirm it.
+    pub(crate) unconfirmed: Notify,
     /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
     /// Notified when this node adopts a member's term although a majority follows it.
@@ -188,7 +188,7 @@ impl GroupClient {
         if let Err(CallError::Refused(refusal)) = &reply {
             match refusal.code.as_str() {
                 code::REMOVED => self.recheck_members.notify_one(),
-                code::NOT_APPROVED if lane == Lane::Snapshot => self.snapshot_refused.notify_one(),
+                code::NOT_APPROVED if matches!(lane, Lane::Log | Lane::Snapshot) => self.unconfirmed.notify_one(),
                 _ => {}
             }
         }

@@ -30,6 +30,10 @@ pub(super) enum Query {
     Announce,
     /// Like [`Self::Watermark`], for the signing guard. Since release 0.6.
     GuardWatermark,
+    /// Whether it has applied a membership entry with this index and digest. Since release 0.6, like the following one.
+    HasMembership,
+    /// Whether its state at an index had this digest. See [`super::history`].
+    HasSnapshot,
 }
 
 impl Query {
@@ -44,6 +48,8 @@ impl Query {
             Self::Watermark => ("watermark", Sender::Member, QUERIES),
             Self::Announce => ("announce", Sender::Voter, CHECKS),
             Self::GuardWatermark => ("guard-watermark", Sender::Member, QUERIES),
+            Self::HasMembership => ("has-membership", Sender::Member, CHECKS),
+            Self::HasSnapshot => ("has-snapshot", Sender::Member, CHECKS),
         }
     }
 

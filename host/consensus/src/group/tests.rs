@@ -77,6 +77,10 @@ impl StateMachine for Told {
         Ok(())
     }
 
+    fn blank(&self) -> Box<dyn StateMachine> {
+        Box::new(self.clone())
+    }
+
     fn approved_members(&self) -> Option<ApprovedMembers> {
         self.0.lock().members.clone().filter(|_| !self.1)
     }
@@ -85,8 +89,9 @@ impl StateMachine for Told {
         self.0.lock().digest
     }
 
+    /// Further bytes stand for state that needs no approval.
     fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError> {
-        Ok(B256::try_from(snapshot)?)
+        Ok(B256::try_from(snapshot.get(..32).unwrap_or(snapshot))?)
     }
 }
 

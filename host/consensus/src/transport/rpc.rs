@@ -37,6 +37,8 @@ pub(crate) mod code {
     pub(crate) const NOT_APPROVED: &str = "not-approved";
     /// The sender exceeds its budget, or lacks the role for the call. Every release treats this code as transient.
     pub(crate) const NOT_NOW: &str = "not-now";
+    /// With this code, the application of every release refuses a kind of request that it does not know.
+    pub(crate) const UNKNOWN_REQUEST: &str = "unknown-question";
     pub(crate) const CONTRADICTION: &str = "contradiction";
 }
 

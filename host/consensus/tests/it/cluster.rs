@@ -103,6 +103,10 @@ impl StateMachine for Recorder {
         Ok(())
     }
 
+    fn blank(&self) -> Box<dyn StateMachine> {
+        Box::new(Self { history: Arc::default(), simulated: self.simulated })
+    }
+
     fn approved_members(&self) -> Option<eigenshift_consensus::ApprovedMembers> {
         None
     }

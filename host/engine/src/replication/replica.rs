@@ -157,6 +157,10 @@ impl StateMachine for Replica {
         Ok(())
     }
 
+    fn blank(&self) -> Box<dyn StateMachine> {
+        Box::new(Self::default())
+    }
+
     fn applied(&self) -> Option<u64> {
         Some(self.read(|state| state.applied))
     }
