@@ -22,8 +22,8 @@ use crate::raft::{Command, Member};
 use crate::record::{EntryRecord, LogIdRecord, MembershipRecord, PayloadRecord, StoredMembershipRecord, VoteRecord};
 use crate::store::Identity;
 use crate::transport::rpc::{
-    AppendCall, AppendReply, Call, CallReply, CallResult, ProposeReply, Refusal, SnapshotChunk, TransferReply,
-    VoteCall, code,
+    AppendCall, AppendReply, CHUNK_BYTES, Call, CallReply, CallResult, ProposeReply, Refusal, SnapshotChunk,
+    TransferReply, VoteCall, code,
 };
 use crate::transport::{Handler, Lane};
 
@@ -123,6 +123,9 @@ pub fn stop_raft(group: &Group) {
     group.0.endpoint.elections.shunned.lock().extend(others);
 }
 
+/// Forges the body of a snapshot, or returns `None` if it cannot.
+pub type SnapshotEdit = fn(&[u8]) -> Option<Vec<u8>>;
+
 pub struct Attacker {
     pub group: Group,
     pub dice: Dice,
@@ -201,6 +204,55 @@ impl Attacker {
         };
         self.send(call).await;
         Some(())
+    }
+
+    /// As leader, sends a follower that lacks the newest membership entry an unapproved member, at or below that entry's index. Returns
+    /// whether the follower accepts it, or `None` if the situation does not allow the attack.
+    #[eigenshift_env::boxed]
+    pub async fn backdate_membership(&self, follower: &Group) -> Option<bool> {
+        let vote = self.leading_vote()?;
+        let genuine = self.group.metrics().committed_membership_config.log_id().map(|id| id.index)?;
+        let prev = last_entry(follower).filter(|prev| prev.index < genuine)?;
+        let mut members = membership(follower);
+        members.configs = vec![members.configs.pop()?];
+        members.nodes.insert(u64::MAX, self.group.member(self.group.node())?);
+        let id = LogIdRecord { term: vote.term, node: vote.node, index: prev.index + 1 };
+        let entries = vec![EntryRecord { id, payload: PayloadRecord::Membership(members) }];
+        let call = Call::Append(AppendCall { vote, prev: Some(prev), entries, commit: None });
+        self.call(follower.node(), Lane::Application, call).await;
+        // The reply proves nothing: the follower ignores the entry if the genuine one has arrived first.
+        Some(membership(follower).nodes.contains_key(&u64::MAX))
+    }
+
+    /// As leader, sends its newest snapshot with a body that `edit` has changed. Returns whether the follower accepts it, or `None` if the
+    /// situation does not allow the attack.
+    #[eigenshift_env::boxed]
+    pub async fn edit_snapshot(&self, follower: NodeId, edit: SnapshotEdit) -> Option<bool> {
+        let vote = self.leading_vote()?;
+        let genuine = self.group.0.raft.get_snapshot().await.ok()??;
+        let bytes = Bytes::from(edit(&genuine.snapshot).filter(|bytes| bytes.len() <= CHUNK_BYTES)?);
+        let chunk = SnapshotChunk {
+            vote,
+            last: genuine.meta.last_log_id.map(Into::into),
+            membership: StoredMembershipRecord::from(&genuine.meta.last_membership),
+            offset: 0,
+            total: bytes.len() as u64,
+            checksum: crc32fast::hash(&bytes),
+            bytes,
+        };
+        let reply = self.call(follower, Lane::Snapshot, Call::Snapshot(chunk)).await;
+        Some(matches!(reply, Some(CallReply::Snapshot(own)) if own.leader() == vote.leader()))
+    }
+
+    fn leading_vote(&self) -> Option<VoteRecord> {
+        let is_leader = self.group.leadership().borrow().ready;
+        is_leader.then(|| self.group.0.endpoint.elections.vote())
+    }
+
+    async fn call(&self, victim: NodeId, lane: Lane, call: Call) -> Option<CallReply> {
+        let client = &self.group.0.client;
+        let member = self.group.member(victim)?;
+        client.call(victim, &member, lane, call, client.timing.election_max).await.ok()
     }
 
     fn members(&self, forgery: Forgery) -> Option<MembershipRecord> {

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::sim::{Dice, World};
-use eigenshift_types::NodeId;
+use eigenshift_types::{NodeId, NodePublicKey};
+use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
 use super::byzantine::{Attacker, Forgery, voted_for, voter_sets};
 use super::tests::{LATENCY, MIN_ABSENCE, TIMING, Told, refusal, start};
 use super::*;
 use crate::error::MembershipError;
-use crate::record::{LogIdRecord, VoteRecord};
-use crate::transport::rpc::VoteCall;
+use crate::record::{LogIdRecord, MembershipRecord, VoteRecord};
+use crate::transport::Handler;
+use crate::transport::rpc::{CallResult, VoteCall};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -81,9 +83,81 @@ impl Cluster {
         retry(async || (*group.applied_index().borrow() >= Some(applied.index)).then_some(())).await;
     }
 
+    /// Waits until a node has a snapshot of everything that it has applied, and has purged those entries.
+    async fn compact(&self, node: u64) {
+        let group = self.node(node);
+        let applied = group.applied_index().borrow().unwrap();
+        let purge = async || {
+            group.snapshot_now().await.unwrap();
+            group.0.raft.trigger().purge_log(applied).await.unwrap();
+            (group.health().purged >= Some(applied)).then_some(())
+        };
+        retry(purge).await;
+    }
+
+    /// Three voters and a learner, whose promotion node 3 has missed. It reaches all but the leader, and the promotion now exceeds
+    /// `max-voters`.
+    async fn with_missed_promotion() -> Self {
+        let cluster = Self::start(3, 4, false).await;
+        cluster.world.cut(1, 3, true);
+        cluster.world.cut(3, 1, true);
+        cluster.limit_voters(4);
+        cluster.promote(4).await;
+        cluster.commit(2).await;
+        cluster.limit_voters(3);
+        cluster
+    }
+
+    /// Makes a node refuse the queries about content, as releases up to 0.5 do.
+    fn downgrade(&self, node: u64) {
+        let endpoint = Arc::clone(&self.node(node).0.endpoint);
+        let transport = &self.node(node).0.client.transport;
+        transport.deregister(&*endpoint);
+        transport.register(Arc::new(OldRelease(endpoint))).unwrap();
+    }
+
     fn attacker(&self, node: u64, seed: u64) -> Attacker {
         let victims = self.peers().iter().map(|peer| peer.node).filter(|victim| victim.0 != node).collect();
         Attacker { group: self.node(node).clone(), dice: Dice::new(seed), victims, max_voters: 4 }
+    }
+}
+
+struct OldRelease(Arc<Endpoint>);
+
+impl Handler for OldRelease {
+    fn group(&self) -> &AvsId {
+        self.0.group()
+    }
+
+    fn identity(&self) -> &Identity {
+        self.0.identity()
+    }
+
+    fn book(&self) -> &PeerBook {
+        self.0.book()
+    }
+
+    fn recheck_members(&self) {
+        self.0.recheck_members();
+    }
+
+    fn hears_leader(&self) -> bool {
+        self.0.hears_leader()
+    }
+
+    fn callers(&self) -> Vec<Member> {
+        self.0.callers()
+    }
+
+    fn connection_closed(&self, key: Option<&NodePublicKey>) {
+        self.0.connection_closed(key);
+    }
+
+    fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult> {
+        if matches!(&call, Call::Ask { kind, .. } if kind == "has-membership" || kind == "has-snapshot") {
+            return Box::pin(std::future::ready(Err(Refusal::new("unknown-question", "an old release"))));
+        }
+        self.0.handle(from, call)
     }
 }
 
@@ -258,7 +332,7 @@ async fn a_follower_installs_a_snapshot_from_the_middle_of_a_change() {
     cluster.isolate(3, true);
     cluster.limit_voters(4);
     let raft = &cluster.node(1).0.raft;
-    let mut joint = crate::record::MembershipRecord::from(cluster.node(1).metrics().membership_config.membership());
+    let mut joint = MembershipRecord::from(cluster.node(1).metrics().membership_config.membership());
     joint.configs.push([1, 2, 3, 4].into());
     let written = raft.append_membership(joint.try_into().unwrap(), crate::raft::LogPayload::Blank, []).await.unwrap();
     cluster.node(1).snapshot_now().await.unwrap();
@@ -275,4 +349,77 @@ async fn a_follower_installs_a_snapshot_from_the_middle_of_a_change() {
     cluster.node(1).finish_change().await.unwrap();
     cluster.commit(3).await;
     assert_eq!(voter_sets(cluster.node(3)), only(&[1, 2, 3, 4]));
+}
+
+/// Whether node 3 accepts a change to these voters as the next entry of its log.
+async fn accepts_next(cluster: &Cluster, voters: &[u64]) -> bool {
+    let follower = cluster.node(3);
+    let last = follower.0.raft.with_raft_state(|state| state.log_ids.last().copied()).await.unwrap().unwrap();
+    let id = LogIdRecord { index: last.index + 1, ..LogIdRecord::from(last) };
+    let mut next = MembershipRecord::from(follower.metrics().membership_config.membership());
+    next.configs.push(voters.iter().copied().collect());
+    let endpoint = &follower.0.endpoint;
+    endpoint.log.check_members(&endpoint.elections, NodeId(1), id, &next, None).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_genuine_change_vouches_for_no_other_membership_at_its_index() {
+    let cluster = Cluster::with_missed_promotion().await;
+    assert!(accepts_next(&cluster, &[1, 2, 3, 4]).await);
+    assert!(!accepts_next(&cluster, &[1, 3]).await);
+    cluster.compact(2).await;
+    assert!(!accepts_next(&cluster, &[1, 3]).await, "node 2 confirms what it no longer knows");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_gets_a_snapshot_if_the_voters_have_purged_a_change() {
+    let cluster = Cluster::with_missed_promotion().await;
+    cluster.compact(2).await;
+    cluster.world.break_connections(1, 3);
+    cluster.isolate(3, false);
+    cluster.commit(3).await;
+    assert_eq!(voter_sets(cluster.node(3)), only(&[1, 2, 3, 4]));
+    assert!(cluster.node(3).health().purged.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_confirm_all_of_a_snapshot_that_they_have_moved_past() {
+    let cluster = Cluster::start(3, 3, false).await;
+    // Node 2 replays from the start of its log, and then from its own snapshot.
+    for _ in 0..2 {
+        cluster.commit(2).await;
+        cluster.compact(1).await;
+        cluster.commit(2).await;
+        let attacker = cluster.attacker(1, 1);
+        assert_eq!(attacker.edit_snapshot(NodeId(3), |genuine| Some(genuine.to_vec())).await, Some(true));
+        let forge = |genuine: &[u8]| Some([genuine, b"forged task".as_slice()].concat());
+        assert_eq!(attacker.edit_snapshot(NodeId(3), forge).await, Some(false));
+        cluster.compact(2).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_catches_up_although_the_voters_have_newer_snapshots_than_the_leader() {
+    let cluster = Cluster::start(3, 3, false).await;
+    cluster.isolate(3, true);
+    cluster.commit(2).await;
+    cluster.compact(1).await;
+    cluster.commit(2).await;
+    cluster.compact(2).await;
+    cluster.world.break_connections(1, 3);
+    cluster.isolate(3, false);
+    cluster.commit(3).await;
+    assert!(cluster.node(3).health().purged >= cluster.node(2).health().purged);
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_of_older_releases_confirm_changes_and_snapshots_by_their_own_rules() {
+    let cluster = Cluster::with_missed_promotion().await;
+    cluster.downgrade(2);
+    assert!(accepts_next(&cluster, &[1, 2, 3, 4]).await);
+    cluster.compact(1).await;
+    cluster.world.break_connections(1, 3);
+    cluster.isolate(3, false);
+    cluster.commit(3).await;
+    assert!(cluster.node(3).health().purged.is_some());
 }

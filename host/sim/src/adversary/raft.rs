@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eigenshift_consensus::byzantine::{self, Attacker};
+use eigenshift_consensus::byzantine::{self, Attacker, Forgery};
 use eigenshift_engine::AvsHandle;
-use eigenshift_types::NodeId;
+use eigenshift_ledger::State;
+use eigenshift_types::{NodeId, TaskIndex};
 use tokio::time::sleep;
 
 use super::{Adversary, Tactic, pick};
@@ -14,6 +15,15 @@ use crate::report::fail;
 
 /// Below the election timeout, so that a campaign can keep the voters from starting their own.
 const MAX_INTERVAL: Duration = Duration::from_millis(1200);
+
+/// Adds a task to a snapshot. Its members, settings and bundle stay the same.
+fn with_forged_task(snapshot: &[u8]) -> Option<Vec<u8>> {
+    let mut state = State::restore(snapshot).ok()?;
+    let task = state.tasks.values().next()?.clone();
+    let index = (0..TaskIndex::MAX).find(|index| !state.tasks.contains_key(index))?;
+    state.tasks.insert(index, task);
+    Some(state.snapshot())
+}
 
 impl Adversary {
     fn honest_nodes(&self) -> Vec<AvsHandle> {
@@ -38,7 +48,31 @@ impl Adversary {
             self.check_raft(&mut voters);
             sleep(self.dice.between(Duration::from_millis(50), MAX_INTERVAL)).await;
             tracing::debug!("operator {} forges: {forgery:?}", operator.number);
+            self.forge_content(&attacker, *forgery).await;
             attacker.forge(*forgery).await;
+        }
+    }
+
+    /// As leader, sends honest nodes what only a comparison with the voters' history exposes.
+    async fn forge_content(&self, attacker: &Attacker, forgery: Forgery) {
+        let honest = self.honest_nodes();
+        for avs in &honest {
+            let node = avs.identity().node;
+            // A node depends on the honest voters that it knows, and a new member knows none.
+            let voters = byzantine::voter_sets(avs.group()).pop().unwrap_or_default();
+            let others = honest.iter().map(|other| other.identity().node).filter(|other| *other != node);
+            let witnesses = others.filter(|other| voters.contains(other)).count();
+            if witnesses < self.members.len() || !avs.read(|state| state.members.contains_key(&node)) {
+                continue;
+            }
+            let is_accepted = match forgery {
+                Forgery::Membership => attacker.backdate_membership(avs.group()).await,
+                Forgery::Snapshot => attacker.edit_snapshot(node, with_forged_task).await,
+                _ => None,
+            };
+            if is_accepted == Some(true) {
+                fail("the voters confirm content", format_args!("node {node} accepts a forged {forgery:?}"));
+            }
         }
     }
 
