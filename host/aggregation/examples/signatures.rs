@@ -65,7 +65,7 @@ fn digest(n: u64) -> B256 {
 }
 
 fn secret_bytes(n: usize) -> [u8; 32] {
-    // All keys have full length, because multiplying by a small number is faster.
+    // Full length, like real keys, and below the group order of both curves.
     let mut bytes = keccak256(n.to_be_bytes()).0;
     bytes[0] &= 0x0f;
     bytes
@@ -101,8 +101,11 @@ fn signatures(prefix: &str, curve: Curve) -> BTreeMap<&'static str, f64> {
     // Each run has another key, because recent keys stay prepared.
     let mut singles = same.iter().map(|(key, digest, signature)| verify(key, *digest, signature));
     let all_valid = |verdicts: Vec<bool>| assert!(verdicts.into_iter().all(|valid| valid));
+    // Signing is constant-time, so the key 1 must take as long as a full key.
+    let key_one = SecretKey::from_bytes(curve, &B256::with_last_byte(1).0).unwrap();
     let figures = BTreeMap::from([
-        ("sign", median(50, || secrets[0].sign(digest(1)))),
+        ("sign", median(500, || secrets[0].sign(digest(1)))),
+        ("sign_key_one", median(500, || key_one.sign(digest(1)))),
         ("verify_single", median(50, || assert!(singles.next().unwrap()))),
         ("batch64_same", median(30, || all_valid(verify_each(&same[..64])))),
         ("batch1000_same", median(20, || all_valid(verify_each(&same)))),

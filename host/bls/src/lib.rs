@@ -14,13 +14,13 @@
 //!   operator's key or signature also refuse the identity.
 //! - All functions, including batch verification, are deterministic across nodes. The ledger (the Raft state machine) relies on this.
 //! - A secret key is zeroised on drop. `Debug` does not print it; only `to_bytes` returns it.
+//! - Signing and deriving a public key have no branch and no memory index that depends on the secret key.
 //! - No input causes a panic.
 //!
 //! # Not here
 //! - Stakes, thresholds and certificates: `eigenshift-aggregation`.
 //! - Reading and writing key files on disk: the callers.
-//! - Constant-time BLS arithmetic. A multiplication takes time that depends on the secret. This crate does not protect
-//!   against an attacker who can time individual signing operations on the operator's own machine.
+//! - Constant-time handling of a key's text form. Hexadecimal and decimal digits are parsed with ordinary code, once for each key.
 
 pub mod any;
 mod batch;

@@ -54,7 +54,7 @@ const MIN_BUCKET_POINTS: usize = 12;
 pub(super) fn combine<P: Endomorphism>(points: &[Affine<P>], coefficients: &[Coefficient]) -> Projective<P> {
     let pairs = points.iter().zip(coefficients).filter(|(point, _)| !point.is_zero());
     if points.len() < MIN_BUCKET_POINTS {
-        let terms = pairs.map(|(point, &Coefficient { low, high })| (*point, [low.into(), high.into()]));
+        let terms = pairs.map(|(point, &Coefficient { low, high })| (*point, [low, high]));
         return multiply(&terms.collect::<Vec<_>>());
     }
     let beta = P::beta();

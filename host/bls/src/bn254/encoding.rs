@@ -30,7 +30,7 @@ impl Group for ark_bn254::g1::Config {}
 impl Group for ark_bn254::g2::Config {}
 
 /// Returns the number that the bytes encode, big-endian, without reducing it modulo anything.
-pub(super) fn integer(bytes: &[u8; 32]) -> BigInt<4> {
+fn integer(bytes: &[u8; 32]) -> BigInt<4> {
     BigInt::new(U256::from_be_bytes(*bytes).into_limbs())
 }
 

@@ -1,10 +1,10 @@
-//! The base field and its extensions for pairings, on x86-64 with BMI2 and ADX.
+//! The base field and its extensions for pairings and signing, on x86-64 with BMI2 and ADX.
 //!
 //! Products are sums of products: `dot` multiplies up to six pairs of elements, adds them up and reduces the sum once.
 //! An extension's product is made of such sums, so it needs fewer reductions and nearly no additions between them.
 //!
 //! Elements use the same Montgomery form as arkworks (R = 2^256), so nothing is converted. An element
-//! is always less than the modulus. The arithmetic is not constant-time: pairings handle no secrets.
+//! is always less than the modulus. Signing uses [`Fq`], so its arithmetic must stay constant-time. The extensions handle no secrets.
 #![allow(
     unsafe_code,
     reason = "the assembly reads the arrays that it is given, and writes only the registers it names"
@@ -12,6 +12,15 @@
 
 use std::arch::asm;
 use std::ops::{Add, Mul, Neg, Sub};
+
+use subtle::Choice;
+
+use super::coordinate::{Coordinate, fermat_inverse, plus, select_words};
+
+/// Returns whether this processor can run the assembly.
+pub(super) fn is_available() -> bool {
+    is_x86_feature_detected!("bmi2") && is_x86_feature_detected!("adx")
+}
 
 /// An element of the base field.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,15 +34,6 @@ static REDUCTION: [u64; 5] = {
     let [a, b, c, d] = MODULUS;
     [a, b, c, d, 0x87d2_0782_e486_6389]
 };
-
-/// Returns `a + b`, wrapping at 2^256.
-#[inline(always)]
-fn plus([a0, a1, a2, a3]: [u64; 4], [b0, b1, b2, b3]: [u64; 4]) -> [u64; 4] {
-    let (c0, carry) = a0.carrying_add(b0, false);
-    let (c1, carry) = a1.carrying_add(b1, carry);
-    let (c2, carry) = a2.carrying_add(b2, carry);
-    [c0, c1, c2, a3.wrapping_add(b3).wrapping_add(u64::from(carry))]
-}
 
 /// Subtracts the modulus if the number is not below it.
 ///
@@ -110,6 +110,41 @@ impl Neg for Fq {
     #[inline(always)]
     fn neg(self) -> Self {
         Self::ZERO - self
+    }
+}
+
+impl Mul for Fq {
+    type Output = Self;
+
+    #[inline(always)]
+    fn mul(self, other: Self) -> Self {
+        dot1([self], [other])
+    }
+}
+
+impl Coordinate for Fq {
+    type Ark = ark_bn254::Fq;
+
+    fn from_ark(element: Self::Ark) -> Self {
+        Self::new(element)
+    }
+
+    fn into_ark(self) -> Self::Ark {
+        self.ark()
+    }
+
+    #[inline(always)]
+    fn select(self, other: Self, choice: Choice) -> Self {
+        Self(select_words(self.0, other.0, choice))
+    }
+
+    #[inline(always)]
+    fn times_3b(self) -> Self {
+        nine_times_plus(self, Self::ZERO)
+    }
+
+    fn invert(self) -> Self {
+        fermat_inverse(self)
     }
 }
 

@@ -5,10 +5,13 @@
 //!
 //! # Libraries
 //! Pairings take most of the time of a task, so on x86-64 this crate computes them itself (`pairing`, `field`). `cargo xtask bench bls mcl`
-//! compares that code with arkworks (Rust) and mcl (C++). Everything else builds on arkworks' point arithmetic, which runs on every
-//! processor. This crate and arkworks represent field elements in the same form, so nothing is converted.
+//! compares that code with arkworks (Rust) and mcl (C++). Multiplication by a secret key is also this crate's code
+//! (`constant_time`, `coordinate`), because arkworks is not constant-time. Everything else builds on arkworks' point arithmetic, which runs on
+//! every processor. This crate and arkworks represent field elements in the same form, so nothing is converted.
 
 mod combine;
+mod constant_time;
+mod coordinate;
 mod encoding;
 #[cfg(target_arch = "x86_64")]
 mod field;

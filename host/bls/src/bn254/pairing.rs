@@ -24,7 +24,7 @@ impl Prepared {
         Self {
             point,
             #[cfg(target_arch = "x86_64")]
-            lines: fast::is_available().then(|| fast::Lines::of(&point)),
+            lines: super::field::is_available().then(|| fast::Lines::of(&point)),
         }
     }
 }
@@ -61,21 +61,12 @@ mod portable {
 
 #[cfg(target_arch = "x86_64")]
 mod fast {
-    use std::sync::LazyLock;
-
     use ark_bn254::{Config, Fq12Config, G1Affine, G2Affine};
     use ark_ec::AffineRepr;
     use ark_ec::bn::BnConfig;
     use ark_ff::{Field, Fp12Config};
 
     use super::super::field::{self, Fq, Fq2, Fq12};
-
-    /// Returns whether this processor can run the assembly.
-    pub(super) fn is_available() -> bool {
-        static AVAILABLE: LazyLock<bool> =
-            LazyLock::new(|| is_x86_feature_detected!("bmi2") && is_x86_feature_detected!("adx"));
-        *AVAILABLE
-    }
 
     /// The line `1 + slope * (x/y) * w + offset * (1/y) * w^3` through multiples of a G2 point. The loop evaluates it
     /// at the point `(x, y)` of G1.

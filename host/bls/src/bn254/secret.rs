@@ -2,26 +2,28 @@
 
 use std::fmt;
 
-use ark_bn254::{Fr, G1Affine, G2Affine};
-use ark_ec::{AffineRepr, CurveGroup};
-use ark_ff::{PrimeField, Zero};
+use ark_bn254::{G1Affine, G2Affine};
+use ark_ec::AffineRepr;
+use crypto_bigint::{Encoding, U256, Zero};
 use eigenshift_types::{B256, OperatorId};
+use subtle::{ConditionallySelectable, ConstantTimeLess};
 use zeroize::{Zeroize, Zeroizing};
 
-use super::encoding::integer;
+use super::constant_time::{multiply_g1, multiply_g2};
 use super::hash::cached_hash_to_g1;
-use super::multiply::{multiply, split};
 use super::{G1, G2, operator_id};
 use crate::DecodeError;
 
-/// A scalar from 1 to the group order minus 1. Zeroised on drop.
+const GROUP_ORDER: U256 = U256::from_be_hex("30644e72e131a029b85045b68181585d2833e84879b9709143e1f593f0000001");
+
+/// A scalar from 1 to the group order minus 1. Zeroised on drop. All methods except `from_hex` are constant-time in the scalar.
 ///
 /// Use one key per AVS. If two AVSs share a key, a signature for one of them also counts for the other.
-pub struct SecretKey(Fr);
+pub struct SecretKey(U256);
 
 impl Drop for SecretKey {
     fn drop(&mut self) {
-        self.0.zeroize();
+        self.0.as_words_mut().zeroize();
     }
 }
 
@@ -35,10 +37,9 @@ impl SecretKey {
     /// Creates a key from its scalar, 32 bytes big-endian. Refuses zero and numbers that are not below the group order:
     /// reducing them silently would give a key that its owner does not expect.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, DecodeError> {
-        match Fr::from_bigint(integer(bytes)) {
-            Some(scalar) if !scalar.is_zero() => Ok(Self(scalar)),
-            _ => Err(DecodeError::SecretOutOfRange),
-        }
+        let key = Self(U256::from_be_slice(bytes));
+        let is_in_range = !key.0.is_zero() & key.0.ct_lt(&GROUP_ORDER);
+        if bool::from(is_in_range) { Ok(key) } else { Err(DecodeError::SecretOutOfRange) }
     }
 
     /// Creates a key from its scalar, 64 hexadecimal digits with or without `0x`.
@@ -57,9 +58,9 @@ impl SecretKey {
         let mut wide = Zeroizing::new([0; 48]);
         loop {
             fill(wide.as_mut_slice());
-            let scalar = Fr::from_be_bytes_mod_order(wide.as_slice());
-            if !scalar.is_zero() {
-                return Self(scalar);
+            let key = Self(reduce(wide.as_slice()));
+            if !bool::from(key.0.is_zero()) {
+                return key;
             }
         }
     }
@@ -67,25 +68,19 @@ impl SecretKey {
     /// Returns the secret scalar, 32 bytes big-endian. Use it only to write a key file.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
-        let mut bytes = Zeroizing::new([0; 32]);
-        let mut number = self.0.into_bigint();
-        for (chunk, limb) in bytes.rchunks_exact_mut(8).zip(number.0) {
-            chunk.copy_from_slice(&limb.to_be_bytes());
-        }
-        number.zeroize();
-        bytes
+        Zeroizing::new(self.0.to_be_bytes())
     }
 
     /// Returns the G1 public key, which contracts aggregate. The operator id is its hash.
     #[must_use]
     pub fn g1(&self) -> G1 {
-        G1((G1Affine::generator() * self.0).into_affine())
+        G1(multiply_g1(G1Affine::generator(), &self.0))
     }
 
     /// Returns the key that verifies signatures.
     #[must_use]
     pub fn g2(&self) -> G2 {
-        G2((G2Affine::generator() * self.0).into_affine())
+        G2(multiply_g2(G2Affine::generator(), &self.0))
     }
 
     #[must_use]
@@ -95,6 +90,33 @@ impl SecretKey {
 
     #[must_use]
     pub fn sign(&self, digest: B256) -> G1 {
-        G1(multiply(&[(cached_hash_to_g1(digest).0, split(&self.0))]).into_affine())
+        G1(multiply_g1(cached_hash_to_g1(digest).0, &self.0))
+    }
+}
+
+/// Returns a big-endian number modulo the group order, in constant time.
+fn reduce(bytes: &[u8]) -> U256 {
+    let bits = bytes.iter().flat_map(|&byte| (0..8_u32).rev().map(move |shift| (byte >> shift) & 1));
+    bits.fold(U256::ZERO, |remainder, bit| {
+        let next = remainder.wrapping_add(&remainder).wrapping_add(&U256::from_u8(bit));
+        U256::conditional_select(&next.wrapping_sub(&GROUP_ORDER), &next, next.ct_lt(&GROUP_ORDER))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ark_bn254::Fr;
+    use ark_ff::{BigInteger, PrimeField};
+    use eigenshift_types::keccak256;
+
+    use super::*;
+
+    #[test]
+    fn reducing_agrees_with_arkworks() {
+        let seeded = (0..50_u8).map(|seed| [keccak256([seed]).0, keccak256([seed, 1]).0].concat());
+        for bytes in seeded.chain([vec![0xff; 48], Fr::MODULUS.to_bytes_be()]) {
+            let expected = Fr::from_be_bytes_mod_order(&bytes).into_bigint().to_bytes_be();
+            assert_eq!(reduce(&bytes), U256::from_be_slice(&expected));
+        }
     }
 }
