@@ -346,7 +346,7 @@ type Page = Result<Query<PageQuery>, QueryRejection>;
 async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<TaskStatus>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
-    Ok(Json(avs.tasks(page.before, page.limit())))
+    Ok(Json(avs.verified(avs.tasks(page.before, page.limit())).await))
 }
 
 type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
@@ -368,7 +368,9 @@ type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
 ))]
 async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskStatus> {
     let Path((avs, index)) = path?;
-    Ok(Json(public.avss.get(&avs)?.task(index).ok_or(ListenerError::UnknownTask { index })?))
+    let avs = public.avss.get(&avs)?;
+    let task = avs.verified(avs.task(index).into_iter().collect()).await.pop();
+    Ok(Json(task.ok_or(ListenerError::UnknownTask { index })?))
 }
 
 /// Lists the observations in a task.
@@ -422,7 +424,7 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
 
 /// Lists the certificates of the newest tasks.
 ///
-/// `before` and `limit` select tasks, and a task can have several certificates.
+/// `before` and `limit` select tasks, and a task can have several certificates. Those that this node cannot verify are left out.
 #[cfg_attr(feature = "openapi", utoipa::path(
     get,
     path = "/v1/avs/{avs}/certificates",
@@ -433,7 +435,8 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
 async fn certificates(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiResult<Vec<Certificate>> {
     let avs = public.avss.get(&avs?)?;
     let page = page?;
-    Ok(Json(avs.tasks(page.before, page.limit()).into_iter().flat_map(|task| task.certificates).collect()))
+    let tasks = avs.verified(avs.tasks(page.before, page.limit())).await;
+    Ok(Json(tasks.into_iter().flat_map(|task| task.certificates).collect()))
 }
 
 /// Lists the evidence of operators that signed conflicting responses.

@@ -8,9 +8,10 @@
 //! # Layout
 //! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
+//! - `authority`: owns the signing keys, and checks every task without the ledger before they sign.
 //! - `questions`: reads events and timers, and retries or closes what has no answer. `diagnosis`: says why it has none.
 //! - `tasks`: one attempt, by role: `create`, `respond`, `aggregate`, `submit` and `verify`.
-//!   `validate` checks tasks, and `runner` keeps one worker running for each of this node's duties.
+//!   `validate` passes tasks to the authority, and `runner` keeps one worker running for each of this node's duties.
 //! - `applications`: admits the tasks that applications request. [`results`]: the results that they get, with proofs.
 //! - `outbox`: sends all transactions: it assigns the nonce, signs, checks the cost, records the intent in the ledger, and broadcasts.
 //!   Includes the operator's [`spending`] limit.
@@ -33,6 +34,7 @@
 //!
 //! # Guarantees
 //! - Loops and workers derive their pending work from the ledger, so work resumes after a restart or a leader change.
+//! - The ledger may make this node refuse a task, but never accept one.
 //! - A response leaves this node only after the signing guard has persisted it.
 //! - The node records a transaction intent in the ledger before it sends the transaction. The only exception is an empty transaction that
 //!   fills a nonce gap.
@@ -45,6 +47,7 @@
 //! and configuration (`eigenshift-node`).
 
 mod applications;
+mod authority;
 pub mod avs;
 mod bundles;
 mod chain;

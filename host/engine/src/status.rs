@@ -5,6 +5,7 @@ mod rollout;
 mod shared_map;
 pub(crate) mod stakes;
 mod stories;
+mod terms;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Story,
 };
+pub use terms::TermsStatus;
 
 /// Names of earlier releases. These types now derive their own schemas.
 #[cfg(feature = "openapi")]
@@ -193,6 +195,9 @@ pub struct TaskStatus {
     pub created_at: u64,
     /// Chain reads for the task see the state after this block.
     pub reference_block: BlockRef,
+    /// Set if the ledger has certificates for the task that this node has left out, because it cannot verify them. It says why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified: Option<String>,
     /// The cluster's quorums and thresholds when the task was created. Nodes of release 0.1 do not report this.
     #[serde(default)]
     pub quorums: Option<Quorums>,
@@ -241,6 +246,7 @@ impl TaskStatus {
             assignment_epoch: task.assignment_epoch,
             created_at: task.created_at,
             reference_block: task.spec.reference_block,
+            unverified: None,
             quorums: Some(task.spec.quorums.clone()),
             keys_expected: task.spec.keys_expected,
             certificates: task.certificates.values().cloned().collect(),
@@ -449,6 +455,9 @@ pub struct AvsStatus {
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
     pub settings: Option<Settings>,
+    /// Nodes of release 0.5 and earlier do not report this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<TermsStatus>,
     /// How many of the settings' publishers must sign a release. Absent if one is enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publisher_threshold: Option<u32>,

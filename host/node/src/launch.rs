@@ -285,7 +285,8 @@ impl Start {
             retired_keys,
             registry: options.entrance.registry(),
             min_threshold,
-            is_bootstrap: record.start.is_some(),
+            // A successor has its settings from the predecessor's ledger.
+            chosen_terms: record.start.as_ref().filter(|_| record.epoch.0 == 0).map(|start| (&start.settings).into()),
             sender: options.transactions.sender.unwrap_or_else(|| options.wallet.clone()),
             wallet: options.wallet,
             chain: options.chain,

@@ -46,9 +46,8 @@ pub struct AvsSetup {
     /// If true, the node signs only tasks that were triggered by contract events. As leader it rejects manual triggers, and a timer may
     /// only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
-    /// The lowest threshold in percent that this operator accepts for observers and served results, if the contract has no
-    /// `thresholdPercentage()`. Values above 67 count as 67. `None` selects 67, or the cluster's lower threshold if this node has bootstrapped
-    /// it, or was its member before release 0.6.
+    /// The lowest threshold in percent that this node pins when it first joins, if the contract has no `thresholdPercentage()`. `None` and
+    /// values above 67 count as 67. Later, only the operator's approval of the cluster's settings lowers it.
     pub min_threshold: Option<u8>,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,

@@ -327,7 +327,9 @@ impl Joins {
 
     /// Checks on chain that the signer of a join acts for the operator.
     async fn check_signer(&self, operator: Address, signer: Address) -> Result<(), JoinError> {
-        if self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
+        // Where nobody else can sign, a refusal would lock the operator out.
+        let is_only_signer = signer == operator && !self.ctx.rules().allows_delegated_joins();
+        if is_only_signer || self.ctx.delegations.read(operator, signer).await.map_err(JoinError::not_now)? {
             return Ok(());
         }
         Err(if signer == operator {

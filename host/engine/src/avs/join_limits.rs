@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use zeroize::Zeroizing;
 
+use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
 use crate::util::cache::Cache;
 
@@ -177,7 +178,7 @@ impl Lookups {
         }
         let Some(settings) = ctx.setting(|settings| Some(settings.clone())) else { return false };
         let head = *ctx.chain.heads().borrow();
-        match ctx.operator_sets.at(&settings, &head).await {
+        match ctx.operator_sets.at(&Scope::of(&settings), &head).await {
             Ok(operators) => {
                 let has_stake = contains_account(&operators.set);
                 self.newest.lock().set = Some(operators.set);

@@ -134,6 +134,14 @@ impl AvsHandle {
         self.replica.read(read)
     }
 
+    /// Overwrites this node's ledger, as a leader does that has forged a snapshot.
+    #[cfg(feature = "byzantine")]
+    pub fn forge(&self, change: impl FnOnce(&mut State)) -> Result<(), eigenshift_consensus::MachineError> {
+        let mut state = self.read(State::clone);
+        change(&mut state);
+        eigenshift_consensus::StateMachine::restore(&mut self.replica.clone(), &state.snapshot())
+    }
+
     /// Index of the last entry that this node has applied. The receiver wakes after each batch of entries.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
@@ -196,13 +204,13 @@ impl AvsHandle {
     /// Tells the AVS that the operator's configuration has changed. Replaces the accounts of [`AvsOptions::publishers`], and
     /// [`AvsOptions::first_bundle`], and loads all waiting bundles again. Bundles that are loaded stay loaded.
     pub fn configuration_changed(&self, publishers: Vec<Address>, first_bundle: Option<B256>) {
-        let threshold = self.bundles.trust.lock().publishers.threshold;
+        let threshold = self.ctx.authority.trust.lock().publishers.threshold;
         self.trust_changed(Publishers { accounts: publishers, threshold }, first_bundle);
     }
 
     /// Like [`AvsHandle::configuration_changed`], but also replaces the number of publishers that must sign.
     pub fn trust_changed(&self, publishers: Publishers, first_bundle: Option<B256>) {
-        let mut trust = self.bundles.trust.lock();
+        let mut trust = self.ctx.authority.trust.lock();
         trust.publishers = publishers;
         trust.first_bundle = first_bundle;
         drop(trust);

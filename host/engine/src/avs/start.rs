@@ -18,15 +18,19 @@ use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
 use super::{AvsHandle, HostServices};
 use crate::applications::intake::Intake;
+use crate::authority::contract::Contract;
+use crate::authority::keys::{SigningKey, SigningKeys};
+use crate::authority::pins::{Pins, Start};
+use crate::authority::terms::Terms;
+use crate::authority::trust::Trust;
+use crate::authority::{Authority, Sources};
 use crate::bundles::shadow::{self, Shadows};
-use crate::bundles::trust::Trust;
 use crate::bundles::{Bundles, activate, disagreements};
 use crate::chain::delegations::Delegations;
-use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
-use crate::chain::required_stake::{DEFAULT_MIN_THRESHOLD, RequiredStake};
 use crate::context::applications::ApplicationTasks;
+use crate::context::members::known_accounts;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::context::{AvsContext, Timeouts};
@@ -46,7 +50,7 @@ use crate::questions::{Queue, driver, intake};
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
-use crate::settings::Ballot;
+use crate::settings::{Ballot, terms};
 use crate::shared_map::{MapKeeper, keeper};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::evidence::{EvidenceError, EvidenceStore};
@@ -61,7 +65,6 @@ use crate::tasks::respond::repeats::Repeats;
 use crate::tasks::respond::{prune, release};
 use crate::tasks::runner::Runner;
 use crate::tasks::signer::batch_signer::BatchSigner;
-use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::submit::Submitter;
 use crate::tasks::submit::batch::Batcher;
 use crate::tasks::suspects;
@@ -72,7 +75,6 @@ use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::history::Recorder;
-use crate::util::cache::Cache;
 use crate::util::coalescer::Coalescer;
 use crate::util::json_file::JsonFile;
 
@@ -92,10 +94,10 @@ pub struct AvsOptions {
     pub retired_keys: Vec<BlsKey>,
     /// The registry that the operator configured. Only its stakes count, and a key signs only in its domain.
     pub registry: eigenshift_types::Registry,
-    /// The lowest threshold in percent that the operator accepts if the contract states none.
+    /// The lowest threshold in percent that a new member pins if the contract states none.
     pub min_threshold: Option<u8>,
-    /// Whether this node has just written the cluster's first settings.
-    pub is_bootstrap: bool,
+    /// The terms of a cluster that this node has just bootstrapped, if its operator has chosen them. They replace the pinned ones.
+    pub chosen_terms: Option<Terms>,
     /// The operator's account.
     pub wallet: Arc<dyn Signer>,
     /// The account that signs transactions. It may be the operator's.
@@ -170,32 +172,25 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     if !group.check_guard(guard.writes()).await {
         return Err(GuardError::Reverted.into());
     }
+    let contract = Contract::new(env.clone(), Arc::clone(&options.chain), service.service_manager);
+    let pins =
+        Pins::new(env.clone(), guard.clone(), io_pool.clone(), contract, options.settings_pause, options.min_threshold);
     // A new member has its ledger from the leader. Any other node's first start with this release pins what it has stored.
-    let stored = replica.read(|state| state.settings.as_ref()?.quorums.thresholds.iter().copied().min());
-    let first = stored.filter(|_| options.is_bootstrap || !fresh).unwrap_or(u8::MAX).min(DEFAULT_MIN_THRESHOLD);
-    let pinning_guard = guard.clone();
-    let pinned = io_pool.run(move || pinning_guard.pin_threshold(first)).await.map_err(|_| GuardError::Closed)??;
-    let own_minimum = options.min_threshold.unwrap_or(pinned).min(DEFAULT_MIN_THRESHOLD);
-    if own_minimum < DEFAULT_MIN_THRESHOLD {
-        tracing::info!(
-            "unless the contract states a threshold, this node accepts {own_minimum} %: `thresholds` in [avs.cluster] sets that"
-        );
-    }
-    let required_stake =
-        RequiredStake::new(env.clone(), Arc::clone(&options.chain), service.service_manager, own_minimum);
+    let stored = replica.read(|state| state.settings.as_ref().map(Terms::from)).filter(|_| !fresh);
+    let chosen = options.chosen_terms.map(|terms| Start::Chosen { terms, is_successor: identity.epoch.0 > 0 });
+    pins.load(chosen.unwrap_or(Start::Stored(stored))).await?;
     let evidence_env = env.clone();
     let evidence_path = options.evidence;
     let open_file = move || EvidenceStore::open(&evidence_env, &evidence_path);
     let evidence = Arc::new(io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??);
-    let key = bls.clone();
     let account = wallet.address();
-    let operator_id =
-        options.bls_pool.run(move || key.contract_key().id_in_set(account)).await.map_err(|_| StartError::Closed)?;
-    let mut retired = Vec::new();
-    for key in options.retired_keys {
-        let identify = move || (key.contract_key().id_in_set(account), key);
-        retired.push(options.bls_pool.run(identify).await.map_err(|_| StartError::Closed)?);
-    }
+    let key = bls.clone();
+    let retired = options.retired_keys;
+    let identify = move || {
+        let identify = |key| SigningKey::new(key, account);
+        SigningKeys { current: identify(key), retired: retired.into_iter().map(identify).collect() }
+    };
+    let keys = options.bls_pool.run(identify).await.map_err(|_| StartError::Closed)?;
     let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
     let sender_account = host.account(service.chain_id, sender.address());
     let started_with = options.callbacks.bundle_digest();
@@ -203,14 +198,50 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let configured = (!is_fallback).then_some(started_with);
     let table_store =
         TableStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("tables") };
-    let delegations = Delegations::new(
-        env.clone(),
-        Arc::clone(&options.source),
-        replica.clone(),
-        service.clone(),
-        identity.cluster,
-        options.registry,
-    );
+    let source = options.source;
+    let hinting_replica = replica.clone();
+    let hints = Box::new(move || hinting_replica.read(known_accounts));
+    let chain = options.chain;
+    let registry = options.registry;
+    let sources = Sources {
+        env: env.clone(),
+        service: service.clone(),
+        registry,
+        identity,
+        account,
+        events_only: options.events_only,
+        chain: Arc::clone(&chain),
+        guard: guard.clone(),
+        // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
+        versions: Arc::new(if is_fallback {
+            LoadedVersions::default()
+        } else {
+            LoadedVersions::new(options.callbacks)
+        }),
+        delegations: Arc::new(Delegations::new(
+            env.clone(),
+            Arc::clone(&source),
+            service.clone(),
+            identity.cluster,
+            registry,
+        )),
+        operator_sets: Arc::new(OperatorSets::new(
+            env.clone(),
+            Arc::clone(&chain),
+            source,
+            registry,
+            hints,
+            table_store,
+        )),
+        events: Arc::default(),
+        bls_pool: options.bls_pool.clone(),
+        io_pool: io_pool.clone(),
+    };
+    let trust = Trust {
+        publishers: options.publishers,
+        first_bundle: options.first_bundle,
+        configured: configured.into_iter().collect_tree(),
+    };
     let result_store =
         ResultStore { env: env.clone(), pool: io_pool.clone(), directory: options.directory.join("results") };
     let saved_results = result_store.read().await;
@@ -218,33 +249,26 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
-        registry: options.registry,
+        registry,
         identity,
-        operator_id,
+        account,
+        operator_id: keys.current.id,
         ledger: LedgerClient::new(replica.clone(), group.clone(), env.clone(), node_key, identity),
         group,
         trial: Trial::default(),
-        operator_sets: OperatorSets::new(
-            env.clone(),
-            Arc::clone(&options.chain),
-            options.source,
-            options.registry,
-            replica.clone(),
-            table_store,
-        ),
-        delegations,
-        required_stake,
-        chain: options.chain,
-        guard: guard.clone(),
-        // A loaded version runs without further checks, and only the ledger can tell who signed a fallback.
-        versions: if is_fallback { LoadedVersions::default() } else { LoadedVersions::new(options.callbacks) },
+        operator_sets: Arc::clone(&sources.operator_sets),
+        delegations: Arc::clone(&sources.delegations),
+        versions: Arc::clone(&sources.versions),
+        events: Arc::clone(&sources.events),
+        authority: Authority::new(sources, keys, pins, trust),
+        chain,
+        guard,
         bls_pool: options.bls_pool,
         io_pool: io_pool.clone(),
         timeouts: options.timeouts,
         events_only: options.events_only,
         first_seen: Mutex::default(),
         fee_hold: Mutex::default(),
-        events: EventFinder::default(),
         refusals: Refusals::default(),
         findings: Findings::default(),
         history: Recorder::default(),
@@ -264,11 +288,6 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         store: options.bundles,
         configured,
         started_with,
-        trust: Mutex::new(Trust {
-            publishers: options.publishers,
-            first_bundle: options.first_bundle,
-            configured: configured.into_iter().collect_tree(),
-        }),
         waiting: Mutex::default(),
         shadows: Shadows::new(),
         reason: Mutex::default(),
@@ -287,11 +306,10 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
-    let keys = SigningKeys { bls: bls.clone(), id: operator_id, retired: retired.into(), guard };
-    let batch_signer = BatchSigner::new(ctx.clone(), keys.clone(), account);
+    let batch_signer = BatchSigner::new(ctx.clone());
     let batcher = Arc::new(Batcher::new(outbox.clone(), batch_signer));
     let creator = TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone());
-    let origins = Arc::new(OriginChecker::new(ctx.clone(), health.clone(), creator.causes.clone()));
+    let origins = Arc::new(OriginChecker::new(ctx.clone(), health.clone()));
     let handle = AvsHandle {
         batcher: batcher.clone(),
         ctx: ctx.clone(),
@@ -333,17 +351,13 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let closing_queue = queue.clone();
     let responder = Responder {
         ctx: ctx.clone(),
-        account: wallet.address(),
-        keys,
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
         origins,
         audit: audit.clone(),
-        checked_terms: Cache::default(),
         repeats: Repeats::default(),
-        guard_reads: Coalescer::new(ctx.env.clone()),
         suggest_closing: Box::new(move |id| closing_queue.suggest_closing(id)),
     };
     let certifier = Certifier {
@@ -409,7 +423,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         urls::publish(ctx, health, http, new)
     });
     ctx.spawn_supervised(handle.ballot.clone(), Ballot::run);
-    ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.delegations.watch(ctx.identity.node).await });
+    ctx.spawn_supervised(ctx.clone(), |ctx| async move { ctx.watch_delegations().await });
+    ctx.spawn_supervised(ctx.clone(), terms::follow_ledger);
+    ctx.spawn_supervised(ctx.clone(), terms::follow_contract);
     // Plugin versions. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));

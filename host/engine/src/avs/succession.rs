@@ -15,13 +15,14 @@ use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
 use crate::chain::source_events::is_of_chain;
+use crate::logic::triggers::plan_event;
 use crate::logic::{Callbacks, Numbering};
 use crate::peers::poll::enough_agree;
 use crate::peers::{self, messages};
 use crate::questions::cursor::first_open;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::sources::assess::{Assessment, assess, find_event, is_answered};
-use crate::tasks::sources::feeds::{feeds, plan_event};
+use crate::tasks::sources::feeds::feeds;
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use eigenshift_types::Registry;
 
+use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
 
 /// Applies while a joining node has no settings yet.
@@ -22,7 +23,7 @@ pub(super) async fn watch(ctx: Arc<AvsContext>) {
         };
         let head = *ctx.chain.heads().borrow();
         if matches!(settings.registry, Registry::OperatorSet(_))
-            && let Err(error) = ctx.operator_sets.at(&settings, &head).await
+            && let Err(error) = ctx.operator_sets.at(&Scope::of(&settings), &head).await
         {
             tracing::debug!("cannot read the newest operator table: {error}");
         }

@@ -8,17 +8,18 @@ use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::Signable;
 #[cfg(feature = "openapi")]
 use eigenshift_types::schemas;
-use eigenshift_types::{B256, Bytes, TaskIndex};
+use eigenshift_types::{B256, Bytes, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
-use crate::logic::dry_run;
+use crate::chain::operator_sets::Scope;
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
 use crate::signing::guard::{Guard, GuardError, SignedResponse};
 use crate::tasks::signer::lock_status::has_lost_guard;
+use crate::tasks::validate::check::inquiry;
 
 /// Each listed question costs a plugin call.
 const MAX_LISTED: usize = 20;
@@ -286,7 +287,7 @@ impl AvsHandle {
         let header = ctx.chain.header_by_hash(candidate.question.reference_block.hash).await;
         let known = header?.zip(self.read(|state| state.settings.clone()));
         let (header, settings) = known.ok_or_else(|| RequestError::not_now("a question's block is not known"))?;
-        let found = ctx.operator_sets.of_table(&settings, &header, Some(time)).await?;
+        let found = ctx.operator_sets.of_table(&Scope::of(&settings), &header, Some(time)).await?;
         if found.table_time != Some(time) {
             return Err(refused("the chain has no such operator table: pass a later table's reference timestamp"));
         }
@@ -315,15 +316,16 @@ impl AvsHandle {
     /// What the active bundle answers to the request of a question's latest task. Signs nothing.
     async fn preview_answer(&self, index: Option<TaskIndex>) -> Result<Vec<UnlockAnswer>, RequestError> {
         let ctx = &self.ctx;
-        let spec = self.read(|state| state.tasks.get(&index?).map(|task| task.spec.clone()));
-        let spec = spec.ok_or_else(|| RequestError::not_now("the question has no task at the moment"))?;
+        let task = self.read(|state| state.tasks.get(&index?).cloned());
+        let task = task.ok_or_else(|| RequestError::not_now("the question has no task at the moment"))?;
         let logic = ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded"))?;
         if !ctx.extra_time(logic.bundle_digest()).is_zero() {
             return Err(RequestError::not_now("a slow bundle gets no preview, because each call may cost money"));
         }
-        let task = ctx.task(&spec);
-        let observations = ctx.observations(&spec);
-        let call = dry_run(logic.as_ref(), &task, &observations);
+        let observations = ctx.observations(&task.spec);
+        let request = ctx.task(&task.spec).request;
+        let spec = TaskSpec { request, bundle_digest: logic.bundle_digest(), ..task.spec };
+        let call = async { inquiry(ctx, &task.trigger, &spec).await?.dry_run(spec.index, &observations).await };
         let output = ctx.env.timeout(ctx.timeouts.request / 2, call).await;
         let output = output.ok_or_else(|| RequestError::not_now("the plugin did not answer in time"))?;
         let describe =

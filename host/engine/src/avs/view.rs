@@ -5,14 +5,15 @@ use std::time::Duration;
 use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task, TriggerId, majority};
 use eigenshift_types::logic::{self, Observation, Usage};
-use eigenshift_types::{B256, Bytes, CollectTree, TaskIndex};
-use futures::future::join3;
+use eigenshift_types::{B256, Bytes, Certificate, CollectTree, TaskIndex};
+use futures::future::{join_all, join3};
 use tracing::Instrument;
 
 use super::AvsHandle;
 use crate::logic::catch_panic;
 use crate::logic::observed::Entry;
-use crate::results::ReplyWhen;
+use crate::results::{ReplyWhen, ResultError};
+use crate::settings::terms;
 use crate::shared_map::ProofError;
 use crate::status::{
     AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TaskStatus,
@@ -26,6 +27,13 @@ use crate::telemetry::times::{Histogram, millis};
 const FILTERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Anybody may ask for a bundle's filters, so the plugin is called at most this often.
 const FILTERS_TTL: Duration = Duration::from_secs(30);
+/// How long a reader of tasks waits for the verification of their certificates.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn without_unverified(status: TaskStatus, verdict: Result<(), ResultError>) -> TaskStatus {
+    let Err(error) = verdict else { return status };
+    TaskStatus { certificates: Vec::new(), unverified: Some(format!("{}: {error}", error.code())), ..status }
+}
 
 impl AvsHandle {
     /// Task latencies: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
@@ -50,6 +58,7 @@ impl AvsHandle {
         }
         let checks = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey_sample());
         let (mut problems, is_empty, ()) = checks.instrument(self.span.clone()).await;
+        problems.extend(self.ctx.authority.pins.record().err().map(|error| error.to_string()));
         problems.extend(self.funds.unpaid().map(|why| why.to_string()));
         if is_empty {
             problems
@@ -64,7 +73,7 @@ impl AvsHandle {
         let endpoints = self.ctx.chain.endpoints().into_iter();
         let waiting = self.bundles.waiting.lock().collect(|wait| wait.missing.clone());
         let channel = self.channel.lock().as_ref().and_then(ChannelStatus::warning);
-        let revoked = self.ctx.delegations.warnings(self.ctx.identity.node);
+        let revoked = self.ctx.delegations.warnings(self.ctx.credentials(), self.ctx.identity.node);
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
@@ -73,6 +82,7 @@ impl AvsHandle {
             .chain(self.queue.pruned_logs_warning())
             .chain(channel)
             .chain(revoked)
+            .chain(terms::status(&self.ctx).warnings)
             .chain(self.batcher.warning())
             .chain(self.funds.unaffordable())
             .chain(self.shared_map.status().and_then(|map| Some(format!("shared state: {}", map.problem?))))
@@ -166,6 +176,7 @@ impl AvsHandle {
         let questions = self.questions_status();
         let source_chains = self.source_chains();
         let shared_map = self.shared_map.status();
+        let terms = Some(terms::status(ctx));
         self.read(|state| AvsStatus {
             service: ctx.service.clone(),
             node: ctx.identity.node,
@@ -180,6 +191,7 @@ impl AvsHandle {
             applied: state.applied,
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
             settings: state.settings.clone(),
+            terms,
             publisher_threshold: state.publisher_threshold,
             settings_revision: state.settings_revision,
             proposed_settings: self.ballot.proposed(state),
@@ -201,7 +213,8 @@ impl AvsHandle {
         })
     }
 
-    /// Returns at most `limit` tasks, newest first. If `before` is set, returns only tasks with an index below it.
+    /// Returns at most `limit` tasks, newest first. If `before` is set, returns only tasks with an index below it. Their certificates are
+    /// the ledger's: pass them through [`AvsHandle::verified`] before you rely on one.
     #[must_use]
     pub fn tasks(&self, before: Option<TaskIndex>, limit: usize) -> Vec<TaskStatus> {
         self.read(|state| {
@@ -210,6 +223,7 @@ impl AvsHandle {
         })
     }
 
+    /// Like [`AvsHandle::tasks`], for one task.
     #[must_use]
     pub fn task(&self, index: TaskIndex) -> Option<TaskStatus> {
         self.read(|state| {
@@ -230,7 +244,7 @@ impl AvsHandle {
     }
 
     /// Waits until a task has all its certificates, or has ended. After `limit`, returns the task as it is. `None` if this node does not
-    /// know the task by then.
+    /// know the task by then. The certificates are [verified](AvsHandle::verified).
     #[eigenshift_env::boxed]
     pub async fn certified_task(&self, index: TaskIndex, limit: Duration) -> Option<TaskStatus> {
         self.certified_task_when(index, limit, ReplyWhen::Committed).await
@@ -241,7 +255,43 @@ impl AvsHandle {
     pub async fn certified_task_when(&self, index: TaskIndex, limit: Duration, when: ReplyWhen) -> Option<TaskStatus> {
         let is_settled = |state: &State| state.tasks.get(&index).is_some_and(is_complete);
         let early = self.results.settled_or_early(index, limit, when, is_settled).await;
-        early.map(|task| self.read(|state| self.task_status(state, &task))).or_else(|| self.task(index))
+        let Some(task) = early else { return self.verified(vec![self.task(index)?]).await.pop() };
+        let status = self.read(|state| self.task_status(state, &task));
+        Some(without_unverified(status, self.results.check(&task, self.ctx.now() + VERIFY_TIMEOUT).await))
+    }
+
+    /// Removes the certificates that this node cannot verify within two seconds, without the ledger's word.
+    #[eigenshift_env::boxed]
+    pub async fn verified(&self, tasks: Vec<TaskStatus>) -> Vec<TaskStatus> {
+        let deadline = self.ctx.now() + VERIFY_TIMEOUT;
+        let verify = async |status: TaskStatus| {
+            let verdict = self.check_certificates(status.index, &status.certificates, deadline).await;
+            without_unverified(status, verdict)
+        };
+        join_all(tasks.into_iter().map(verify)).await
+    }
+
+    /// Verifies one certificate of the ledger, as [`AvsHandle::verified`] does.
+    #[eigenshift_env::boxed]
+    pub async fn verify_certificate(&self, certificate: &Certificate) -> Result<(), ResultError> {
+        self.check_certificates(certificate.task, std::slice::from_ref(certificate), self.ctx.now() + VERIFY_TIMEOUT)
+            .await
+    }
+
+    async fn check_certificates(
+        &self,
+        index: TaskIndex,
+        certificates: &[Certificate],
+        deadline: Duration,
+    ) -> Result<(), ResultError> {
+        if certificates.is_empty() {
+            return Ok(());
+        }
+        let has_them = |task: &&Task| certificates.iter().all(|known| task.certificates.get(&known.key) == Some(known));
+        let task = self.read(|state| state.tasks.get(&index).filter(has_them).cloned());
+        let task = task
+            .ok_or_else(|| ResultError::Invalid { index, why: "the ledger has dropped its certificate".to_owned() })?;
+        self.results.check(&task, deadline).await
     }
 
     /// Each operator's observation for a task. Empty for a task without observations.

@@ -21,6 +21,7 @@ use super::shadow::{Shadows, Verdict};
 use super::sources::{check_former_lags, obstacle};
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
+use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::peers::approvals::{self, Approval};
@@ -266,7 +267,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         next_waiting_report: Duration::ZERO,
     };
     let mut history: History = file.read().await.unwrap_or_default();
-    driver.bundles.trust.lock().configured.extend(&history.configured);
+    ctx.authority.trust.lock().configured.extend(&history.configured);
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
     let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
@@ -429,7 +430,11 @@ impl Driver {
         let deleting = async {
             let mut on_disk = self.store.kept().await?;
             // Keep the bundle that the AVS started with: the permissions of new bundles may be compared with its permissions.
-            on_disk.retain(|digest| *digest != self.bundles.started_with);
+            // Keep the newest release too: a recovery from a captured ledger starts with it.
+            let newest = self.ctx.authority.pins.record().ok().and_then(|record| record.newest_release);
+            on_disk.retain(|digest| {
+                *digest != self.bundles.started_with && newest.as_ref().is_none_or(|(newest, _)| newest != digest)
+            });
             for digest in self.clean_up.deletable(&on_disk, &references, purged) {
                 self.store.remove(digest).await?;
                 tracing::info!(bundle = %digest, "bundle deleted: nothing refers to it");
@@ -542,7 +547,7 @@ enum OperatorSetError {
 /// Reads the operator set at the head of the chain.
 async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, OperatorSetError> {
     let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(OperatorSetError::NoSettings)?;
-    Ok(ctx.operator_sets.newest(&settings).await?)
+    Ok(ctx.operator_sets.newest(&Scope::of(&settings)).await?)
 }
 
 async fn propose_operator_set(ctx: &AvsContext) -> bool {

@@ -11,9 +11,9 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use super::fetch::fetch;
-use super::trust::UntrustedBundle;
 use super::waiting::{Attempt, Wait};
 use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
+use crate::authority::trust::UntrustedBundle;
 use crate::logic::Callbacks;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::telemetry::counters::Counter;

@@ -3,7 +3,7 @@
 //! # Layout
 //! - [`propose`]: an operator proposes a bundle, restores a previous one, or approves one.
 //! - [`fetch`], `load`: a member fetches a bundle from another member, and loads its plugin.
-//! - [`trust`]: whose bundles the operator trusts. [`waiting`]: the bundles that wait for the operator.
+//! - [`waiting`]: the bundles that wait for the operator.
 //! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
 //! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
 //! - `sources`: what source chains demand of a new bundle, and when their outage excuses its failures.
@@ -26,22 +26,19 @@ mod rollback;
 pub(crate) mod shadow;
 mod sources;
 pub(crate) mod trial;
-pub(crate) mod trust;
 pub(crate) mod waiting;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
-use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::{Phase, State};
-use eigenshift_types::{Address, B256, Service, frame, keccak256};
+use eigenshift_types::{B256, keccak256};
 use parking_lot::Mutex;
 
+use crate::authority::trust::{Signature, UntrustedBundle, signers_of};
 use crate::context::AvsContext;
 use crate::logic::versions::BundleStore;
-use crate::util::cache::Cache;
 use shadow::Shadows;
-use trust::{Signature, Trust, UntrustedBundle};
 use waiting::Waiting;
 
 /// This node's bundle state, apart from the loaded versions.
@@ -53,7 +50,6 @@ pub(crate) struct Bundles {
     pub configured: Option<B256>,
     /// The configured bundle, or else an approved one. New permissions are compared with it if no active bundle was approved.
     pub started_with: B256,
-    pub trust: Mutex<Trust>,
     /// Bundles that wait for this node's operator. Never read the ledger while holding this lock.
     pub waiting: Mutex<Waiting>,
     pub shadows: Shadows,
@@ -84,7 +80,7 @@ impl Bundles {
 
     fn check_trust(&self, store: &dyn BundleStore, digest: B256) -> Result<(), UntrustedBundle> {
         let signature = self.signature(digest);
-        self.trust.lock().check(digest, signature, store.is_approved(digest))
+        self.ctx.authority.trust.lock().check(digest, signature, store.is_approved(digest))
     }
 
     fn record_failure(&self, state: &State) {
@@ -136,20 +132,6 @@ fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
         newest_first.copied().find(|digest| store.is_approved(*digest)).unwrap_or(bundles.started_with)
-    })
-}
-
-/// Number of publications whose signers are cached, for all AVSs of the process.
-const MAX_CACHED_SIGNERS: usize = 1024;
-
-/// [`Publication::signers`], cached: it recovers up to 64 signatures, and is needed after every ledger change.
-fn signers_of(publication: &Publication, service: &Service, digest: B256) -> Option<Vec<Address>> {
-    static SIGNERS: LazyLock<Cache<B256, Option<Vec<Address>>, MAX_CACHED_SIGNERS>> = LazyLock::new(Cache::default);
-    let key = keccak256(frame::canonical(&(publication, service, digest)));
-    SIGNERS.get(&key).unwrap_or_else(|| {
-        let signers = publication.signers(service, digest);
-        SIGNERS.put(key, signers.clone());
-        signers
     })
 }
 

@@ -12,16 +12,14 @@ use std::time::Duration;
 use eigenshift_chain::registry::permissions;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_env::Env;
-use eigenshift_ledger::State;
 use eigenshift_types::{Address, ClusterId, NodeId, NodePublicKey, Registry, Service, SignedJoin};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::Replica;
 use crate::util::cache::Cache;
 
 /// Interval at which each delegated member is checked, with or without tasks.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval at which a node checks whether its operator has retired the key that signed its join.
 const OWN_KEY_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a verdict is used without another read. Longer than the interval, so that tasks rarely wait for a read.
@@ -43,6 +41,8 @@ pub(crate) struct Credential {
     pub key: NodePublicKey,
     /// The account that signed the join.
     pub signer: Address,
+    /// Only a recovered signature yields a credential.
+    _recovered: (),
 }
 
 impl Credential {
@@ -50,7 +50,7 @@ impl Credential {
     fn of(signed: &SignedJoin, service: &Service, cluster: ClusterId) -> Option<Self> {
         let join = &signed.join;
         let signer = signed.signer().filter(|_| join.service == *service && join.cluster_id == cluster)?;
-        Some(Self { operator: join.operator, key: join.node_key, signer })
+        Some(Self { operator: join.operator, key: join.node_key, signer, _recovered: () })
     }
 }
 
@@ -122,7 +122,6 @@ pub(crate) struct Delegations {
     env: Env,
     /// The chain on which operators register.
     source: Arc<dyn Chain>,
-    replica: Replica,
     service: Service,
     cluster: ClusterId,
     /// The registry in the operator's own configuration.
@@ -134,28 +133,17 @@ pub(crate) struct Delegations {
 }
 
 impl Delegations {
-    pub fn new(
-        env: Env,
-        source: Arc<dyn Chain>,
-        replica: Replica,
-        service: Service,
-        cluster: ClusterId,
-        registry: Registry,
-    ) -> Self {
-        Self { env, source, replica, service, cluster, registry, joins: Mutex::default(), known: Cache::default() }
+    pub fn new(env: Env, source: Arc<dyn Chain>, service: Service, cluster: ClusterId, registry: Registry) -> Self {
+        Self { env, source, service, cluster, registry, joins: Mutex::default(), known: Cache::default() }
     }
 
-    /// The credentials of all members, unverified. Reads the ledger, so do not call it within a ledger read.
-    pub fn members(&self) -> BTreeMap<NodeId, Credential> {
-        self.replica.read(|state| self.credentials(state))
-    }
-
-    fn credentials(&self, state: &State) -> BTreeMap<NodeId, Credential> {
+    /// What the members' joins say. Whether their signers act for the operators is not verified.
+    pub fn credentials(&self, members: &BTreeMap<NodeId, &SignedJoin>) -> BTreeMap<NodeId, Credential> {
         let mut joins = self.joins.lock();
-        joins.retain(|node, (join, _)| state.members.get(node).is_some_and(|member| member.join == *join));
+        joins.retain(|node, (join, _)| members.get(node).is_some_and(|known| *known == join));
         let mut credentials = BTreeMap::new();
-        for (node, member) in &state.members {
-            let recover = || (member.join.clone(), Credential::of(&member.join, &self.service, self.cluster));
+        for (node, join) in members {
+            let recover = || ((*join).clone(), Credential::of(join, &self.service, self.cluster));
             credentials.extend(joins.entry(*node).or_insert_with(recover).1.map(|credential| (*node, credential)));
         }
         credentials
@@ -163,10 +151,6 @@ impl Delegations {
 
     /// Whether `signer` may sign the operator's joins now. Bypasses the cache, which joins must not be able to fill.
     pub async fn read(&self, operator: Address, signer: Address) -> Result<bool, Error> {
-        // Where nobody else can sign, a refusal would lock the operator out.
-        if signer == operator && !self.replica.read(|state| state.rules().allows_delegated_joins()) {
-            return Ok(true);
-        }
         let read = permissions::may_sign_joins(
             self.source.as_ref(),
             self.registry,
@@ -249,16 +233,8 @@ impl Delegations {
         self.delegation(credential).is_some_and(|delegation| delegation.reads.lock().was_refusal_known(time))
     }
 
-    /// Returns the members that are known to count.
-    pub async fn counted(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
-        let mut members = self.members();
-        let uncounted = self.uncounted(&members, purpose).await;
-        members.retain(|node, _| !uncounted.contains_key(node));
-        members
-    }
-
     /// Describes each member whose signer was refused at the latest verdict. `own` is this node.
-    pub fn warnings(&self, own: NodeId) -> Vec<String> {
+    pub fn warnings(&self, members: BTreeMap<NodeId, Credential>, own: NodeId) -> Vec<String> {
         let warning = |(node, Credential { operator, signer, .. }): (NodeId, Credential)| {
             let delegation = self.known.get(&(operator, signer))?;
             let reads = delegation.reads.lock();
@@ -282,28 +258,20 @@ impl Delegations {
                 }
             })
         };
-        self.members().into_iter().filter_map(warning).collect()
+        members.into_iter().filter_map(warning).collect()
     }
 
-    /// Keeps the members' verdicts current, and checks a new member as soon as it has joined. Never returns.
-    pub async fn watch(&self, own: NodeId) {
-        // Node ids only grow.
-        let newest_member = || self.replica.read(|state| state.members.keys().next_back().copied());
-        let mut changes = self.replica.changes();
-        loop {
-            let checked = newest_member();
-            for (node, credential) in self.members() {
-                let lifetime = match credential.signer == credential.operator {
-                    true if node == own => OWN_KEY_INTERVAL,
-                    true => continue,
-                    false => FAILURE_LIFETIME,
-                };
-                if let Err(error) = self.verdict(credential, &self.reads_of(credential), lifetime).await {
-                    tracing::warn!("cannot check who signed the join of node {node}: {error}");
-                }
+    /// Renews the verdicts that are due. It checks an operator's own key only for the node `own`.
+    pub async fn refresh(&self, members: BTreeMap<NodeId, Credential>, own: Option<NodeId>) {
+        for (node, credential) in members {
+            let lifetime = match credential.signer == credential.operator {
+                true if Some(node) == own => OWN_KEY_INTERVAL,
+                true => continue,
+                false => FAILURE_LIFETIME,
+            };
+            if let Err(error) = self.verdict(credential, &self.reads_of(credential), lifetime).await {
+                tracing::warn!("cannot check who signed the join of node {node}: {error}");
             }
-            let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
-            let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Cached reads of events, operator sets and delegations from this node's chain endpoints.
 
+pub(crate) mod confirmed;
 pub(crate) mod delegations;
 pub(crate) mod event_log;
 pub(crate) mod feed;
 pub(crate) mod operator_sets;
 pub(crate) mod pace;
 pub(crate) mod pruned;
-pub(crate) mod required_stake;
 pub(crate) mod source_events;

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use eigenshift_aggregation::Operators;
+use eigenshift_bls::Curve;
 use eigenshift_chain::registry::history::History;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::{Chain, Error, Header, registry};
 use eigenshift_env::Env;
-use eigenshift_ledger::{Rules, Settings, State};
+use eigenshift_ledger::{Rules, Settings};
 use eigenshift_types::{Address, B256, CollectTree, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
 use self::tables::TableStore;
-use crate::Replica;
 use crate::util::cache::Cache;
 use crate::util::flights::Flights;
 
@@ -58,11 +58,24 @@ pub(crate) fn missing_stake(
     })
 }
 
-/// The accounts of the members and of the latest logged set. They usually spare a stake registry's reader the search for events.
-fn known_accounts(state: &State) -> Vec<Address> {
-    let logged = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().flat_map(|set| &set.operators);
-    state.members.values().map(|member| member.operator()).chain(logged.map(|record| record.address)).collect()
+/// Which operators to read.
+pub(crate) struct Scope {
+    /// Must be the configured one, apart from the block at which a search begins.
+    pub registry: Registry,
+    pub curve: Curve,
+    pub quorums: Vec<u8>,
+    pub rules: Rules,
 }
+
+impl Scope {
+    pub fn of(settings: &Settings) -> Self {
+        let Settings { registry, curve, .. } = *settings;
+        Self { registry, curve, quorums: settings.quorums.numbers.clone(), rules: settings.rules() }
+    }
+}
+
+/// Names accounts that may be operators. They usually spare a stake registry's reader the search for events.
+pub(crate) type Hints = Box<dyn Fn() -> Vec<Address> + Send + Sync>;
 
 /// The operators that may respond to a task.
 pub(crate) struct TaskOperators {
@@ -97,7 +110,7 @@ pub(crate) struct OperatorSets {
     /// Keyed by a question's own table, so that a backlog shares one search.
     choices: Cache<u32, TableChoice, MAX_CACHED>,
     tables: TableStore,
-    replica: Replica,
+    hints: Hints,
     /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Arc<Operators>, MAX_CACHED>,
 }
@@ -108,14 +121,14 @@ impl OperatorSets {
         chain: Arc<dyn Chain>,
         source: Arc<dyn Chain>,
         registry: Registry,
-        replica: Replica,
+        hints: Hints,
         tables: TableStore,
     ) -> Self {
         Self {
             chain,
             source,
             registry,
-            replica,
+            hints,
             history: History::default(),
             own_tables: Cache::default(),
             choices: Cache::default(),
@@ -128,8 +141,8 @@ impl OperatorSets {
     }
 
     /// Reads from a registry that a forged ledger names would fill the caches: a table's root does not commit to its accounts.
-    fn check_registry(&self, settings: &Settings) -> Result<(), Error> {
-        let is_own = is_same_registry(&settings.registry, &self.registry);
+    fn check_registry(&self, scope: &Scope) -> Result<(), Error> {
+        let is_own = is_same_registry(&scope.registry, &self.registry);
         if is_own { Ok(()) } else { Err(Error::InvalidInput(OTHER_REGISTRY.to_owned())) }
     }
 
@@ -140,19 +153,19 @@ impl OperatorSets {
     }
 
     /// Reads the operators at the head of the chain.
-    pub async fn newest(&self, settings: &Settings) -> Result<Arc<OperatorSet>, Error> {
-        Ok(self.at(settings, &self.chain.head().await?).await?.set)
+    pub async fn newest(&self, scope: &Scope) -> Result<Arc<OperatorSet>, Error> {
+        Ok(self.at(scope, &self.chain.head().await?).await?.set)
     }
 
     /// Reads the operators that may respond to a task with this reference block.
-    pub async fn at(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
-        self.check_registry(settings)?;
-        let quorums = &settings.quorums.numbers;
-        if let Some(registry) = settings.registry.tables() {
-            let table = self.history.table(self.chain.as_ref(), &settings.registry, block).await?;
-            return self.table_operators(settings, &registry, &table).await;
+    pub async fn at(&self, scope: &Scope, block: &Header) -> Result<TaskOperators, Error> {
+        self.check_registry(scope)?;
+        let quorums = &scope.quorums;
+        if let Some(registry) = scope.registry.tables() {
+            let table = self.history.table(self.chain.as_ref(), &scope.registry, block).await?;
+            return self.table_operators(scope, &registry, &table).await;
         }
-        let key = (settings.registry.address(), block.block.hash);
+        let key = (scope.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
         if let Some(set) = self.by_location.get(&key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
@@ -161,14 +174,13 @@ impl OperatorSets {
         if let Some(set) = self.by_location.get(&key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
         }
-        if let Registry::EcdsaStakeRegistry(registry) = &settings.registry {
-            let hints = self.replica.read(known_accounts);
+        if let Registry::EcdsaStakeRegistry(registry) = &scope.registry {
+            let hints = (self.hints)();
             let set = Arc::new(self.history.stakes(self.chain.as_ref(), registry, hints, block.block).await?);
             self.by_location.put(key, Arc::clone(&set));
             return Ok(TaskOperators { set, table_time: None });
         }
-        let reply =
-            self.history.answer(self.chain.as_ref(), settings.registry, settings.curve, quorums, block.block).await?;
+        let reply = self.history.answer(self.chain.as_ref(), scope.registry, scope.curve, quorums, block.block).await?;
         let unchanged_set =
             self.latest_reply.lock().as_ref().filter(|(known, _)| *known == reply).map(|(_, set)| Arc::clone(set));
         let set = match unchanged_set {
@@ -186,17 +198,16 @@ impl OperatorSets {
     /// Like [`Self::at`], with the table under which a task of this block is signed now. The result changes when a table
     /// expires, at slightly different times on each node, so a task with another table proves no fault.
     #[eigenshift_env::boxed]
-    pub async fn for_attempt(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
-        let Some(registry) = settings.registry.tables() else { return self.at(settings, block).await };
-        let own = self.own_table(settings, block).await?;
+    pub async fn for_attempt(&self, scope: &Scope, block: &Header) -> Result<TaskOperators, Error> {
+        let Some(registry) = scope.registry.tables() else { return self.at(scope, block).await };
+        let own = self.own_table(scope, block).await?;
         let polled = *self.chain.heads().borrow();
         let head = if polled.block.number > block.block.number { polled } else { *block };
         let still_holds = |table: &Table, read_at: &Header| {
             head.timestamp.abs_diff(read_at.timestamp) <= TABLE_RECHECK_SECONDS && table.is_accepted(head.timestamp)
         };
         // Without locks, a question that may have signatures under its own table must stay with it.
-        let is_pinned =
-            |table: &Table| !Rules::of(settings.ledger_version).locks_answers() && table.is_accepted(block.timestamp);
+        let is_pinned = |table: &Table| !scope.rules.locks_answers() && table.is_accepted(block.timestamp);
         let own_time = own.as_ref().map(|table| table.time);
         let mut table = own.filter(|table| still_holds(table, block) || is_pinned(table)).or_else(|| {
             let known = self.choices.get(&own_time?)?;
@@ -209,46 +220,41 @@ impl OperatorSets {
                 self.choices.put(time, TableChoice { head, table });
             }
         }
-        let table = table::check_usable(table, &settings.registry, block.timestamp)?;
-        self.table_operators(settings, &registry, &table).await
+        let table = table::check_usable(table, &scope.registry, block.timestamp)?;
+        self.table_operators(scope, &registry, &table).await
     }
 
     /// Reads the operators of the table `time`, accepted or not, if it is the block's newest or a later one. Otherwise
     /// returns those of another table, so the caller must compare the result with its task.
     #[eigenshift_env::boxed]
-    pub async fn of_table(
-        &self,
-        settings: &Settings,
-        block: &Header,
-        time: Option<u32>,
-    ) -> Result<TaskOperators, Error> {
-        let Some(registry) = settings.registry.tables() else { return self.at(settings, block).await };
-        let mut table = self.own_table(settings, block).await?;
+    pub async fn of_table(&self, scope: &Scope, block: &Header, time: Option<u32>) -> Result<TaskOperators, Error> {
+        let Some(registry) = scope.registry.tables() else { return self.at(scope, block).await };
+        let mut table = self.own_table(scope, block).await?;
         let own_time = table.as_ref().map(|table| table.time);
         if let Some(time) = time.filter(|time| Some(*time) > own_time) {
             let head = self.chain.head().await?.block.hash;
             table = table::of_time(self.chain.as_ref(), &registry, time, head).await?.or(table);
         }
-        self.table_operators(settings, &registry, &table.ok_or(Error::NoTable)?).await
+        self.table_operators(scope, &registry, &table.ok_or(Error::NoTable)?).await
     }
 
-    async fn own_table(&self, settings: &Settings, block: &Header) -> Result<Option<Table>, Error> {
-        self.check_registry(settings)?;
+    async fn own_table(&self, scope: &Scope, block: &Header) -> Result<Option<Table>, Error> {
+        self.check_registry(scope)?;
         if let Some(table) = self.own_tables.get(&block.block.hash) {
             return Ok(table);
         }
-        let table = self.history.newest_table(self.chain.as_ref(), &settings.registry, block).await?;
+        let table = self.history.newest_table(self.chain.as_ref(), &scope.registry, block).await?;
         self.own_tables.put(block.block.hash, table.clone());
         Ok(table)
     }
 
     async fn table_operators(
         &self,
-        settings: &Settings,
+        scope: &Scope,
         registry: &TableRegistry,
         table: &Table,
     ) -> Result<TaskOperators, Error> {
-        let quorums = &settings.quorums.numbers;
+        let quorums = &scope.quorums;
         let set = self.read_table(registry, table).await?;
         let has_quorum = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
         if !quorums.iter().all(has_quorum) {

@@ -3,7 +3,9 @@
 
 pub(crate) mod applications;
 pub(crate) mod blocks;
+mod claims;
 pub(crate) mod fees;
+pub(crate) mod members;
 pub(crate) mod slow;
 pub(crate) mod trial;
 
@@ -28,10 +30,10 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
+use crate::authority::Authority;
 use crate::chain::delegations::Delegations;
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
-use crate::chain::required_stake::RequiredStake;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
 use crate::context::slow::SlowWork;
@@ -125,27 +127,29 @@ impl Default for Timeouts {
     }
 }
 
-/// State shared by all components of one AVS. The operator's keys and funds are not included: they are passed only to the components that
-/// need them.
+/// State shared by all components of one AVS. The signing keys are private to the authority, and the funds are passed only to the
+/// components that need them.
 pub(crate) struct AvsContext {
     pub env: Env,
     pub service: Service,
     /// The registry in the operator's own configuration. The ledger's may be forged.
     pub registry: Registry,
     pub identity: Identity,
+    /// The operator's account.
+    pub account: Address,
     /// Derived from the operator's BLS key.
     pub operator_id: OperatorId,
     pub ledger: LedgerClient,
     pub group: Group,
     pub chain: Arc<dyn Chain>,
     pub guard: Guard,
-    pub versions: LoadedVersions,
+    pub versions: Arc<LoadedVersions>,
     pub trial: Trial,
     pub long_calls: LongCalls,
     pub slow: SlowWork,
-    pub operator_sets: OperatorSets,
-    pub delegations: Delegations,
-    pub required_stake: RequiredStake,
+    pub operator_sets: Arc<OperatorSets>,
+    pub delegations: Arc<Delegations>,
+    pub authority: Authority,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
     /// Threads for calls that block on an fsync.
@@ -157,7 +161,7 @@ pub(crate) struct AvsContext {
     /// inside a ledger read, or while holding no other lock.
     pub first_seen: Mutex<Since<TaskId>>,
     pub fee_hold: Mutex<FeeHold>,
-    pub events: EventFinder,
+    pub events: Arc<EventFinder>,
     pub refusals: Refusals,
     pub findings: Findings,
     pub history: Recorder,
@@ -169,7 +173,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow, findings, history, delegations, registry, required_stake,
+    long_calls, slow, findings, history, delegations, registry, account, authority,
 );
 
 impl AvsContext {

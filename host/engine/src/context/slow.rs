@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::logic::{DEFAULT_CALL_TIME, MAX_CALL_TIME};
+use eigenshift_types::logic::DEFAULT_CALL_TIME;
 use eigenshift_types::{B256, CollectTree, TaskSpec};
 
 use super::AvsContext;
+use crate::logic::extra_time;
 use crate::telemetry::times::millis;
 use crate::util::cache::Cache;
 
@@ -28,17 +29,13 @@ pub(crate) struct SlowWork {
 impl SlowWork {
     pub fn note_fetched(&self, bundle: B256, call_time: Duration) {
         if call_time > DEFAULT_CALL_TIME {
-            self.fetched.put(bundle, extra_time_for(call_time));
+            self.fetched.put(bundle, extra_time(call_time));
         }
     }
 
     pub fn note_asked(&self, trigger: &TriggerId, block: u64, now: Duration) {
         self.asked.put(trigger.clone(), (block, now));
     }
-}
-
-fn extra_time_for(call_time: Duration) -> Duration {
-    if call_time > DEFAULT_CALL_TIME { call_time.min(MAX_CALL_TIME) } else { Duration::ZERO }
 }
 
 /// How far the chain has advanced since a task's reference block, and in what time.
@@ -93,7 +90,7 @@ impl AvsContext {
     /// The time limit of a bundle's long calls. Zero unless the bundle is slow.
     pub fn extra_time(&self, bundle: B256) -> Duration {
         match self.versions.get(bundle) {
-            Some(logic) => extra_time_for(logic.call_time()),
+            Some(logic) => extra_time(logic.call_time()),
             None => self.slow.fetched.get(&bundle).unwrap_or_default(),
         }
     }
@@ -142,7 +139,7 @@ mod tests {
 
     #[test]
     fn only_a_slow_bundle_gets_extra_time() {
-        let extra = |seconds| extra_time_for(Duration::from_secs(seconds)).as_secs();
+        let extra = |seconds| extra_time(Duration::from_secs(seconds)).as_secs();
         assert_eq!([10, 11, 900, u64::MAX].map(extra), [0, 11, 900, 900]);
     }
 

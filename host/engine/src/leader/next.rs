@@ -11,8 +11,8 @@ use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{B256, BlockRef, NodeId, Outcome, TaskIndex};
 
+use crate::chain::confirmed::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::context::Timeouts;
-use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::context::slow::{Elapsed, extend};
 use crate::util::since::Since;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 use eigenshift_env::{Backoff, Env};
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{CallError, DEFAULT_CALL_TIME, MAX_CALL_TIME};
-use eigenshift_types::{B256, BlockRef, Bytes, CollectTree, TaskIndex, frame, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, CollectTree, TaskIndex, TaskSpec, frame, keccak256};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -59,12 +59,16 @@ pub(crate) struct CallKey {
 
 impl CallKey {
     pub fn of_task(task: &Task) -> Self {
+        Self::of_response(&task.trigger, &task.spec)
+    }
+
+    pub fn of_response(trigger: &TriggerId, spec: &TaskSpec) -> Self {
         Self {
-            trigger: task.trigger.clone(),
-            bundle: task.spec.bundle_digest,
-            block: task.spec.reference_block,
-            index: Some(task.spec.index),
-            request_hash: keccak256(&task.spec.request),
+            trigger: trigger.clone(),
+            bundle: spec.bundle_digest,
+            block: spec.reference_block,
+            index: Some(spec.index),
+            request_hash: keccak256(&spec.request),
         }
     }
 

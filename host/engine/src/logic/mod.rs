@@ -6,6 +6,7 @@
 //! - [`versions`]: the loaded versions, and the store that provides others.
 //! - [`observed`]: signed observations and their validation.
 //! - `shared_map`: the steps of the shared map, and its files. [`state`] exports them.
+//! - `triggers`: the logic's events and schedules, and its plans for them. `numbering`: the task indexes that it may use.
 //! - `long_calls`: runs the calls that may take minutes.
 //! - `refusals`: remembers why the plugin produced no result for a trigger.
 //! - `wasm`: implements the callbacks with a plugin. `reader` serves its chain reads, `memo` saves repeated calls, and `schema`
@@ -14,6 +15,7 @@
 pub(crate) mod long_calls;
 #[cfg(feature = "wasm")]
 mod memo;
+pub(crate) mod numbering;
 pub mod observed;
 #[cfg(feature = "wasm")]
 mod reader;
@@ -22,6 +24,7 @@ pub(crate) mod refusals;
 mod schema;
 pub(crate) mod shared_map;
 pub mod signer;
+pub(crate) mod triggers;
 pub mod versions;
 #[cfg(feature = "wasm")]
 pub mod wasm;
@@ -36,7 +39,7 @@ use eigenshift_chain::source::SourceChain;
 use eigenshift_config::Cron;
 use eigenshift_types::logic::{
     AggregateKey, ApplicationSettings, BatchSettings, BudgetUse, CallError, Candidate, DEFAULT_CALL_TIME, EventFilter,
-    Observation, ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate,
+    MAX_CALL_TIME, Observation, ObserveSettings, PeerResponse, ProcessError, Question, Signable, SubmissionCertificate,
     SubmissionDecision, Task, Transaction, TransactionError, Trigger, TriggerPlan, Usage,
 };
 pub use eigenshift_types::logic::{Numbering, Subscription};
@@ -344,6 +347,11 @@ pub trait OperatorDirectory: Send + Sync {
 /// Whether the logic makes long calls.
 pub(crate) fn is_slow(logic: &dyn Callbacks) -> bool {
     logic.call_time() > DEFAULT_CALL_TIME
+}
+
+/// The time limit of long calls, given a logic's [`Callbacks::call_time`]. Zero unless the logic is slow.
+pub(crate) fn extra_time(call_time: Duration) -> Duration {
+    if call_time > DEFAULT_CALL_TIME { call_time.min(MAX_CALL_TIME) } else { Duration::ZERO }
 }
 
 /// Asks the logic what the operator must sign for a task with these observations.

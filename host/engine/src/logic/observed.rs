@@ -7,13 +7,14 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
-use eigenshift_types::logic::Observation;
+use eigenshift_types::logic::{Observation, Task};
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet, Quorums,
-    TaskSpec, U256, frame, keccak256,
+    Service, TaskSpec, U256, frame, keccak256,
 };
 use serde::{Deserialize, Serialize};
 
+use super::Callbacks;
 use crate::chain::operator_sets::missing_stake;
 use crate::replication::ledger::Identity;
 
@@ -97,6 +98,17 @@ type Packed = (NodeId, usize, u64, Bytes, NodeSignature);
 #[must_use]
 pub fn request(spec: &TaskSpec) -> Bytes {
     Observed::decode(&spec.request).map_or_else(|| spec.request.clone(), |observed| observed.request)
+}
+
+/// A task's request without its observations. A user's request may merely happen to have their encoding, so the logic decides.
+pub(crate) fn plain_request(spec: &TaskSpec, logic: &dyn Callbacks) -> Bytes {
+    if logic.observer().is_some() { request(spec) } else { spec.request.clone() }
+}
+
+/// A task in the form that `logic` receives.
+pub(crate) fn plugin_task(service: &Service, spec: &TaskSpec, logic: &dyn Callbacks) -> Task {
+    let TaskSpec { index, reference_block, reference_time, .. } = *spec;
+    Task { index, request: plain_request(spec, logic), service: service.clone(), reference_block, reference_time }
 }
 
 impl Observed {

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::chain::event_log::{OVERLAP, Page, Pager};
 use crate::chain::feed::{Event, Feed};
+use crate::chain::operator_sets::Scope;
 use crate::chain::pruned::Gap;
 use crate::chain::source_events::is_of_chain;
 use crate::context::AvsContext;
@@ -347,7 +348,7 @@ impl ChainBacklog {
         let read = async {
             let settings = ctx.ledger.read(|state| state.settings.clone())?;
             let header = ctx.chain.header_by_hash(id.block_hash).await;
-            ctx.operator_sets.for_attempt(&settings, &header.ok()??).await.ok()
+            ctx.operator_sets.for_attempt(&Scope::of(&settings), &header.ok()??).await.ok()
         };
         // After an overload, a call may only just fit again. A new leader would need time to take over and to retry.
         let margin = ctx.timeouts.overdue.as_secs();

@@ -13,12 +13,12 @@ use eigenshift_types::{BlockRef, NodeId};
 
 use super::Queue;
 use crate::chain::delegations::Purpose;
-use crate::chain::operator_sets::missing_stake;
+use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
 use crate::logic::refusals::Refusal;
-use crate::logic::signer::DryRunSigner;
-use crate::logic::{Schedule, answer, catch_panic};
+use crate::logic::triggers::{MAX_EARLY_MS, schedule_of};
+use crate::logic::{Schedule, catch_panic};
 use crate::peers::{self, messages};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
@@ -26,9 +26,9 @@ use crate::tasks::errors::StepError;
 use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
-use crate::tasks::sources::slots::{MAX_EARLY_MS, Progress, newest_slot, schedule_of, slot_at};
+use crate::tasks::sources::slots::{Progress, newest_slot, slot_at};
 use crate::tasks::submit::is_disposable;
-use crate::tasks::validate::check::{check_index, task_of_event};
+use crate::tasks::validate::check::{check_index, dry_answer, task_of_event};
 
 /// If no deadline is configured, an event waits at least this long for its task to be created.
 pub(super) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -225,9 +225,7 @@ async fn awaits_unlock(ctx: &AvsContext, task: &Task) -> bool {
         return true;
     }
     let Some(logic) = ctx.logic_of(spec) else { return true };
-    let plugin_task = ctx.task(spec);
-    let observations = ctx.observations(spec);
-    let call = answer(logic.as_ref(), &plugin_task, &observations, &DryRunSigner);
+    let call = dry_answer(ctx, logic.as_ref(), &task.trigger, spec);
     match ctx.env.timeout(DRY_RUN_TIMEOUT, call).await {
         Some(Ok(responses)) => responses.iter().any(|new| {
             let digest = ctx.signing_domain(spec).signed_digest(new.digest);
@@ -246,7 +244,7 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     if own.is_none() && ctx.leads() {
         return Ok(false);
     }
-    let counted = ctx.delegations.counted(Purpose::Accept).await;
+    let counted = ctx.counted_members(Purpose::Accept).await;
     let (members, settings) = ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));
         (up.map(|(node, member)| (*node, member.operator())).collect(), state.settings.clone())
@@ -254,7 +252,7 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     let settings = settings.ok_or(StepError::NoSettings)?;
     // The polled head lets all questions share one read.
     let head = *ctx.chain.heads().borrow();
-    let set = match ctx.operator_sets.at(&settings, &head).await {
+    let set = match ctx.operator_sets.at(&Scope::of(&settings), &head).await {
         Err(_) if own != Some(Refusal::Invalid) => return Ok(false),
         operators => operators?.set,
     };
@@ -281,7 +279,7 @@ async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, S
     let has_set = ctx.ledger.read(|state| state.sets.contains_key(&task.spec.set_digest));
     let Some(submission) = logic.submission().filter(|_| is_complete && has_set) else { return Ok(false) };
     for certificate in task.certificates.values() {
-        if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await?.is_some() {
+        if certificate_fault(ctx, logic.as_ref(), &task.trigger, &task.spec, certificate).await?.is_some() {
             return Ok(false);
         }
     }

@@ -16,11 +16,12 @@ use futures::future::join_all;
 
 use super::state::Report;
 use super::{MAX_CONCURRENT_CHECKS, Queue, legacy};
+use crate::chain::confirmed::final_number;
 use crate::chain::event_log::{MergedPager, OVERLAP, Page};
 use crate::chain::feed::Event;
 use crate::chain::pruned::Gap;
 use crate::context::AvsContext;
-use crate::context::blocks::{final_number, is_idle_check_due};
+use crate::context::blocks::is_idle_check_due;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, assess_or_refuse, block_time};
 use crate::tasks::sources::feeds::feeds;

@@ -15,12 +15,12 @@ use futures::{StreamExt, stream};
 use super::next::{Action, View};
 use super::state::Report;
 use super::{MAX_CONCURRENT_CHECKS, Queue};
+use crate::chain::confirmed::final_number;
 use crate::context::AvsContext;
-use crate::context::blocks::final_number;
 use crate::logic::catch_panic;
+use crate::logic::triggers::plan_event;
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{block_time, find_event};
-use crate::tasks::sources::feeds::plan_event;
 
 /// As many as the ledger has marks for events that are not final.
 const MAX_ANSWERS: usize = 65_536;

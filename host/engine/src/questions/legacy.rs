@@ -10,9 +10,9 @@ use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_ledger::{State, TriggerId};
 
 use super::checks::MIN_CREATION_TIMEOUT;
+use crate::chain::confirmed::final_number;
 use crate::chain::event_log::OVERLAP;
 use crate::context::AvsContext;
-use crate::context::blocks::final_number;
 
 /// Maximum number of *unobserved* events: those that wait because the operators could not provide observations. Any
 /// user of the contract can ask for something that does not exist, so these events must not block others.

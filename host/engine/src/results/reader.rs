@@ -1,7 +1,6 @@
 //! Turns a task of the ledger into a [`TaskResult`].
 //!
-//! The ledger may be forged. Before this node hands out a proof, it checks that the operator set is genuine, that enough of its stake has
-//! signed the digest, and that the digest belongs to the payload and the task.
+//! The ledger may be forged, so this node hands out only certificates that its [authority](crate::authority) has verified.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -9,24 +8,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use eigenshift_aggregation::{CertificateError, ContractParts, Operators, check_certificate, contract_parts};
 use eigenshift_env::Backoff;
-use eigenshift_ledger::{Phase, Settings, State, Task};
-use eigenshift_types::logic::{Blame, ProcessError};
-use eigenshift_types::{B256, Certificate, OperatorSet, Outcome, Quorums, SigningDomain, TaskIndex, TaskSpec};
+use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_types::{B256, Certificate, Outcome, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::early::{ReplyWhen, early_result};
 use super::{FORMAT, ResultCertificate, ResultError, ResultState, TaskResult};
-use crate::chain::required_stake::{Requirement, RequirementError};
+use crate::authority::refusal::NoResponse;
 use crate::context::AvsContext;
-use crate::logic::of_certified;
+use crate::logic::Callbacks;
+use crate::rpc::requests::RequestError;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::certificates::proofs::proof;
 use crate::tasks::submit::submission::is_complete;
-use crate::tasks::validate::check::{NoResponse, check_operator_set};
+use crate::tasks::validate::view::ClusterView;
 use crate::telemetry::counters::Counter;
 
 /// Number of tasks whose proofs are cached. Equals the default retention.
@@ -51,14 +49,22 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the verdict that a result is invalid is cached.
 const INVALID_LIFETIME: Duration = Duration::from_secs(60);
 
+const NOT_LOADED: &str = "the task's plugin version is not loaded";
+
 type Verdict = Result<Vec<ResultCertificate>, ResultError>;
 
-/// The verdict on one task's certificates. A task can be replaced or certified again under the same index.
+/// The verdicts on one task's certificates. A task can be replaced or certified again under the same index.
 struct CachedProofs {
-    spec: TaskSpec,
-    certificates: Vec<Certificate>,
+    task: Task,
     /// Whether newer tasks fill the cache, so that the next miss evicts this one.
     is_old: bool,
+    with_proofs: CachedVerdict,
+    /// For readers that take the certificates as they are. It holds no proofs, whose encoding may need the chain.
+    without_proofs: CachedVerdict,
+}
+
+#[derive(Default)]
+struct CachedVerdict {
     /// Number of verifications that were started, including those that a reader has cancelled.
     attempts: AtomicU32,
     /// The verdict and its monotonic expiry time. Locked during the verification, so that concurrent readers share it.
@@ -95,14 +101,11 @@ fn invalid(spec: &TaskSpec, why: impl Display) -> ResultError {
     ResultError::Invalid { index: spec.index, why: why.to_string() }
 }
 
-/// Converts a certificate for a contract. `None` if its signature is invalid.
-fn verified_parts(
-    operators: &Operators,
-    quorums: &Quorums,
-    certificate: &Certificate,
-) -> Result<Option<ContractParts>, CertificateError> {
-    let is_valid = check_certificate(operators, quorums, certificate)?.verifies();
-    is_valid.then(|| contract_parts(operators, quorums, certificate)).transpose()
+fn refused(spec: &TaskSpec, why: NoResponse) -> ResultError {
+    match why {
+        NoResponse::Invalid(why) => invalid(spec, why),
+        why => unverified(spec, RequestError::from(why).message),
+    }
 }
 
 impl ResultReader {
@@ -227,14 +230,22 @@ impl ResultReader {
         if matches!(state, ResultState::Open | ResultState::Failed) || task.certificates.is_empty() {
             return Ok(result);
         }
-        Ok(TaskResult { certificates: self.verdict(task).await?, ..result })
+        Ok(TaskResult { certificates: self.verdict(task, true).await?, ..result })
+    }
+
+    /// Verifies a task's certificates until `deadline` (monotonic).
+    pub async fn check(&self, task: &Task, deadline: Duration) -> Result<(), ResultError> {
+        if task.certificates.is_empty() {
+            return Ok(());
+        }
+        let verdict = self.ctx.env.timeout(deadline.saturating_sub(self.ctx.now()), self.verdict(task, false)).await;
+        verdict.unwrap_or_else(|| Err(unverified(&task.spec, "the verification takes longer"))).map(drop)
     }
 
     fn cached(&self, task: &Task) -> Arc<CachedProofs> {
         let mut cache = self.cache.lock();
         if let Some(cached) = cache.get(&task.spec.index)
-            && cached.spec == task.spec
-            && cached.certificates.iter().eq(task.certificates.values())
+            && (&cached.task.spec, &cached.task.certificates) == (&task.spec, &task.certificates)
         {
             return Arc::clone(cached);
         }
@@ -242,34 +253,35 @@ impl ResultReader {
             cache.pop_first();
         }
         let is_old = cache.range(task.spec.index..).count() >= MAX_CACHED_TASKS - 1;
-        let certificates = task.certificates.values().cloned().collect();
+        let with_proofs = CachedVerdict::default();
         let cached = Arc::new(CachedProofs {
-            spec: task.spec.clone(),
-            certificates,
+            task: task.clone(),
             is_old,
-            attempts: AtomicU32::new(0),
-            verdict: Default::default(),
+            with_proofs,
+            without_proofs: CachedVerdict::default(),
         });
         cache.insert(task.spec.index, Arc::clone(&cached));
         cached
     }
 
-    async fn verdict(&self, task: &Task) -> Verdict {
+    async fn verdict(&self, task: &Task, needs_proofs: bool) -> Verdict {
         let ctx = &self.ctx;
         let cached = self.cached(task);
-        let mut known = cached.verdict.lock().await;
+        let CachedVerdict { attempts, verdict } =
+            if needs_proofs { &cached.with_proofs } else { &cached.without_proofs };
+        let mut known = verdict.lock().await;
         if let Some((verdict, expires_at)) = known.as_ref()
             && ctx.now() < *expires_at
         {
             return verdict.clone();
         }
-        let earlier_attempts = cached.attempts.fetch_add(1, Ordering::Relaxed);
+        let earlier_attempts = attempts.fetch_add(1, Ordering::Relaxed);
         let verify = async {
             if cached.is_old || earlier_attempts > 0 {
                 let _turn = self.repeat_turn.lock().await;
                 ctx.env.clock.sleep(REPEAT_INTERVAL).await;
             }
-            self.verify(&cached.spec, &cached.certificates).await
+            self.verify(&cached.task, needs_proofs).await
         };
         let verdict = ctx.env.timeout(VERIFY_TIMEOUT, Box::pin(verify)).await;
         let verdict = verdict.unwrap_or_else(|| Err(unverified(&task.spec, "the verification timed out")));
@@ -278,95 +290,58 @@ impl ResultReader {
             Err(error) if error.is_transient() => RETRY_BACKOFF.delay(earlier_attempts),
             Err(_) => INVALID_LIFETIME,
         };
-        ctx.counters.add(Counter::Proof, verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
+        if needs_proofs {
+            ctx.counters.add(Counter::Proof, verdict.as_ref().map_or_else(ResultError::code, |_| "built"));
+        }
         *known = Some((verdict.clone(), ctx.now().saturating_add(lifetime)));
         verdict
     }
 
-    async fn verify(&self, spec: &TaskSpec, certificates: &[Certificate]) -> Verdict {
+    async fn verify(&self, task: &Task, needs_proofs: bool) -> Verdict {
+        let ctx = &*self.ctx;
+        let spec = &task.spec;
         let _permit = self.verifications.acquire().await.map_err(|error| unverified(spec, error))?;
-        let set = self.check_set(spec).await?;
-        let required = self.ctx.required_stake.of(&spec.quorums).await.map_err(|error| match error {
-            RequirementError::Chain(_) => unverified(spec, error),
-            RequirementError::OtherQuorums { .. } => invalid(spec, error),
-        })?;
-        let mut verified = Vec::with_capacity(certificates.len());
-        for certificate in certificates {
-            let message = self.message(spec, certificate).await?;
-            let parts = self.parts(spec, &set, &required, certificate).await?;
-            let proof = proof(&self.ctx, spec, parts, message).await.map_err(|error| unverified(spec, error))?;
-            let Certificate { key, payload, digest, .. } = certificate.clone();
-            verified.push(ResultCertificate { key, payload, message, digest, proof });
+        let candidate = ctx.candidate(task).map_err(|why| refused(spec, why))?;
+        let certificates: Vec<Certificate> = task.certificates.values().cloned().collect();
+        // A replaced version is unloaded when its last task ends. The active version can confirm such a certificate, but not refute it.
+        let logic = ctx.logic_of(spec).or_else(|| ctx.active_logic());
+        let cluster = ClusterView::new(ctx);
+        let verified = ctx.authority.verify_signatures(&candidate, &certificates, logic.as_deref(), &cluster).await;
+        let (parts, is_own) = verified.map_err(|why| refused(spec, why))?;
+        let mut verified = Vec::new();
+        if is_own && !needs_proofs {
+            return Ok(verified);
+        }
+        let logic = logic.ok_or_else(|| unverified(spec, NOT_LOADED))?;
+        for (certificate, parts) in certificates.into_iter().zip(parts) {
+            let message = self.message(task, &certificate, logic.as_ref()).await?;
+            if needs_proofs {
+                let proof = proof(ctx, spec, parts, message).await.map_err(|error| unverified(spec, error))?;
+                let Certificate { key, payload, digest, .. } = certificate;
+                verified.push(ResultCertificate { key, payload, message, digest, proof });
+            }
         }
         Ok(verified)
     }
 
-    /// Reads the task's operator set through this node's own endpoint.
-    async fn check_set(&self, spec: &TaskSpec) -> Result<Arc<OperatorSet>, ResultError> {
-        let ctx = &self.ctx;
-        let why = match check_operator_set(ctx, spec).await {
-            Ok(set) => return Ok(set),
-            Err(NoResponse::Invalid(why)) => return Err(invalid(spec, why)),
-            Err(NoResponse::Later(why, _)) => why,
-            Err(NoResponse::Final(why)) => return Err(unverified(spec, why)),
-            Err(_) => return Err(unverified(spec, "its chain endpoint does not know the reference block")),
-        };
-        // An endpoint may have pruned the state of an old block. A set that equals the current one is genuine all the same.
-        let settings = ctx.setting(|settings| {
-            Some(Settings { quorums: spec.quorums.clone(), registry: ctx.registry, ..settings.clone() })
-        });
-        if let Some(settings) = settings
-            && let Ok(set) = ctx.operator_sets.newest(&settings).await
-            && set.digest == spec.set_digest
-        {
-            return Ok(set);
-        }
-        Err(unverified(spec, format!("cannot read the operators at the reference block: {why}")))
-    }
-
     /// Returns the digest that this node's plugin derives from the certified payload, if that digest is what the operators signed.
-    async fn message(&self, spec: &TaskSpec, certificate: &Certificate) -> Result<B256, ResultError> {
-        const NOT_LOADED: &str = "the task's plugin version is not loaded";
-        let ctx = &self.ctx;
-        // A replaced version is unloaded when its last task ends. The active version can confirm such a certificate, but not refute it.
-        let logic = ctx.logic_of(spec).or_else(|| ctx.active_logic()).ok_or_else(|| unverified(spec, NOT_LOADED))?;
-        let domain = SigningDomain::of(&ctx.registry, spec.table_time);
-        let derived = of_certified(logic.as_ref(), &ctx.task(spec), &certificate.payload).await;
-        match derived {
-            Ok(derived)
-                if (derived.task_index, &derived.key, domain.signed_digest(derived.digest))
-                    == (spec.index, &certificate.key, certificate.digest) =>
-            {
-                return Ok(derived.digest);
-            }
-            Err(ProcessError::Call(error)) if error.blame() != Blame::Plugin => return Err(unverified(spec, error)),
-            _ if logic.bundle_digest() != spec.bundle_digest => return Err(unverified(spec, NOT_LOADED)),
-            _ => {}
+    async fn message(
+        &self,
+        task: &Task,
+        certificate: &Certificate,
+        logic: &dyn Callbacks,
+    ) -> Result<B256, ResultError> {
+        let spec = &task.spec;
+        match self.ctx.authority.certified_message(spec, certificate, logic).await.map_err(|why| refused(spec, why))? {
+            Some(message) => return Ok(message),
+            None if logic.bundle_digest() != spec.bundle_digest => return Err(unverified(spec, NOT_LOADED)),
+            None => {}
         }
-        let fault = certificate_fault(ctx, logic.as_ref(), spec, certificate).await;
+        let fault = certificate_fault(&self.ctx, logic, &task.trigger, spec, certificate).await;
         match fault.map_err(|error| unverified(spec, error))? {
             Some(fault) => Err(invalid(spec, fault)),
             // The signatures cover only the digest, so without this link the aggregator could have chosen any payload.
             None => Err(unverified(spec, "the plugin derives no digest from the payload alone")),
-        }
-    }
-
-    async fn parts(
-        &self,
-        spec: &TaskSpec,
-        set: &Arc<OperatorSet>,
-        required: &Requirement,
-        certificate: &Certificate,
-    ) -> Result<ContractParts, ResultError> {
-        let ctx = Arc::clone(&self.ctx);
-        let set = Arc::clone(set);
-        let quorums = required.quorums.clone();
-        let certificate = certificate.clone();
-        let work = move || Some(verified_parts(ctx.operator_sets.decoded(&set)?.as_ref(), &quorums, &certificate));
-        match self.ctx.bls_pool.run(work).await.map_err(|error| unverified(spec, error))? {
-            Some(Ok(parts)) => parts.ok_or_else(|| invalid(spec, "the signature of its certificate is invalid")),
-            Some(Err(error)) => Err(invalid(spec, format_args!("{error}{}", required.advice))),
-            None => Err(unverified(spec, "its endpoint returns an invalid operator set")),
         }
     }
 }
@@ -374,21 +349,6 @@ impl ResultReader {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_certificate_is_served_only_with_a_valid_signature_of_the_required_stake() {
-        let mut sim = eigenshift_testing::ledger::Sim::with(|_| {});
-        sim.log_as(0, &sim.create(0, false));
-        let operators = Operators::from_set(&sim.set).unwrap();
-        let quorums = sim.state().tasks[&0].spec.quorums.clone();
-        let is_served = |certificate| matches!(verified_parts(&operators, &quorums, &certificate), Ok(Some(_)));
-        let valid = sim.certificate(0, "key", &[0, 1, 2], 1);
-        let alone = sim.certificate(0, "key", &[0], 1);
-        assert!(is_served(valid.clone()));
-        assert!(!is_served(alone.clone()));
-        assert!(!is_served(Certificate { signers: valid.signers.clone(), ..alone }));
-        assert!(!is_served(Certificate { digest: B256::repeat_byte(9), ..valid }));
-    }
 
     #[test]
     fn a_failure_that_persists_is_cached_for_longer() {

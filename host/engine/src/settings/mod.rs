@@ -8,9 +8,11 @@
 //! - this file: the members' approvals, and the driver that acts on them.
 //! - `rules`: which changes a node approves.
 //! - `keys`: settings as text.
+//! - `terms`: the settings that a node pins, and its operator's consent to weaker ones.
 
 mod keys;
 mod rules;
+pub(crate) mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +28,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::chain::operator_sets::missing_stake;
+pub use crate::authority::contract::ContractTerms;
+pub use crate::authority::pins::TermsError;
+pub use crate::authority::terms::Terms;
+use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 pub use crate::peers::bodies::SettingsApproval;
 use crate::peers::sample::sample;
@@ -240,9 +245,15 @@ impl Ballot {
         for (node, approval) in known.by_member.iter().filter(|(node, _)| state.members.contains_key(node)) {
             let Some(proposal) = &approval.approves else { continue };
             let Ok(now) = proposal.check(state) else { continue };
+            // The differences alone would hide weaker terms that the ledger has already.
+            let pins = &self.ctx.authority.pins;
+            let mut weakenings = pins.weakenings(&Terms::from(&proposal.settings));
+            weakenings.retain(|_| !pins.disputes(&now.into()).is_empty());
+            let weakenings =
+                weakenings.into_iter().map(|change| format!("weaker than this operator's terms: {change}"));
             let proposed = all.entry(proposal.digest()).or_insert_with_key(|digest| ProposedSettings {
                 digest: *digest,
-                changes: differences(&current_settings(state, now), proposal),
+                changes: differences(&current_settings(state, now), proposal).into_iter().chain(weakenings).collect(),
                 approved_by: Vec::new(),
                 voters_missing: majority(state.voters.len()),
                 waits: known
@@ -259,11 +270,20 @@ impl Ballot {
 
     /// Approves a proposal on behalf of this node's operator, replacing any earlier approval.
     pub async fn propose(&self, proposal: Proposal) -> Result<B256, SettingsError> {
+        // The operator has changed some keys, and copied the others from the ledger. Those must not gain its consent.
+        let is_consent = !self.ctx.authority.pins.was_disputed();
+        self.support(proposal, is_consent).await
+    }
+
+    async fn support(&self, proposal: Proposal, is_consent: bool) -> Result<B256, SettingsError> {
         let AvsContext { ledger, operator_sets, .. } = &*self.ctx;
         let next = &proposal.settings;
         let digest = proposal.digest();
         if ledger.read(|state| proposal.check(state).map(|now| now.quorums != next.quorums))? {
-            let set = operator_sets.newest(next).await.map_err(|error| SettingsError::NotNow(error.to_string()))?;
+            let set = operator_sets
+                .newest(&Scope::of(next))
+                .await
+                .map_err(|error| SettingsError::NotNow(error.to_string()))?;
             let missing =
                 |state: &State| missing_stake(&set, &next.quorums, state.members.values().map(Member::operator));
             let is_empty = |quorum: &&QuorumRecord| {
@@ -275,6 +295,7 @@ impl Ballot {
                 return Err(SettingsError::TooLittleStake(missing));
             }
         }
+        self.ctx.authority.pins.consent_to(is_consent.then(|| next.into())).await?;
         self.store(|own| own.approves = Some(proposal)).await?;
         self.known.lock().upgrade_blocker = None;
         self.updated.notify_one();
@@ -290,14 +311,17 @@ impl Ballot {
         })
     }
 
-    /// Approves another member's proposal. Does nothing if the cluster has just adopted it.
+    /// Approves another member's proposal, or consents to terms that the cluster has adopted.
     pub async fn approve(&self, digest: B256) -> Result<(), SettingsError> {
-        self.survey().await;
-        if self.active().is_some_and(|active| active.was(digest)) {
+        if terms::accept(&self.ctx, digest).await? {
             return Ok(());
         }
+        self.survey().await;
+        if let Some(active) = self.active().filter(|active| active.was(digest)) {
+            return Ok(self.ctx.authority.pins.accept(&Terms::from(&active.settings), None).await?);
+        }
         let proposal = self.find(|proposal| proposal.digest() == digest).ok_or(SettingsError::Unknown(digest))?;
-        self.propose(proposal).await.map(drop)
+        self.support(proposal, true).await.map(drop)
     }
 
     /// Withdraws this operator's approval. A malicious or unreachable member can still use the signature until the next change.
@@ -308,6 +332,7 @@ impl Ballot {
             own.declined = next;
         };
         self.store(decline).await?;
+        self.ctx.authority.pins.consent_to(None).await?;
         self.survey().await;
         Ok(())
     }
@@ -390,7 +415,7 @@ impl Ballot {
         let support_by_member = replied
             .map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version)))
             .collect_tree();
-        let set = self.ctx.operator_sets.newest(&upgrade.settings).await?;
+        let set = self.ctx.operator_sets.newest(&Scope::of(&upgrade.settings)).await?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &support_by_member)) {
             return Err(why);
         }

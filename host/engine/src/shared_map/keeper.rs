@@ -11,7 +11,7 @@ use eigenshift_types::{B256, BlockRef, NodeId, keccak256};
 use futures::future::join_all;
 
 use super::{MapKeeper, View};
-use crate::context::blocks::final_number;
+use crate::chain::confirmed::final_number;
 use crate::diagnosis::findings::printable;
 use crate::logic::shared_map::{MapError, Store};
 use crate::peers::bodies::PartRequest;

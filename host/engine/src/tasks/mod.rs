@@ -13,8 +13,8 @@
 //! - [`verify`] (every member): checks what the leader and aggregators wrote to the ledger, and detects withheld work.
 //!
 //! Across the roles:
-//! - [`sources`]: the events and timer slots that need tasks. [`validate`]: checks a task against them and the chain.
-//! - [`signer`]: the operator's key, and batch signatures. [`certificates`]: checks, holds and encodes certificates.
+//! - [`sources`]: the events and timer slots that need tasks. [`validate`]: passes a task to the authority.
+//! - [`signer`]: batch signatures, and the state of locks. [`certificates`]: checks, holds and encodes certificates.
 //! - [`suspects`]: reports the failures of a bundle on trial that a rollback would fix.
 //! - [`errors`]: why a step failed.
 //! - [`runner`], `workers`: start and cancel the workers.

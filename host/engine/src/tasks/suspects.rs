@@ -19,13 +19,15 @@ use crate::bundles::{Bundles, MAX_REASON_CHARS};
 use crate::context::AvsContext;
 use crate::context::trial::Suspect;
 use crate::logic::observed::ObservationRequest;
+use crate::logic::triggers::plan_event;
+use crate::logic::triggers::{MAX_EARLY_MS, counts_blocks, schedule_of, slot_number};
 use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::signer::lock_status::lock_status;
 use crate::tasks::sources::assess::find_event;
-use crate::tasks::sources::feeds::{feeds_of, plan_event};
-use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of, slot_at, slot_number};
+use crate::tasks::sources::feeds::feeds_of;
+use crate::tasks::sources::slots::slot_at;
 use crate::tasks::validate::check::check_operator_set;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
@@ -249,7 +251,7 @@ async fn certified_task(ctx: &AvsContext, index: TaskIndex) -> Result<Option<Tas
     }
     let logic = ctx.logic_of(&task.spec).ok_or(CallError::Busy)?;
     for certificate in task.certificates.values() {
-        if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await?.is_some() {
+        if certificate_fault(ctx, logic.as_ref(), &task.trigger, &task.spec, certificate).await?.is_some() {
             return Ok(None);
         }
     }

@@ -312,16 +312,18 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
             .ok_or(ManagerError::Order("the node is not started"))
     }
 
-    /// Returns a stream of certificates: first those in the ledger, then each new one. The stream ends when the node
-    /// stops.
+    /// Returns a stream of certificates: first those in the ledger, then each new one, once this node has verified it. The stream ends
+    /// when the node stops.
     pub async fn certificates(&self) -> Result<impl Stream<Item = Certified<K>> + Send + use<T, K, S>, ManagerError> {
         let handle = self.handle().await?;
         let certificates = NewCertificates {
+            env: self.env.clone(),
             changes: handle.changes(),
             handle,
             returned: BTreeSet::new(),
             ends: 0,
             waiting: Vec::new(),
+            unverified: Vec::new(),
         };
         Ok(futures::stream::unfold(certificates, async |mut certificates| {
             let certificate = certificates.next().await?;
@@ -356,7 +358,10 @@ fn checked_url(url: Option<&str>, scheme: &str) -> Result<Option<String>, NodeEr
 }
 
 /// Finds the certificates in the ledger and returns each one once.
+const VERIFY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 struct NewCertificates {
+    env: Env,
     handle: AvsHandle,
     changes: watch::Receiver<u64>,
     /// Task and response key of each certificate seen so far.
@@ -365,14 +370,23 @@ struct NewCertificates {
     ends: u64,
     /// Certificates not yet returned, in reverse order.
     waiting: Vec<Certificate>,
+    /// Those that this node could not verify yet.
+    unverified: Vec<Certificate>,
 }
 
 impl NewCertificates {
     /// Returns `None` when the node stops.
     async fn next(&mut self) -> Option<Certificate> {
         loop {
-            if let Some(certificate) = self.waiting.pop() {
-                return Some(certificate);
+            while let Some(certificate) = self.waiting.last() {
+                match self.handle.verify_certificate(certificate).await {
+                    Ok(()) => return self.waiting.pop(),
+                    Err(error) if error.is_transient() => self.unverified.extend(self.waiting.pop()),
+                    Err(error) => {
+                        tracing::warn!("a certificate is left out: {error}");
+                        self.waiting.pop();
+                    }
+                }
             }
             self.changes.borrow_and_update();
             let returned = &mut self.returned;
@@ -388,8 +402,12 @@ impl NewCertificates {
                 new
             });
             self.waiting.sort_by(|one, other| (other.task, &other.key).cmp(&(one.task, &one.key)));
-            if self.waiting.is_empty() && self.changes.changed().await.is_err() {
-                return None;
+            if self.waiting.is_empty() {
+                tokio::select! {
+                    changed = self.changes.changed() => changed.ok()?,
+                    () = self.env.clock.sleep(VERIFY_RETRY_INTERVAL), if !self.unverified.is_empty() => {}
+                }
+                self.waiting.extend(self.unverified.drain(..).rev());
             }
         }
     }

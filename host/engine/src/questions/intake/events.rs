@@ -13,10 +13,11 @@ use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_types::B256;
 use eigenshift_types::logic::{Blame, CallError};
 
+use crate::chain::confirmed::final_number;
 use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager, probe};
 use crate::chain::feed::{Event, Feed};
 use crate::context::AvsContext;
-use crate::context::blocks::{final_number, polled_confirmed_number};
+use crate::context::blocks::polled_confirmed_number;
 use crate::health::{ChainRead, Health};
 use crate::questions::backlog::Backlog;
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};

@@ -11,14 +11,13 @@ use eigenshift_types::logic::CallError;
 
 use crate::context::{AvsContext, Timeouts};
 use crate::health::Health;
+use crate::logic::triggers::{MAX_EARLY_MS, counts_blocks, name_of, slot_number};
 use crate::logic::{Schedule, Timer};
 use crate::questions::intake::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::questions::intake::retry_delay;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::{Firing, TriggerError};
-use crate::tasks::sources::slots::{
-    CLOCK_CHECK_INTERVAL, MAX_EARLY_MS, Progress, Slot, counts_blocks, name_of, newest_slot, slot_at, slot_number,
-};
+use crate::tasks::sources::slots::{CLOCK_CHECK_INTERVAL, Progress, Slot, newest_slot, slot_at};
 use crate::telemetry::counters::Counter;
 use crate::telemetry::times::millis;
 

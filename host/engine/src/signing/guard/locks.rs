@@ -3,17 +3,17 @@
 //! A *message* is the plugin's digest, before the signing domain is applied. The code marks where it enforces each rule:
 //! 1. An operator without a lock signs the answer of the attempt's bundle, and locks it in the same write.
 //! 2. An operator with a lock signs only the locked messages, under any table or key.
-//! 3. The chain determines the table (`tasks::validate::check`).
+//! 3. The chain determines the table (`authority::stakes`).
 //! 4. A node gives no answer of its own if an earlier node of its account may have given one (`tasks::signer::lock_status`).
-//! 5. Retired keys sign for the sets that list them, through the same guard (`tasks::signer::keys`).
+//! 5. Retired keys sign for the sets that list them, through the same guard (`authority::keys`).
 //! 6. Pruning stays behind every question that may get another attempt (`floor`).
 //!
 //! Only the node's own operator can make an exception, with a [`Permit`]. The responses that were stored on earlier
 //! ledger versions count as locks whose bundle is unknown.
 
-use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
-use eigenshift_types::{B256, BlockRef, ResponseKey, SigningDomain, TaskIndex, frame, keccak256};
+use eigenshift_ledger::{Task, TriggerId};
+use eigenshift_types::{B256, BlockRef, ResponseKey, SigningDomain, TaskIndex, TaskSpec, frame, keccak256};
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -37,10 +37,14 @@ pub(crate) struct Question {
 
 impl Question {
     pub fn of(task: &Task) -> Self {
-        let guarded = GuardedTask::of(task);
-        let reference_block = task.spec.reference_block;
+        Self::new(&task.trigger, &task.spec, task.first_created_at)
+    }
+
+    pub fn new(trigger: &TriggerId, spec: &TaskSpec, first_created_at: u64) -> Self {
+        let guarded = GuardedTask::new(trigger, spec);
+        let reference_block = spec.reference_block;
         // A later request may have the same idempotency key.
-        let of_request = || keccak256(frame::canonical(&(&task.trigger, task.first_created_at, reference_block)));
+        let of_request = || keccak256(frame::canonical(&(trigger, first_created_at, reference_block)));
         Self { id: guarded.trigger.unwrap_or_else(of_request), task: guarded, reference_block }
     }
 

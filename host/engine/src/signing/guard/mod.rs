@@ -6,7 +6,7 @@
 //!
 //! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
 //! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator. `count` makes a
-//! restored copy detectable.
+//! restored copy detectable, and `terms` stores what the operator has accepted.
 
 pub(crate) mod blocked;
 mod count;
@@ -14,6 +14,7 @@ mod floor;
 mod group;
 mod handover;
 pub(crate) mod locks;
+mod terms;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use eigenshift_env::database::{Journaled, Shared};
 use eigenshift_env::disk::is_corruption;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::{
-    B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, frame, keccak256,
+    B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, TaskSpec, frame, keccak256,
 };
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -159,10 +160,14 @@ pub struct GuardedTask {
 impl GuardedTask {
     #[must_use]
     pub fn of(task: &Task) -> Self {
-        let is_event = matches!(task.trigger, TriggerId::Event { .. });
-        let is_request = matches!(task.trigger, TriggerId::Request { .. });
-        let trigger = (!is_request).then(|| keccak256(frame::canonical(&task.trigger)));
-        Self { index: task.spec.index, event_block: is_event.then_some(task.spec.reference_block), trigger }
+        Self::new(&task.trigger, &task.spec)
+    }
+
+    fn new(trigger: &TriggerId, spec: &TaskSpec) -> Self {
+        let is_event = matches!(trigger, TriggerId::Event { .. });
+        let is_request = matches!(trigger, TriggerId::Request { .. });
+        let trigger = (!is_request).then(|| keccak256(frame::canonical(trigger)));
+        Self { index: spec.index, event_block: is_event.then_some(spec.reference_block), trigger }
     }
 
     const fn table(&self) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
@@ -238,27 +243,6 @@ impl Guard {
             predecessor,
             blocked: Arc::default(),
         })
-    }
-
-    /// Returns the minimum threshold in percent that the first call has stored. Unlike the ledger, no other member can change it.
-    pub fn pin_threshold(&self, first: u8) -> Result<u8, GuardError> {
-        let database = self.database.get().ok_or(GuardError::Closed)?;
-        if let Some(record) = database
-            .begin_read()
-            .map_err(storage)?
-            .open_table(OWNER)
-            .map_err(storage)?
-            .get("threshold")
-            .map_err(storage)?
-        {
-            return Ok(frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?);
-        }
-        database.write(|write| {
-            let mut table = write.open_table(OWNER).map_err(storage)?;
-            table.insert("threshold", frame::encode(VERSION, &first).as_slice()).map_err(storage)?;
-            Ok::<_, GuardError>(None)
-        })?;
-        Ok(first)
     }
 
     /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.

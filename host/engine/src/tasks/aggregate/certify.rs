@@ -113,7 +113,7 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
     Some(TaskAggregation {
         task: index,
         operators,
-        quorums: task.spec.quorums.clone(),
+        quorums: ctx.authority.pins.certifying(&task.spec.quorums),
         policy,
         max_keys: cluster_max_response_keys.min(logic_max_response_keys),
         certified: task

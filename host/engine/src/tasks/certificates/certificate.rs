@@ -1,17 +1,19 @@
 //! Checks a certificate's payload against this node's own plugin.
 
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
 use eigenshift_types::{Certificate, SigningDomain, TaskSpec};
 
 use crate::context::AvsContext;
-use crate::logic::signer::DryRunSigner;
-use crate::logic::{Callbacks, answer, of_certified};
+use crate::logic::{Callbacks, of_certified};
+use crate::tasks::validate::check::dry_answer;
 
 /// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
 /// task the digest belongs to. Fails if this node cannot tell: the certificate is then neither disputed nor accepted.
 pub(crate) async fn certificate_fault(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
+    trigger: &TriggerId,
     spec: &TaskSpec,
     certificate: &Certificate,
 ) -> Result<Option<String>, CallError> {
@@ -20,7 +22,7 @@ pub(crate) async fn certificate_fault(
     // A certificate has no individual operator id and no response extension. A plugin that requires those fields would therefore reject
     // even a valid certificate's payload. So if the plugin rejects this node's own payload too, the rejection is not evidence of a fault.
     if derived.is_err()
-        && let Ok(own) = answer(logic, &task, &ctx.observations(spec), &DryRunSigner).await
+        && let Ok(own) = dry_answer(ctx, logic, trigger, spec).await
         && let Some(own) = own.first()
         && conclusive(of_certified(logic, &task, &own.payload).await)?.is_err()
     {

@@ -9,11 +9,11 @@ use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
 use super::terms::{self, Terms};
 use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
+use crate::authority::refusal::NoResponse;
+use crate::logic::numbering::cluster_flag;
 use crate::peers::{approvals, messages};
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::sources::numbering::cluster_flag;
-use crate::tasks::validate::check::NoResponse;
 
 fn explain(why: NoResponse) -> String {
     RequestError::from(why).message
@@ -96,11 +96,14 @@ impl TaskCreator {
         if own.needs_observations || own.needs_index {
             let logic = ctx.logic_of(own_spec).ok_or_else(|| refuse(NoResponse::NotLoaded))?;
             if let Some(observer) = logic.observer().filter(|_| own.needs_observations) {
-                self.observing.check_new(observer, trigger, own_spec, &spec.request, &own.set).await.map_err(refuse)?;
+                self.observing
+                    .check_new(logic.as_ref(), observer, trigger, own_spec, &spec.request, &own.set)
+                    .await
+                    .map_err(refuse)?;
                 own_spec.request = spec.request.clone();
             }
             if own.needs_index {
-                let flag = cluster_flag(ctx, logic.as_ref(), trigger).await?;
+                let flag = cluster_flag(ctx.rules(), logic.as_ref(), trigger).await?;
                 let is_unused = ctx.ledger.read(|state| {
                     let number = state.unflagged(spec.index);
                     (state.index_floor..state.next_index.saturating_add(MAX_INDEX_STEP)).contains(&number)

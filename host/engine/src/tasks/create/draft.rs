@@ -14,11 +14,11 @@ use super::gather::GatherError;
 use super::{
     CAPACITY_TIMEOUT, INDEX_TAKEN, RECENT_STATE_BLOCKS, TaskCreator, TriggerError, Triggered, replacement, terms,
 };
-use crate::chain::operator_sets::TaskOperators;
+use crate::chain::operator_sets::{Scope, TaskOperators};
 use crate::diagnosis::{causes, reason};
 use crate::logic::Callbacks;
+use crate::logic::numbering::cluster_flag;
 use crate::replication::ledger::{CommandError, Proposed};
-use crate::tasks::sources::numbering::cluster_flag;
 use crate::tasks::submit::batch;
 
 /// A task that is ready to be proposed.
@@ -46,7 +46,7 @@ pub(super) fn batch_size(logic: &dyn Callbacks, settings: &Settings) -> u32 {
 
 impl TaskCreator {
     pub(super) async fn take_index(&self, logic: &dyn Callbacks, id: &TriggerId) -> Result<TaskIndex, TriggerError> {
-        let flag = cluster_flag(&self.ctx, logic, id).await.map_err(TriggerError::Plugin)?;
+        let flag = cluster_flag(self.ctx.rules(), logic, id).await.map_err(TriggerError::Plugin)?;
         let mut next = self.next_index.lock();
         let index = self.ctx.ledger.read(|state| state.free_index(*next));
         *next = index.saturating_add(1);
@@ -100,7 +100,7 @@ impl TaskCreator {
         }
         let operators = match operators {
             Some(operators) => Ok(operators),
-            None => ctx.operator_sets.for_attempt(&settings, &header).await,
+            None => ctx.operator_sets.for_attempt(&Scope::of(&settings), &header).await,
         };
         let regular = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
@@ -144,7 +144,12 @@ impl TaskCreator {
             table_time,
             bundle_digest: logic.bundle_digest(),
         };
+        let is_remembered = logic.source().is_some() && !matches!(trigger, Trigger::Event(_));
         if let Some(observer) = logic.observer() {
+            // The observers may ask for it.
+            if is_remembered {
+                ctx.authority.origins.note_trigger(id, trigger);
+            }
             let gather_job = self.gathers.observed_request(observer, id, Some(trigger), &spec, &set);
             let to_trigger_error = |error: GatherError| match trigger {
                 _ if !ctx.leads() => TriggerError::NotLeader,
@@ -163,8 +168,8 @@ impl TaskCreator {
             None => self.take_index(logic, id).await?,
         };
         spec.index = index;
-        if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
-            self.causes.note(id, trigger, &spec);
+        if is_remembered {
+            ctx.authority.origins.note_created(id, trigger, &spec);
         }
         let batch_size = batch_size(logic, &settings);
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };

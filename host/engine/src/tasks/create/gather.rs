@@ -12,9 +12,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use super::error::TriggerError;
+use crate::authority::pins::RequirementError;
 use crate::chain::delegations::Purpose;
 use crate::chain::operator_sets::missing_stake;
-use crate::chain::required_stake::RequirementError;
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
@@ -63,7 +63,8 @@ impl From<GatherError> for TriggerError {
     fn from(error: GatherError) -> Self {
         match error {
             GatherError::Pending => Self::Observing,
-            GatherError::QueueFull | GatherError::Requirement(RequirementError::Chain(_)) => Self::not_now(error),
+            GatherError::QueueFull
+            | GatherError::Requirement(RequirementError::Chain(_) | RequirementError::Terms(_)) => Self::not_now(error),
             GatherError::Differ(_) => Self::NotObserved(reason::encode(Cause::ResultsDiffer, error)),
             _ => Self::NotObserved(error.to_string()),
         }
@@ -117,7 +118,7 @@ async fn observed_request(
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
-    let quorums = &ctx.required_stake.of(&spec.quorums).await?.quorums;
+    let quorums = &ctx.authority.pins.requirement(&spec.quorums).await?.quorums;
     let now = observation_service.time();
     let requires_agreement = observer.requires_agreement();
     let rules = Rules { question, set, quorums, max_bytes, requires_agreement, now, oldest: MAX_GATHERED_AGE };
@@ -163,7 +164,7 @@ fn agreed(rules: &Rules<'_>, entries: &[Entry]) -> Result<Vec<Entry>, GatherErro
 
 /// The members that are up, in the set, and whose observations count, with their positions.
 pub(super) async fn observers(ctx: &AvsContext, set: &OperatorSet) -> Vec<(NodeId, usize, Author)> {
-    let counted = ctx.delegations.counted(Purpose::Propose).await;
+    let counted = ctx.counted_members(Purpose::Propose).await;
     let positions: BTreeMap<_, _> = set.operators.iter().map(|record| record.address).zip(0..).collect_tree();
     ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(node, member)| !member.down && counted.contains_key(*node));

@@ -37,10 +37,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::chain::feed::Event;
+use crate::chain::operator_sets::Scope;
 use crate::context::AvsContext;
 use crate::context::blocks::FreshHead;
 use crate::diagnosis::{causes, reason};
 use crate::health::{ChainRead, Health};
+use crate::logic::numbering::check_plugin_index;
 use crate::outbox::{IntentError, Outbox};
 pub use crate::peers::bodies::Triggered;
 use crate::tasks::create::admission::{Capacity, Demand, Work, admits, lacks_funds, lacks_stake};
@@ -48,10 +50,9 @@ use crate::tasks::create::draft::Drafted;
 use crate::tasks::create::read_ahead::{Prepared, plan_unanswered};
 use crate::tasks::create::slow_gathers::SlowGathers;
 use crate::tasks::sources::assess::block_time;
-use crate::tasks::sources::numbering::check_plugin_index;
 use crate::tasks::validate::check::task_of_event;
 use crate::tasks::validate::observe::ObservationService;
-use crate::tasks::validate::origin::{OriginChecker, RecentTriggers};
+use crate::tasks::validate::origin::OriginChecker;
 
 pub use error::TriggerError;
 
@@ -111,7 +112,6 @@ pub(crate) struct TaskCreator {
     /// Held while proposing an operator set.
     set_proposal_lock: Arc<tokio::sync::Mutex<()>>,
     fresh_head: Arc<FreshHead>,
-    pub causes: Arc<RecentTriggers>,
     /// Checks attempts that are not in the ledger yet, so it shares no verdicts with the signer's checker.
     origins: Arc<OriginChecker>,
     attempt_checks: Arc<Semaphore>,
@@ -129,9 +129,8 @@ impl TaskCreator {
         health: Arc<Health>,
         observing: Arc<ObservationService>,
     ) -> Self {
-        let causes = Arc::<RecentTriggers>::default();
         Self {
-            origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health), Arc::clone(&causes))),
+            origins: Arc::new(OriginChecker::new(Arc::clone(&ctx), Arc::clone(&health))),
             attempt_checks: Arc::new(Semaphore::new(MAX_ATTEMPT_CHECKS)),
             gathers: Arc::new(SlowGathers::new(Arc::clone(&ctx), Arc::clone(&observing))),
             ctx,
@@ -143,7 +142,6 @@ impl TaskCreator {
             next_index: Arc::default(),
             set_proposal_lock: Arc::default(),
             fresh_head: Arc::default(),
-            causes,
             demand: watch::Sender::default(),
         }
     }
@@ -180,7 +178,7 @@ impl TaskCreator {
             return Some(why);
         }
         // The missing operators may have left the registry since the last task.
-        match ctx.operator_sets.newest(&ctx.ledger.read(settings_if_stake_is_low)?).await {
+        match ctx.operator_sets.newest(&Scope::of(&ctx.ledger.read(settings_if_stake_is_low)?)).await {
             Ok(set) => ctx.ledger.read(|state| lacks_stake(state, &set, &up)),
             Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
         }

@@ -216,7 +216,7 @@ pub(super) async fn poll_members(
     let time = ctx.extra_time(spec.bundle_digest);
     let query = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = query.digest(ctx.identity);
-    let quorums = &ctx.required_stake.of(&spec.quorums).await?.quorums;
+    let quorums = &ctx.authority.pins.requirement(&spec.quorums).await?.quorums;
     let requires_agreement = observer.requires_agreement();
     let mut rules =
         Rules { question, set, quorums, max_bytes, requires_agreement, now: 0, oldest: MAX_GATHERED_AGE + time };

@@ -19,12 +19,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::TaskCreator;
 use crate::chain::feed::{Event, question_of};
-use crate::chain::operator_sets::TaskOperators;
+use crate::chain::operator_sets::{Scope, TaskOperators};
 use crate::context::AvsContext;
+use crate::logic::triggers::plan_trigger;
 use crate::logic::{Callbacks, TaskSource};
 use crate::tasks::create::admission::Capacity;
 use crate::tasks::sources::assess::{ALREADY_ANSWERED, is_answered_before};
-use crate::tasks::sources::feeds::plan_trigger;
 
 /// Maximum number of events that are read ahead. It leaves some of a plugin's 16 call slots to the open tasks.
 const MAX_EVENTS: usize = 12;
@@ -79,7 +79,7 @@ async fn prepare(ctx: Arc<AvsContext>, event: Event) -> Option<Box<Prepared>> {
         .map(|plan| if matches!(plan, Ok(TriggerPlan::Create(_))) { Ok(plan) } else { Err(plan) });
     let reading = async {
         let header = ctx.chain.header_by_hash(block.hash).await.ok()??;
-        ctx.operator_sets.for_attempt(&settings, &header).await.ok()
+        ctx.operator_sets.for_attempt(&Scope::of(&settings), &header).await.ok()
     };
     // Any plan but a new task cancels the read.
     let (plan, operators) = try_join(planning, reading.map(Ok)).await.unwrap_or_else(|plan| (plan, None));

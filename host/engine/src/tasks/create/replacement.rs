@@ -4,12 +4,12 @@ use eigenshift_ledger::Task;
 use eigenshift_ledger::command::{Command, CreateTask};
 use eigenshift_types::NodeSignature;
 
+use crate::authority::refusal::NoResponse;
 use crate::context::AvsContext;
 use crate::context::blocks::is_far_ahead;
 use crate::peers::{approvals, messages};
 use crate::rpc::requests::RequestError;
 use crate::tasks::errors::StepError;
-use crate::tasks::validate::check::NoResponse;
 use crate::tasks::validate::origin::OriginChecker;
 
 /// Returns the command that creates a task, with the voters' approvals if it replaces another one.

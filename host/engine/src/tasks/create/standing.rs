@@ -92,7 +92,7 @@ impl Poll {
     /// Collects replies until `is_decided`, so that a silent member rarely causes a delay.
     pub async fn run(&mut self, ctx: &AvsContext, id: TaskId, is_decided: impl Fn(&Self) -> bool) {
         // A member that is marked as down may still sign.
-        let members = ctx.delegations.counted(Purpose::Accept).await;
+        let members = ctx.counted_members(Purpose::Accept).await;
         let mut pending = FuturesUnordered::new();
         for (node, member) in members {
             self.pending.insert(member.operator);

@@ -21,17 +21,20 @@ use super::TaskCreator;
 use super::admission::lacks_stake;
 use super::draft::batch_size;
 use super::standing::Poll;
-use crate::chain::operator_sets::TaskOperators;
+use crate::authority::certificates::signers;
+use crate::authority::origin::TASK_MISMATCH;
+use crate::authority::refusal::{NoResponse, call_failed};
+use crate::chain::operator_sets::{Scope, TaskOperators, missing_stake};
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
+use crate::logic::numbering::check_plugin_index;
 use crate::logic::observed::Observed;
+use crate::logic::triggers::plan_trigger;
+use crate::logic::triggers::{name_of, schedule_of, slot_number};
 use crate::signing::guard::locks::Question;
 use crate::tasks::certificates::certificate::certificate_fault;
-use crate::tasks::sources::feeds::plan_trigger;
-use crate::tasks::sources::numbering::check_plugin_index;
-use crate::tasks::sources::slots::{name_of, schedule_of, slot_number};
-use crate::tasks::validate::check::{NoResponse, TASK_MISMATCH, call_failed, check_index, task_of_event};
-use crate::tasks::validate::observe::carry_over;
+use crate::tasks::validate::carry_over::carry_over;
+use crate::tasks::validate::check::{check_index, task_of_event};
 use crate::telemetry::times::millis;
 
 pub(super) struct Terms {
@@ -94,6 +97,7 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
             && !old.certificates.is_empty()
             && (old.spec.set_digest, old.spec.table_time) == (spec.set_digest, spec.table_time)
             && old.spec.quorums == spec.quorums
+            && meets_contract(ctx, old, &poll.set)
     });
     let request = match certified {
         Some(old) => Some(old.spec.request.clone()),
@@ -110,6 +114,16 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     Ok(Terms { attempt, set: poll.set, is_unchanged, needs_observations, needs_index })
 }
 
+/// Whether a task's certificates have the stake that the contract requires. It may have raised its threshold since.
+fn meets_contract(ctx: &AvsContext, task: &Task, set: &OperatorSet) -> bool {
+    let quorums = ctx.authority.pins.certifying(&task.spec.quorums);
+    quorums == task.spec.quorums
+        || task
+            .certificates
+            .values()
+            .all(|known| missing_stake(set, &quorums, signers(set, known).into_iter()).is_none())
+}
+
 /// Chooses the attempt's operator set and table, and asks its operators about the former task.
 async fn poll_operators(
     ctx: &AvsContext,
@@ -124,7 +138,8 @@ async fn poll_operators(
     let (set, table_time) = match fixed {
         Some(set) => (Arc::new(set), None),
         None => {
-            let mut operators = ctx.operator_sets.for_attempt(settings, header).await.map_err(NoResponse::later)?;
+            let mut operators =
+                ctx.operator_sets.for_attempt(&Scope::of(settings), header).await.map_err(NoResponse::later)?;
             if old.is_none() {
                 operators = unlocked_operators(ctx, settings, header, trigger, &operators).await.unwrap_or(operators);
             }
@@ -144,7 +159,9 @@ async fn poll_operators(
     // The chain may have moved past an unlocked table.
     unlocked.retain(|time| Some(*time) > table_time);
     for time in unlocked.into_iter().rev() {
-        let Ok(operators) = ctx.operator_sets.of_table(settings, header, Some(time)).await else { continue };
+        let Ok(operators) = ctx.operator_sets.of_table(&Scope::of(settings), header, Some(time)).await else {
+            continue;
+        };
         let mut other = poll.clone();
         other.set = operators.set;
         if operators.table_time == Some(time) && other.reaches(|standing| standing.unlocked_table == Some(time)) {
@@ -172,7 +189,7 @@ pub(super) async fn unlocked_operators(
     let question = Question::of_event(&id, ctx.service.chain_id);
     let stored = ctx.io_pool.run(move || guard.stored(&question)).await.ok()?.ok()?;
     let time = stored.permit.table_time.filter(|time| *time > regular_time)?;
-    let operators = ctx.operator_sets.of_table(settings, header, Some(time)).await.ok()?;
+    let operators = ctx.operator_sets.of_table(&Scope::of(settings), header, Some(time)).await.ok()?;
     (operators.table_time == Some(time)).then_some(operators)
 }
 
@@ -216,7 +233,7 @@ async fn derives_certificates(
         return Ok(false);
     }
     for certificate in old.certificates.values() {
-        match certificate_fault(ctx, active, &spec, certificate).await {
+        match certificate_fault(ctx, active, &old.trigger, &spec, certificate).await {
             Ok(None) => {}
             // A stack overflow would recur at each retry.
             Err(error) if !error.is_stack_overflow() => return Err(call_failed(error)),
@@ -266,8 +283,7 @@ async fn bind(
     };
     // An event's task was derived above. Any other may have kept a request that the active bundle would not create.
     if !matches!(trigger, TriggerId::Event { .. }) {
-        let leader = ctx.ledger.read(|state| state.leader);
-        creator.origins.check(&task, active, leader).await?;
+        creator.origins.check(&task, active).await?;
     }
     let Task { spec, trigger, submits, batch_size, .. } = task;
     Ok(Binding { create: CreateTask { trigger, spec, submits }, batch_size, needs_index })
@@ -330,7 +346,11 @@ async fn full_request(
     let Some(old) = old else { return Ok(None) };
     // Other observations would lead to an answer that the locked operators cannot sign.
     if old.spec == (TaskSpec { request: old.spec.request.clone(), ..spec.clone() }) && !poll.is_unsigned() {
-        return Ok(Some(old.spec.request.clone()));
+        // If the threshold has risen above the observers' stake, nobody else would sign these either.
+        let entries = Observed::decode(&old.spec.request).map(|observed| observed.entries).unwrap_or_default();
+        let shortfall =
+            ctx.authority.shortfall(&old.trigger, spec, &ctx.claims()?, observer, &poll.set, &entries).await?;
+        return Ok(shortfall.is_none().then(|| old.spec.request.clone()));
     }
     // The new bundle would sign what the former one has found.
     let former = old.spec.bundle_digest;
@@ -339,5 +359,5 @@ async fn full_request(
     {
         return Ok(None);
     }
-    carry_over(ctx, observer, old, spec, &poll.set).await
+    carry_over(ctx, logic.as_ref(), observer, old, spec, &poll.set).await
 }

@@ -3,42 +3,19 @@
 //! The worker validates the task, requests the call, and waits. Then it starts over, so that it reads the signing
 //! guard, the deadline and the contract again before it signs.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::Task;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
-use eigenshift_types::{B256, frame, keccak256};
-use futures::FutureExt;
 
 use super::Responder;
+use crate::authority::refusal::{NoResponse, call_failed};
 use crate::bundles::failures;
-use crate::logic::long_calls::{CallKey, Finished, Limits, Ticket};
+use crate::logic::long_calls::{CallKey, Finished, Ticket};
 use crate::logic::signer::SignError;
-use crate::logic::{Callbacks, is_slow};
-use crate::tasks::validate::check::{NoResponse, call_failed};
-
-/// Identifies what the checks of a task's origin and stakes cover. An attempt that only repeats the task keeps it.
-pub(super) fn terms_digest(task: &Task) -> B256 {
-    keccak256(frame::canonical(&(&task.trigger, &task.spec, task.first_created_at, task.submits, task.batch_size)))
-}
 
 impl Responder {
-    /// Whether the logic's responses come from a long call. `combine` is never one.
-    pub(super) fn needs_long_call(&self, logic: &dyn Callbacks) -> bool {
-        is_slow(logic) && logic.observer().is_none() && self.ctx.rules().allows_long_calls()
-    }
-
-    pub(super) fn request_long_call(&self, task: &Task, logic: &Arc<dyn Callbacks>) -> Ticket {
-        let limits = Limits::of(logic.as_ref());
-        let logic = Arc::clone(logic);
-        let input = self.ctx.task(&task.spec);
-        let work = async move { logic.on_task_request(&input).await };
-        let time_left = self.ctx.time_left(&task.trigger, task.spec.reference_time);
-        self.ctx.long_calls.request(CallKey::of_task(task), limits, time_left, work.boxed())
-    }
-
     /// Waits for the call of an attempt that reached this node at `arrived`, and reports a failure.
     pub(super) async fn await_long_call(
         &self,

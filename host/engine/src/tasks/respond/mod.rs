@@ -2,9 +2,8 @@
 //!
 //! # Layout
 //! - this file: retries transient failures, and reports why there is no response. [`repeats`]: spaces the retries.
-//! - `prepare`: validates the task, and gets the responses from the plugin or from the signing guard.
+//! - `prepare`: has the authority check the task, and sign the plugin's responses or the locked ones.
 //! - `long_call`: gets them from a slow plugin. [`release`]: cancels the long calls that nobody needs.
-//! - [`sign`]: signs responses, and persists them in the signing guard.
 //! - [`deliver`]: sends them to the aggregator until they are certified.
 //! - [`prune`]: prunes the signing guard.
 
@@ -14,7 +13,6 @@ mod prepare;
 pub(crate) mod prune;
 pub(crate) mod release;
 pub(crate) mod repeats;
-pub(crate) mod sign;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,9 +22,11 @@ use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task, TriggerId};
-use eigenshift_types::{Address, B256, NodeId, keccak256};
+use eigenshift_types::{NodeId, keccak256};
 use tokio::sync::watch;
 
+use crate::authority::refusal::Unsigned;
+use crate::authority::refusal::{NoResponse, call_failed};
 use crate::bundles::Bundles;
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
@@ -34,23 +34,17 @@ use crate::diagnosis::findings::{Fault, Step};
 use crate::health::rules::{Evidence, Verdict};
 use crate::logic::Callbacks;
 use crate::signing::guard::blocked::Blocker;
-use crate::signing::guard::locks::Question;
 use crate::tasks::duties::Destination;
 use crate::tasks::respond::deliver::ResponseSender;
-use crate::tasks::respond::prepare::{GuardRead, Unsigned};
 use crate::tasks::respond::repeats::Repeats;
-use crate::tasks::signer::keys::SigningKeys;
 use crate::tasks::sources::assess::{is_answered, is_past_deadline};
 use crate::tasks::submit::is_disposable;
-use crate::tasks::validate::check::{NoResponse, call_failed};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::observe::ObservationService;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counter;
-use crate::util::cache::Cache;
-use crate::util::coalescer::Coalescer;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
@@ -59,13 +53,9 @@ use eigenshift_types::logic::CallError;
 const PLUGIN_RETRY_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(10)];
 /// In later attempts, the delay after a plugin's error grows to this multiple of the longest ordinary backoff.
 const MAX_ERROR_DELAY_FACTOR: u32 = 6;
-const MAX_CHECKED_TERMS: usize = 8192;
 
 pub(crate) struct Responder {
     pub ctx: Arc<AvsContext>,
-    /// The operator's account.
-    pub account: Address,
-    pub keys: SigningKeys,
     pub courier: ResponseSender,
     pub bundles: Arc<Bundles>,
     pub observing: Arc<ObservationService>,
@@ -74,11 +64,7 @@ pub(crate) struct Responder {
     pub audit: Arc<Audit>,
     /// Called for a question that this node's plugin considers invalid or already answered.
     pub suggest_closing: Box<dyn Fn(QuestionId) + Send + Sync>,
-    /// The terms of slow tasks whose origin and stakes this node has verified. By the end of a long call, the endpoint
-    /// may have pruned the state that these checks read, and the leader that knew the trigger may be gone.
-    pub checked_terms: Cache<B256, (), MAX_CHECKED_TERMS>,
     pub repeats: Repeats,
-    pub guard_reads: Coalescer<(), Question, GuardRead>,
 }
 
 impl Responder {
@@ -98,11 +84,14 @@ impl Responder {
         let signed = loop {
             let mut unlocks = ctx.guard.unlocks();
             destination.mark_unchanged();
-            let prepared = Box::pin(self.prepare(&task, creator, arrived)).await;
+            let prepared = Box::pin(self.prepare(&task, creator)).await;
             let has_failed = matches!(prepared, Err(Unsigned::PluginFailed(_) | Unsigned::WorkFailed(_)));
             let why = match prepared {
                 Ok(signed) => break signed,
                 Err(Unsigned::Refused(why)) => why,
+                Err(Unsigned::InvalidObservations { why, is_retry, newest }) => {
+                    self.observing.refuse(&task, is_retry, &why, newest).await
+                }
                 Err(Unsigned::PluginFailed(error)) => after_plugin_failure(error, &mut failures),
                 Err(Unsigned::WorkFailed(error)) if self.is_last_attempt(&task) => NoResponse::later(error),
                 Err(Unsigned::WorkFailed(error)) => {

@@ -7,9 +7,10 @@ use eigenshift_types::{BlockRef, TaskIndex};
 
 use crate::chain::feed::Event;
 use crate::context::AvsContext;
+use crate::logic::triggers::plan_event;
 use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::errors::StepError;
-use crate::tasks::sources::feeds::{feeds, plan_event};
+use crate::tasks::sources::feeds::feeds;
 
 /// Why the leader creates no task for an answered event.
 pub(crate) const ALREADY_ANSWERED: &str = "the contract already has an answer";

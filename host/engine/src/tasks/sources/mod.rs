@@ -2,10 +2,8 @@
 //!
 //! - [`assess`]: decides whether an event needs a task, and where the scan for questions starts.
 //! - [`feeds`]: the events that the logic subscribes to, on each chain.
-//! - [`numbering`]: which task indexes belong to the plugin, and which to the cluster.
 //! - [`slots`]: a timer's slots (the consecutive periods, each of which gets one task).
 
 pub(crate) mod assess;
 pub(crate) mod feeds;
-pub(crate) mod numbering;
 pub(crate) mod slots;

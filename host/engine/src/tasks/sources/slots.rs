@@ -9,21 +9,18 @@ use eigenshift_ledger::{State, TriggerId};
 use eigenshift_types::BlockRef;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 
+use crate::chain::confirmed::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::context::AvsContext;
-use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, polled_confirmed_number};
-use crate::logic::{Schedule, TaskSource, catch_panic};
+use crate::context::blocks::polled_confirmed_number;
+use crate::logic::triggers::{MAX_EARLY_MS, MIN_SUBSTITUTE_DISTANCE, counts_blocks, name_of, schedule_of, slot_number};
+use crate::logic::{Schedule, catch_panic};
 use crate::telemetry::times::millis;
 
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
-/// a wrong clock.
-pub(crate) const MAX_EARLY_MS: u64 = 60_000;
 /// A cron schedule that has had no task yet skips a slot that is older than this. The ledger does not know when a schedule was deployed,
 /// and such a slot is most likely from before that. It is long enough to replace a leader that fails or withholds the task.
 const FIRST_SLOT_TIMEOUT_MS: u64 = 600_000;
-/// Every endpoint has the state of this many recent blocks. The task of a block slot may read a later block only from this distance on.
-pub(crate) const MIN_SUBSTITUTE_DISTANCE: u64 = 100;
 
 /// One firing of a timer or schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,34 +57,6 @@ impl Slot {
         let header = ctx.chain.header_by_number(number).await?;
         let header = header.ok_or_else(|| Error::Unavailable(format!("block {number} is not known")))?;
         Ok(Some(header.block))
-    }
-}
-
-pub(crate) fn name_of(schedule: &Schedule) -> &str {
-    match schedule {
-        Schedule::Cron { name, .. } | Schedule::Blocks { name, .. } => name,
-    }
-}
-
-pub(crate) const fn counts_blocks(schedule: &Schedule) -> bool {
-    matches!(schedule, Schedule::Blocks { .. })
-}
-
-/// The schedule to which a trigger belongs, and the start of the trigger's slot.
-pub(crate) fn schedule_of(source: &dyn TaskSource, trigger: &TriggerId) -> Option<(Schedule, u64)> {
-    source
-        .schedules()
-        .into_iter()
-        .find_map(|schedule| trigger.slot_of(name_of(&schedule)).map(|start| (schedule, start)))
-}
-
-/// The number of the slot that begins at `start`. None if the schedule does not fire then.
-pub(crate) fn slot_number(schedule: &Schedule, start: u64) -> Option<u64> {
-    match schedule {
-        Schedule::Cron { schedule, .. } => {
-            Some(start / 1000).filter(|time| start.is_multiple_of(1000) && schedule.fires_at(*time))
-        }
-        Schedule::Blocks { every, .. } => start.checked_div(*every).filter(|_| start.is_multiple_of(*every)),
     }
 }
 

@@ -1,9 +1,7 @@
-//! Provides this operator's observations to the leader, and validates the observations in a task. Runs on every member.
+//! Provides this operator's observations to the leader, and complains about a leader that misuses them. Runs on every member.
 //!
 //! An *observation* is a value that one operator's plugin fetched in `observe`, signed with the node key. Plugins use observations for data
 //! that may differ between operators.
-
-mod check;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,28 +10,31 @@ use std::time::Duration;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::logic::{CallError, Observation, Question};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, OperatorSet, TaskSpec, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
+use crate::authority::candidate::Claims;
+use crate::authority::inquiry::Inquiry;
+use crate::authority::observations::Check;
+use crate::authority::refusal::NoResponse;
 use crate::chain::delegations::Credential;
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
 use crate::health::Health;
-use crate::logic::observed::{MAX_LOGGED_AGE, ObservationRequest, Observed, SignedObservation, VALUE_LIFETIME, signed};
-use crate::logic::{Observer, catch_panic};
+use crate::logic::observed::{ObservationRequest, Observed, SignedObservation, VALUE_LIFETIME, signed};
+use crate::logic::triggers::MAX_EARLY_MS;
+use crate::logic::{Callbacks, Observer};
 use crate::peers::bodies::ObservationProgress;
 use crate::rpc::requests::{RequestCode, RequestError};
-use crate::tasks::sources::slots::{MAX_EARLY_MS, counts_blocks, schedule_of};
-use crate::tasks::validate::check::{NoResponse, check_block, check_not_barred, task_of_event};
+use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::slow_values::{SlowValues, record};
+use crate::tasks::validate::view::ClusterView;
 use crate::telemetry::counters::Counter;
 use crate::util::cache::Cache;
-pub(crate) use check::carry_over;
-use check::{Check, observing_bundles, shortfall};
 
 /// How long the plugin is not asked again about a question that it has rejected.
 const REJECTION_LIFETIME: Duration = Duration::from_secs(300);
@@ -75,9 +76,6 @@ pub(crate) struct ObservationService {
     started: Duration,
     /// Node keys of observers. An observer may leave the cluster before its task arrives, and the ledger then no longer has its key.
     authors: Mutex<BTreeMap<NodeId, Credential>>,
-    /// Hashes of the requests that this node found valid in the ledger. Revoking a signer does not undo that, because
-    /// the operators that have signed can sign no other answer.
-    accepted: Cache<B256, (), MAX_KEPT>,
     /// For questions whose results differed: after how many failed attempts this node last dropped its value, and when (monotonic).
     renewed: Cache<TriggerId, (u32, Duration), MAX_KEPT>,
 }
@@ -110,14 +108,13 @@ impl ObservationService {
             entry_added: Notify::new(),
             calls,
             authors: Mutex::default(),
-            accepted: Cache::default(),
             renewed: Cache::default(),
         }
     }
 
     /// The time on which most members' clocks agree, in Unix milliseconds. Falls back to this node's clock.
     pub fn time(&self) -> u64 {
-        self.health.agreed_time().unwrap_or_else(|| self.ctx.env.clock.unix_ms())
+        self.ctx.authority.time(self.health.agreed_time())
     }
 
     /// Returns this operator's signed observation. The code `not-now` means that the leader may retry immediately.
@@ -177,36 +174,29 @@ impl ObservationService {
             .calls
             .try_acquire()
             .map_err(|_| RequestError::not_now("it is already running `observe` for 64 other tasks"))?;
-        check_block(&*ctx.chain, query.reference_block, query.reference_time).await?;
-        // The leader does not choose the block of an event or a block schedule, and operators check it before they sign.
-        let schedule = logic.source().and_then(|source| schedule_of(source, &query.trigger));
-        let is_block_slot = schedule.is_some_and(|(schedule, _)| counts_blocks(&schedule));
-        if !matches!(query.trigger, TriggerId::Event { .. }) && !is_block_slot && waiting_bundle.is_none() {
-            self.check_age(query.reference_block.number, query.bundle).await?;
+        // A leader would ask again after `not-now`.
+        if query.trigger.begins_after(self.time().saturating_add(MAX_EARLY_MS)) {
+            return Err(not_observed_error("the timer's slot has not begun"));
         }
-        let event_task = task_of_event(ctx, &query.trigger, query.reference_block, logic.as_ref()).await?;
-        if event_task.is_some_and(|task| task.request != query.request) {
-            return Err(not_observed_error("its plugin derives a different task from the event"));
-        }
+        let claims = Claims { time: self.health.agreed_time(), ..ctx.claims()? };
+        let cluster = ClusterView { creator: Some(from), ..ClusterView::new(ctx) };
+        let inquiry = ctx.authority.admit_observation(query, waiting_bundle.is_some(), &claims, &cluster).await?;
         // A request may be resent with a different payload.
         if !matches!(query.trigger, TriggerId::Request { .. }) {
             self.check_refusals(&query.trigger)?;
         }
         self.cache_member_keys();
         if is_slow {
-            if query.trigger.begins_after(self.time().saturating_add(MAX_EARLY_MS)) {
-                return Err(not_observed_error("the timer's slot has not begun"));
-            }
             if !matches!(query.trigger, TriggerId::Event { .. }) && waiting_bundle.is_none() {
                 Box::pin(self.follow_reorg(query)).await?;
             }
-            self.slow.start(ctx, &self.health, Arc::clone(&logic), query, leadership.term)?;
+            self.slow.start(ctx, &self.health, inquiry, query, leadership.term)?;
             ctx.slow.note_asked(&query.trigger, query.reference_block.number, ctx.now());
             self.entry_added.notify_one();
             return Ok(ObservationProgress { capacity, observation: None });
         }
         let kept = self.cache_entry(query, leadership.term)?;
-        let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, query)).await?.clone();
+        let (at, value) = kept.value.get_or_try_init(|| self.observe(&inquiry, query)).await?.clone();
         let signature = ctx.ledger.key().sign(&signed(query.digest(ctx.identity), ctx.identity.node, at, &value));
         Ok(ObservationProgress { capacity, observation: Some(SignedObservation { at, value, signature }) })
     }
@@ -261,9 +251,9 @@ impl ObservationService {
         let ctx = &self.ctx;
         let bundle = ctx.ledger.read(|state| state.bundle);
         let block = self.slow.block_of(trigger, bundle)?;
-        self.check_age(block.number, bundle).await.ok()?;
         let is_before_slot = |time: u64| trigger.begins_after(time.saturating_mul(1000).saturating_add(MAX_EARLY_MS));
         let lag = ctx.setting(|settings| settings.reference_lag);
+        ctx.authority.check_age(block.number, ctx.versions.get(bundle)?.as_ref(), lag).await.ok()?;
         let next = ctx.chain.header_by_number(block.number.saturating_add(lag).saturating_add(1)).await.ok()?;
         // A development chain's clock may be far behind.
         let head_time = ctx.chain.heads().borrow().timestamp;
@@ -283,25 +273,6 @@ impl ObservationService {
         }
         if refusals.is_invalid(trigger, REJECTION_LIFETIME, now) {
             return Err(RequestCode::InvalidTask.error("its plugin rejected the question as invalid"));
-        }
-        Ok(())
-    }
-
-    /// Rejects a reference block that is minutes out of date. An on-chain data feed would return a stale value at that block.
-    async fn check_age(&self, block: u64, bundle: B256) -> Result<(), RequestError> {
-        let chain = &self.ctx.chain;
-        let lag = self.ctx.setting(|settings| settings.reference_lag);
-        let head = *chain.heads().borrow();
-        let next_block = block.saturating_add(lag).saturating_add(1);
-        if next_block >= head.block.number {
-            return Ok(());
-        }
-        let header = chain.header_by_number(next_block).await?;
-        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {next_block} is not known")))?;
-        // A slow gather keeps its block when the leader changes.
-        let max_age = MAX_LOGGED_AGE + 2 * self.ctx.extra_time(bundle);
-        if head.timestamp.saturating_sub(header.timestamp) > max_age.as_secs() {
-            return Err(not_observed_error("the reference block is more than two minutes behind"));
         }
         Ok(())
     }
@@ -342,15 +313,13 @@ impl ObservationService {
         Ok(Arc::clone(kept))
     }
 
-    async fn observe(&self, observer: &dyn Observer, query: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
-        let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
-        let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
-        let value = catch_panic(observer.observe(&question)).await;
+    async fn observe(&self, inquiry: &Inquiry, query: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
+        let value = inquiry.observe().await;
         Ok((self.time(), record(&self.ctx, query, value)?))
     }
 
     fn cache_member_keys(&self) {
-        let members = self.ctx.delegations.members();
+        let members = self.ctx.credentials();
         let mut authors = self.authors.lock();
         if authors.len() >= MAX_AUTHORS {
             authors.clear();
@@ -361,6 +330,7 @@ impl ObservationService {
     /// Checks that `request` is that of `spec` with fresh observations.
     pub(crate) async fn check_new(
         &self,
+        logic: &dyn Callbacks,
         observer: &dyn Observer,
         trigger: &TriggerId,
         spec: &TaskSpec,
@@ -371,77 +341,41 @@ impl ObservationService {
         let observed = Observed::decode(request).filter(|observed| observed.request == spec.request);
         let observed =
             observed.ok_or_else(|| NoResponse::invalid("the attempt has no observations for its request"))?;
-        let query = ObservationRequest::of(trigger, spec, observed.request);
-        let check = Check::new(ctx, observer, query, vec![spec.bundle_digest], spec, set, ctx.delegations.members());
-        check.fault(ctx, observed.entries, Some(self.time())).await?.map_or(Ok(()), |why| Err(NoResponse::Invalid(why)))
+        let mut check = Check::new(logic, observer, trigger, spec, set, Vec::new(), ctx.credentials());
+        check.now = Some(self.time());
+        ctx.authority.observing_bundle(check, &observed).await?.map(drop).map_err(NoResponse::Invalid)
     }
 
-    /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Proposes a complaint if they are invalid.
-    /// `set` must come from this node's own endpoint. Returns them with its stakes.
-    pub(crate) async fn check(
-        &self,
-        task: &Task,
-        observer: &dyn Observer,
-        set: &Arc<OperatorSet>,
-        arrived: Duration,
-    ) -> Result<Vec<Observation>, NoResponse> {
+    /// Ends this node's observation for a task that has arrived. Returns the credentials of everybody who may have observed it.
+    pub(crate) fn note_task(&self, task: &Task) -> BTreeMap<NodeId, Credential> {
         let ctx = &self.ctx;
-        let spec = task.spec.clone();
-        let observed = Observed::decode(&spec.request);
-        let own = self.kept.lock().remove(&(task.trigger.clone(), spec.bundle_digest));
-        if (own.is_some() || self.slow.remove(&task.trigger, spec.bundle_digest))
-            && observed.iter().flat_map(|observed| &observed.entries).all(|entry| entry.node != ctx.identity.node)
+        let bundle = task.spec.bundle_digest;
+        let own = self.kept.lock().remove(&(task.trigger.clone(), bundle));
+        if (own.is_some() || self.slow.remove(&task.trigger, bundle))
+            && Observed::decode(&task.spec.request)
+                .is_none_or(|observed| observed.entries.iter().all(|entry| entry.node != ctx.identity.node))
         {
             ctx.counters.add(Counter::Observation, "left-out");
         }
         self.cache_member_keys();
-        let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
-        let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
-        let first = times().min().unwrap_or_default();
-        let last = times().max().unwrap_or_default();
-        // The age of the observations is checked only for a task's first attempt. Had they been stale then, the voters would have rejected
-        // that attempt. They check the age of new observations before they approve a later attempt.
-        let (gets_retries, is_retry) = ctx.ledger.read(|state| {
-            (
-                (state.rules().has_question_queue() && QuestionId::of_task(task).is_some())
-                    || state.rules().retries_slots_and_requests(),
-                state.queue.waiting_for(task).is_some_and(|_| task.created_at != task.first_created_at),
-            )
-        });
-        let now = if is_retry { first.midpoint(last) } else { self.time().saturating_sub(waited) };
+        self.authors.lock().clone()
+    }
+
+    /// Complains about a task's invalid observations, unless this node may merely have missed their observers. The newest of them claims
+    /// the Unix time `newest`, in milliseconds.
+    pub(crate) async fn refuse(&self, task: &Task, is_retry: bool, why: &str, newest: u64) -> NoResponse {
+        let ctx = &self.ctx;
+        let rules = ctx.rules();
+        let gets_retries =
+            (rules.has_question_queue() && QuestionId::of_task(task).is_some()) || rules.retries_slots_and_requests();
         let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
-        let ran_at_observation_time = !is_retry && last.saturating_add(uptime) >= self.time();
-        let authors = self.authors.lock().clone();
-        let bundles =
-            if is_retry { ctx.ledger.read(|state| observing_bundles(state, &spec)) } else { vec![spec.bundle_digest] };
-        let request_hash = keccak256(&spec.request);
-        let fault = match observed.clone() {
-            Some(Observed { request, entries }) => {
-                let query = ObservationRequest::of(&task.trigger, &spec, request);
-                let check = Check {
-                    are_signers_verified: is_retry && self.accepted.contains(&request_hash),
-                    arrived: Some(arrived),
-                    ..Check::new(ctx, observer, query, bundles, &spec, set, authors)
-                };
-                check.fault(ctx, entries, Some(now)).await?
-            }
-            None => Some("there are none".to_owned()),
-        };
-        if let (None, Some(observed)) = (&fault, observed) {
-            // The leader may be honest: it follows the cluster's thresholds, or has read the contract's earlier.
-            if let Some(why) = shortfall(ctx, set, &spec, &observed.entries).await? {
-                return Err(NoResponse::Final(why));
-            }
-            self.accepted.put(request_hash, ());
-            return Ok(observed.seen(set, &spec.quorums));
-        }
-        let why = fault.unwrap_or_default();
+        let ran_at_observation_time = !is_retry && newest.saturating_add(uptime) >= self.time();
         let why = format!("the task's observations are invalid: {why}");
         if gets_retries && !ran_at_observation_time {
-            return Err(NoResponse::Final(why));
+            return NoResponse::Final(why);
         }
         complain(ctx, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
-        Err(if gets_retries { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
+        if gets_retries { NoResponse::Invalid(why) } else { NoResponse::Final(why) }
     }
 
     /// Evicts each expired value. Complains if the leader that requested a value is still the leader but has created no task from

@@ -6,14 +6,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use eigenshift_ledger::TriggerId;
-use eigenshift_types::logic::{CallError, Question};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{B256, BlockRef, Bytes, keccak256};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::authority::inquiry::Inquiry;
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::logic::Callbacks;
 use crate::logic::long_calls::{CallKey, Finished, Limits, Stage};
 use crate::logic::observed::{ObservationRequest, SignedObservation, VALUE_LIFETIME, signed};
 use crate::rpc::requests::{RequestCode, RequestError};
@@ -117,7 +117,7 @@ impl SlowValues {
         &self,
         ctx: &Arc<AvsContext>,
         health: &Arc<Health>,
-        logic: Arc<dyn Callbacks>,
+        inquiry: Inquiry,
         query: &ObservationRequest,
         term: u64,
     ) -> Result<(), RequestError> {
@@ -142,7 +142,7 @@ impl SlowValues {
             None => {}
         }
         let outcome = Arc::new(OnceLock::new());
-        let job = observe(Arc::clone(ctx), Arc::clone(health), logic, query.clone(), Arc::clone(&outcome));
+        let job = observe(Arc::clone(ctx), Arc::clone(health), inquiry, query.clone(), Arc::clone(&outcome));
         let _waiter = AbortOnDropHandle::new(ctx.spawn(job));
         let call = CallKey::of_observation(query);
         all.insert(key, Observation { call, question, request, asked_at: now, term, given: None, outcome, _waiter });
@@ -228,37 +228,25 @@ impl SlowValues {
     }
 }
 
-async fn call_plugin(logic: Arc<dyn Callbacks>, question: Question) -> Result<Vec<Bytes>, CallError> {
-    let observer = logic.observer().ok_or(CallError::Unsupported)?;
-    let value = observer.observe(&question).await?;
-    Ok(vec![value])
-}
-
 /// Records the call's outcome even if no leader polls any more: a rollback needs the failure reports of most members.
 async fn observe(
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
-    logic: Arc<dyn Callbacks>,
+    inquiry: Inquiry,
     query: ObservationRequest,
     outcome: Arc<OnceLock<Outcome>>,
 ) {
-    let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
-    let question = Question { request, service: ctx.service.clone(), reference_block, reference_time };
-    let limits = Limits::of(logic.as_ref());
-    let time_left = ctx.time_left(&query.trigger, reference_time);
-    let ticket = ctx.long_calls.request(
-        CallKey::of_observation(&query),
-        limits,
-        time_left,
-        Box::pin(call_plugin(logic, question)),
-    );
+    let limits = Limits::of(inquiry.logic());
+    let time_left = ctx.time_left(&query.trigger, query.reference_time);
+    let work = Box::pin(async move { Ok(vec![inquiry.observe().await?]) });
+    let ticket = ctx.long_calls.request(CallKey::of_observation(&query), limits, time_left, work);
     let Finished { result, finished_at, age, retry_at, .. } = ticket.finished().await;
     let value = match result {
         // The call was cancelled or got no slot, which says nothing about the plugin.
         Err(CallError::Busy) => Err(RequestError::not_now(CallError::Busy)),
         result => record(&ctx, &query, result.map(|mut values| values.pop().unwrap_or_default())),
     };
-    let unix_ms = health.agreed_time().unwrap_or_else(|| ctx.env.clock.unix_ms());
+    let unix_ms = ctx.authority.time(health.agreed_time());
     let at = unix_ms.saturating_sub(millis(ctx.now().saturating_sub(finished_at) + age));
     let lifetime = (VALUE_LIFETIME + ctx.extra_time(query.bundle)).saturating_sub(age);
     let until = if value.is_ok() { finished_at + lifetime } else { retry_at };

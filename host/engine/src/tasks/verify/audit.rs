@@ -23,11 +23,12 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::health::deadline::{Deadline, Excuse};
 use crate::health::rules::{self, Evidence, Work};
+use crate::logic::triggers::name_of;
 use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::certificates::own_responses::OwnResponses;
 use crate::tasks::create::admission::{Capacity, lacks_funds};
 use crate::tasks::create::standing::is_signed;
-use crate::tasks::sources::slots::{Progress, Slot, name_of, needs_no_plan, newest_slot, slot_at};
+use crate::tasks::sources::slots::{Progress, Slot, needs_no_plan, newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
 /// Maximum number of tasks watched at a time.

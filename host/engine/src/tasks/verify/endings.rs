@@ -116,7 +116,7 @@ impl EndingApprover {
     /// Whether the task has certificates, and all of them are valid.
     async fn is_certified(&self, task: &Task, logic: &dyn Callbacks) -> Result<bool, RequestError> {
         for certificate in task.certificates.values() {
-            let fault = certificate_fault(&self.outbox.ctx, logic, &task.spec, certificate).await;
+            let fault = certificate_fault(&self.outbox.ctx, logic, &task.trigger, &task.spec, certificate).await;
             if fault?.is_some() {
                 return Ok(false);
             }

@@ -27,15 +27,16 @@ use eigenshift_types::{B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome
 use parking_lot::Mutex;
 use tracing::Instrument;
 
+use crate::authority::refusal::NoResponse;
+use crate::chain::confirmed::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
 use crate::context::AvsContext;
-use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
 use crate::leader::rotation;
 use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer};
 use crate::replication::ledger::LedgerClient;
 use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::submit::is_result_on_chain;
-use crate::tasks::validate::check::{NoResponse, check_index, check_operator_set};
+use crate::tasks::validate::check::{check_index, check_operator_set};
 use crate::tasks::validate::complaints::complain;
 use crate::tasks::validate::origin::OriginChecker;
 use crate::tasks::verify::audit::Audit;
@@ -318,7 +319,7 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) -> b
     let ctx = &audit.ctx;
     let spec = &task.spec;
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return false };
-    let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
+    let problem = match certificate_fault(ctx, logic.as_ref(), &task.trigger, spec, certificate).await {
         Ok(Some(problem)) => problem,
         // Check this only for the first aggregator. Another aggregator would certify the same result again, so one complaint is enough.
         Ok(None)

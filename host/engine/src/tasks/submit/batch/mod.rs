@@ -25,6 +25,7 @@ use eigenshift_types::{Bytes, Certificate};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::authority::batch::statement;
 use crate::context::AvsContext;
 use crate::context::blocks::head_from;
 use crate::logic::catch_panic;
@@ -32,7 +33,7 @@ use crate::outbox::{AllowedCall, IntentError, Outbox};
 use crate::peers::bodies::BatchEntry;
 use crate::tasks::certificates::proofs::{logic_digest, proof, with_proof};
 use crate::tasks::errors::StepError;
-use crate::tasks::signer::batch_signer::{BatchSigner, statement};
+use crate::tasks::signer::batch_signer::BatchSigner;
 use crate::tasks::submit::intent_for;
 use crate::tasks::submit::submission::expires_soon;
 use crate::telemetry::counters::Counter;
@@ -418,8 +419,12 @@ impl Batcher {
             let [_, .., newest] = answers.as_slice() else { return Ok(None) };
             let task = &newest.task;
             let entries: Vec<BatchEntry> = answers.iter().map(|answer| answer.entry.clone()).collect();
-            let statement =
-                statement(ctx, &task.spec, &entries).ok_or(Fallback::failed("the block number is too high"))?;
+            let statement = statement(
+                &ctx.service,
+                &task.spec,
+                entries.iter().flat_map(|entry| entry.digests.iter().copied()).collect(),
+            )
+            .ok_or(Fallback::failed("the block number is too high"))?;
             let message = statement.digest();
             let digest = ctx.signing_domain(&task.spec).signed_digest(message);
             let round = Round::new(&self.signer, &task.spec).await.map_err(Fallback::failed)?;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_types::{TaskIndex, TaskSpec};
 
-use crate::tasks::signer::batch_signer::{MAX_DIGESTS, committee};
+use crate::authority::batch::committee;
+use crate::tasks::signer::batch_signer::MAX_DIGESTS;
 
 /// Limit for the calldata of a batch's calls. Geth refuses transactions above 128 KiB, and the digests and the proof need space too.
 const MAX_CALLDATA_BYTES: usize = 96 * 1024;

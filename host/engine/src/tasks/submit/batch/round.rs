@@ -51,7 +51,8 @@ impl<'a> Round<'a> {
         let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
         let operators = signer.ctx.bls_pool.run(move || ctx.operator_sets.decoded(&set?)).await?;
         let operators = operators.ok_or(StepError::CertificateMismatch)?;
-        let quorums = TaskQuorums::resolve(&operators, &spec.quorums).map_err(|_| StepError::CertificateMismatch)?;
+        let quorums = signer.ctx.authority.pins.certifying(&spec.quorums);
+        let quorums = TaskQuorums::resolve(&operators, &quorums).map_err(|_| StepError::CertificateMismatch)?;
         Ok(Self { signer, operators, quorums })
     }
 

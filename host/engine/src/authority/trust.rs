@@ -1,13 +1,24 @@
 //! Decides whose bundles this node's operator trusts. The ledger's publishers and threshold are ignored, because other members wrote them.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
+use eigenshift_ledger::Rules;
+use eigenshift_ledger::command::Publication;
 use eigenshift_ledger::publishers::{Publishers, Shortfall};
-use eigenshift_types::{Address, B256};
+use eigenshift_types::{Address, B256, Service, frame, keccak256};
+
+use super::Authority;
+use super::candidate::Cluster;
+use super::pins::TermsError;
+use super::refusal::NoResponse;
+use crate::util::cache::Cache;
+
+pub(crate) const BARRED: &str = "a version with `rollback = false` has replaced the task's bundle";
 
 /// Why this node's operator does not trust a bundle.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum UntrustedBundle {
+pub(crate) enum UntrustedBundle {
     #[error("publisher {0} is not among the publishers in this node's configuration: add it to `publishers`")]
     UnknownPublisher(Address),
     #[error(
@@ -25,7 +36,7 @@ pub(super) enum UntrustedBundle {
 
 /// The signature that the ledger holds for a bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Signature {
+pub(crate) enum Signature {
     /// The cluster's first bundle has none.
     Missing,
     Invalid,
@@ -43,7 +54,7 @@ pub(crate) struct Trust {
 impl Trust {
     /// An unsigned bundle that `is_approved` was configured or trusted earlier, and stays trusted when the operator replaces the
     /// `component` file. The approval of a signed bundle does not count: removing a publisher must stop its bundles.
-    pub(super) fn check(&self, digest: B256, signature: Signature, is_approved: bool) -> Result<(), UntrustedBundle> {
+    pub(crate) fn check(&self, digest: B256, signature: Signature, is_approved: bool) -> Result<(), UntrustedBundle> {
         if self.configured.contains(&digest) || self.first_bundle == Some(digest) {
             return Ok(());
         }
@@ -56,6 +67,61 @@ impl Trust {
             Signature::Invalid => Err(UntrustedBundle::InvalidSignature),
             Signature::Missing if is_approved => Ok(()),
             Signature::Missing => Err(UntrustedBundle::FirstBundleMismatch),
+        }
+    }
+}
+
+/// Number of publications whose signers are cached, for all AVSs of the process.
+const MAX_CACHED_SIGNERS: usize = 1024;
+
+/// [`Publication::signers`], cached: it recovers up to 64 signatures, and is needed after every ledger change.
+pub(crate) fn signers_of(publication: &Publication, service: &Service, digest: B256) -> Option<Vec<Address>> {
+    static SIGNERS: LazyLock<Cache<B256, Option<Vec<Address>>, MAX_CACHED_SIGNERS>> = LazyLock::new(Cache::default);
+    let key = keccak256(frame::canonical(&(publication, service, digest)));
+    SIGNERS.get(&key).unwrap_or_else(|| {
+        let signers = publication.signers(service, digest);
+        SIGNERS.put(key, signers.clone());
+        signers
+    })
+}
+
+impl Authority {
+    /// Whether enough of the operator's own publishers have signed a bundle with this sequence.
+    fn is_published(&self, bundle: B256, publication: &Publication) -> bool {
+        let signers = signers_of(publication, &self.own.service, bundle);
+        signers.is_some_and(|signers| self.trust.lock().publishers.check(&signers).is_ok())
+    }
+
+    /// Records a release that the cluster has activated, once this node has fetched it. One with `rollback = false` bars all earlier ones.
+    pub async fn note_release(&self, bundle: B256, publication: &Publication) -> Result<(), TermsError> {
+        match self.own.versions.allows_rollback.get(&bundle).filter(|_| self.is_published(bundle, publication)) {
+            Some(allows_rollback) => self.pins.note_release(bundle, publication, !allows_rollback).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a release with `rollback = false` has a later signed sequence than `bundle`. Before ledger version 5, a task cannot move to
+    /// another bundle, so nothing is barred.
+    pub fn is_barred(
+        &self,
+        bundle: B256,
+        rules: Rules,
+        publication: impl FnOnce() -> Option<Publication>,
+    ) -> Result<bool, TermsError> {
+        let bar = self.pins.read(|record| {
+            // The publisher of the newest release may have left the configuration since.
+            let is_newest = record.newest_release.as_ref().is_some_and(|(newest, _)| *newest == bundle);
+            record.min_sequence.filter(|bar| !is_newest && record.admitted != Some((bundle, *bar)))
+        })?;
+        let Some(bar) = bar.filter(|_| rules.has_durable_questions()) else { return Ok(false) };
+        Ok(!publication().is_some_and(|known| known.sequence >= bar && self.is_published(bundle, &known)))
+    }
+
+    pub(super) fn check_version(&self, bundle: B256, rules: Rules, cluster: &dyn Cluster) -> Result<(), NoResponse> {
+        if self.is_barred(bundle, rules, || cluster.publication(bundle))? {
+            Err(NoResponse::never(BARRED))
+        } else {
+            Ok(())
         }
     }
 }

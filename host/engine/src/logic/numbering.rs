@@ -5,8 +5,7 @@ use eigenshift_ledger::{Rules, TriggerId};
 use eigenshift_types::TaskIndex;
 use eigenshift_types::logic::CallError;
 
-use crate::context::AvsContext;
-use crate::logic::{Callbacks, Numbering, catch_panic};
+use super::{Callbacks, Numbering, catch_panic};
 
 /// Why a plugin must not return an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,11 +41,11 @@ pub(crate) fn is_in_range(rules: Rules, logic: &dyn Callbacks, planned: Option<T
 
 /// What the leader adds to an index that it assigns: [`CLUSTER_INDEX_FLAG`] or 0.
 pub(crate) async fn cluster_flag(
-    ctx: &AvsContext,
+    rules: Rules,
     logic: &dyn Callbacks,
     trigger: &TriggerId,
 ) -> Result<TaskIndex, CallError> {
-    if !ctx.rules().splits_task_indexes() {
+    if !rules.splits_task_indexes() {
         return Ok(0);
     }
     let is_split = match (logic.numbering(), logic.source()) {

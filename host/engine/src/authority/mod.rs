@@ -1,0 +1,173 @@
+//! Owns the operator's signing keys, and decides what they sign. It has no access to the ledger, which one malicious leader may forge.
+//!
+//! **The ledger may make a node refuse, but never makes it accept.** The rest of the engine copies a task into an untrusted
+//! [`Candidate`]. The authority checks it against the operator's configuration, its own endpoint, the publishers' signatures and its pinned
+//! [`Terms`], and returns a [`Warrant`](warrant::Warrant). Only a warrant reaches a key, and the plugin reads only the warrant. Calls that
+//! sign nothing but may cost money need an [`Inquiry`](inquiry::Inquiry).
+//!
+//! # Layout
+//! - [`candidate`]: everything that enters from the ledger or the cluster. [`refusal`]: why it is not accepted.
+//! - [`terms`]: the settings that only the contract or the operator can weaken. [`pins`]: stores them. [`contract`]: the contract's.
+//! - [`trust`]: whose plugin versions the operator runs.
+//! - [`stakes`], [`origin`], `slots`, [`observations`]: the checks of a task's block and operators, of its trigger, and of its observers.
+//! - [`attempt`]: turns a candidate into a warrant, or repeats the locked answer. [`warrant`]: calls the plugin, and signs.
+//! - [`inquiry`]: admits `observe` and dry runs. [`batch`]: signs batches. [`keys`]: the key, and the retired ones.
+//! - [`certificates`]: verifies what the node serves.
+//!
+//! A test fails if these modules name the ledger's state, or a part of the engine that can read it.
+
+pub(crate) mod attempt;
+pub(crate) mod batch;
+pub(crate) mod candidate;
+pub(crate) mod certificates;
+pub(crate) mod contract;
+pub(crate) mod inquiry;
+pub(crate) mod keys;
+pub(crate) mod observations;
+pub(crate) mod origin;
+pub(crate) mod pins;
+pub(crate) mod refusal;
+mod slots;
+pub(crate) mod stakes;
+pub(crate) mod terms;
+pub(crate) mod trust;
+pub(crate) mod warrant;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::Chain;
+use eigenshift_env::{Env, Pool};
+use eigenshift_ledger::Rules;
+use eigenshift_types::{Address, B256, Registry, Service, SigningDomain, TaskSpec};
+use parking_lot::Mutex;
+
+use self::attempt::GuardRead;
+use self::candidate::Claims;
+use self::keys::SigningKeys;
+use self::origin::OriginMemory;
+use self::pins::{Pins, TermsError};
+use self::refusal::NoResponse;
+use self::trust::Trust;
+use crate::Identity;
+use crate::chain::delegations::Delegations;
+use crate::chain::event_log::EventFinder;
+use crate::chain::operator_sets::OperatorSets;
+use crate::logic::Callbacks;
+use crate::logic::versions::LoadedVersions;
+use crate::signing::guard::Guard;
+use crate::signing::guard::locks::Question;
+use crate::util::cache::Cache;
+use crate::util::coalescer::Coalescer;
+
+/// How far the true time may be ahead of the newest block's timestamp, in milliseconds.
+const MAX_HEAD_AGE_MS: u64 = 30_000;
+const MAX_CHECKED_TASKS: usize = 8192;
+const MAX_ACCEPTED_OBSERVATIONS: usize = 4096;
+
+/// The operator's configuration, and this node's own sources of truth.
+pub(crate) struct Sources {
+    pub env: Env,
+    pub service: Service,
+    pub registry: Registry,
+    pub identity: Identity,
+    /// The operator's account.
+    pub account: Address,
+    /// Whether only contract events create tasks.
+    pub events_only: bool,
+    pub chain: Arc<dyn Chain>,
+    pub guard: Guard,
+    /// Holds only versions that [`Trust`] has admitted.
+    pub versions: Arc<LoadedVersions>,
+    pub operator_sets: Arc<OperatorSets>,
+    pub delegations: Arc<Delegations>,
+    pub events: Arc<EventFinder>,
+    pub bls_pool: Pool,
+    pub io_pool: Pool,
+}
+
+pub(crate) struct Authority {
+    own: Sources,
+    keys: SigningKeys,
+    pub pins: Pins,
+    pub trust: Mutex<Trust>,
+    pub origins: OriginMemory,
+    /// Digests of the slow tasks whose origin and stakes were verified. By the end of a long call, the endpoint may have pruned the state
+    /// that these checks read, and the leader that knew the trigger may be gone.
+    checked_tasks: Cache<B256, (), MAX_CHECKED_TASKS>,
+    /// Digests of the observations that were found valid. Revoking a signer does not undo that, because the operators that have signed can
+    /// sign no other answer.
+    accepted_observations: Cache<B256, (), MAX_ACCEPTED_OBSERVATIONS>,
+    guard_reads: Coalescer<(), Question, GuardRead>,
+}
+
+impl Authority {
+    pub fn new(own: Sources, keys: SigningKeys, pins: Pins, trust: Trust) -> Self {
+        Self {
+            guard_reads: Coalescer::new(own.env.clone()),
+            own,
+            keys,
+            pins,
+            trust: Mutex::new(trust),
+            origins: OriginMemory::default(),
+            checked_tasks: Cache::default(),
+            accepted_observations: Cache::default(),
+        }
+    }
+
+    /// The time in Unix milliseconds. `agreed` is that of the voters, whom the ledger names, so it counts only between this node's clock
+    /// and the chain's.
+    pub fn time(&self, agreed: Option<u64>) -> u64 {
+        let own = self.own.env.clock.unix_ms();
+        let head = self.own.chain.heads().borrow().timestamp.saturating_mul(1000);
+        agreed.map_or(own, |agreed| clamp_time(agreed, own, head))
+    }
+
+    fn now(&self) -> Duration {
+        self.own.env.clock.monotonic()
+    }
+
+    /// Pins what may be pinned of the claimed terms. Fails if this node has no terms, and so must sign nothing.
+    pub async fn follow(&self, claims: &Claims) -> Result<Rules, TermsError> {
+        if claims.is_member {
+            self.pins.follow(&claims.terms).await?
+        } else {
+            self.pins.terms()?
+        };
+        Ok(self.rules(claims))
+    }
+
+    /// The rules of the claimed ledger version, or of the pinned one if that is higher.
+    pub fn rules(&self, claims: &Claims) -> Rules {
+        let pinned = self.pins.terms().map_or(0, |terms| terms.ledger_version);
+        Rules::of(pinned.max(claims.terms.ledger_version))
+    }
+
+    fn logic(&self, bundle: B256) -> Result<Arc<dyn Callbacks>, NoResponse> {
+        self.own.versions.get(bundle).ok_or(NoResponse::NotLoaded)
+    }
+
+    fn domain(&self, spec: &TaskSpec) -> SigningDomain {
+        SigningDomain::of(&self.own.registry, spec.table_time)
+    }
+}
+
+fn clamp_time(agreed: u64, own: u64, head: u64) -> u64 {
+    // The chain extends the range into the future only if it proves that this node's clock is behind.
+    let latest = if head > own { head.saturating_add(MAX_HEAD_AGE_MS) } else { own };
+    agreed.clamp(own.min(head), latest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_voters_correct_a_wrong_clock_but_cannot_move_a_correct_one_ahead() {
+        let now = 10_000_000;
+        let head = now - 8_000;
+        let hour = 3_600_000;
+        assert_eq!([now + hour, now - hour].map(|own| clamp_time(now, own, head)), [now, now]);
+        assert_eq!([now + hour, now - hour].map(|forged| clamp_time(forged, now, head)), [now, head]);
+    }
+}

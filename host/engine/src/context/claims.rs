@@ -1,0 +1,62 @@
+//! Copies what the [authority](crate::authority) needs out of the ledger. Do not call these inside a ledger read.
+
+use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
+use eigenshift_ledger::{Settings, State, Task};
+
+use super::AvsContext;
+use crate::authority::candidate::{Candidate, Claims};
+use crate::authority::refusal::NoResponse;
+use crate::authority::terms::Terms;
+
+impl From<&Settings> for Terms {
+    fn from(settings: &Settings) -> Self {
+        let Settings { confirmations, ledger_version, .. } = *settings;
+        Self { quorums: settings.quorums.clone(), confirmations, ledger_version }
+    }
+}
+
+impl AvsContext {
+    fn claims_in(&self, state: &State) -> Result<Claims, NoResponse> {
+        let settings = state.settings.as_ref();
+        let settings = settings.ok_or_else(|| NoResponse::later("it has not received the cluster's settings yet"))?;
+        Ok(Claims {
+            terms: settings.into(),
+            is_member: state.members.contains_key(&self.identity.node),
+            registry: settings.registry,
+            scheme: settings.scheme(),
+            keys_per_task: settings.keys_per_task as usize,
+            reference_lag: settings.reference_lag,
+            time: Some(self.env.clock.unix_ms()),
+        })
+    }
+
+    /// The claims have this node's own time.
+    pub fn claims(&self) -> Result<Claims, NoResponse> {
+        self.ledger.read(|state| self.claims_in(state))
+    }
+
+    pub fn candidate(&self, task: &Task) -> Result<Candidate, NoResponse> {
+        let Task { submits, batch_size, created_at, first_created_at, .. } = *task;
+        let index = task.spec.index;
+        let is_later_attempt = created_at != first_created_at;
+        self.ledger.read(|state| {
+            let listed = state.sets.get(&task.spec.set_digest).and_then(|set| set.by_address(self.account));
+            Ok(Candidate {
+                trigger: task.trigger.clone(),
+                spec: task.spec.clone(),
+                submits,
+                batch_size,
+                created_at,
+                first_created_at,
+                is_later_attempt,
+                is_retry: is_later_attempt && state.queue.waiting_for(task).is_some(),
+                has_split_indexes: state.unflagged(CLUSTER_INDEX_FLAG) == 0,
+                has_recycled_index: state.has_recycled_index(index)
+                    && state.tasks.get(&index).is_some_and(|known| known.trigger == task.trigger),
+                listed_key: listed.map(|record| record.id),
+                age: self.age(task.id()),
+                claims: self.claims_in(state)?,
+            })
+        })
+    }
+}

@@ -1,0 +1,46 @@
+//! The members of the ledger, as far as their joins and the chain confirm them. Do not call these inside a ledger read.
+
+use std::collections::BTreeMap;
+
+use eigenshift_ledger::State;
+use eigenshift_types::{Address, CollectTree, NodeId};
+
+use super::AvsContext;
+use crate::chain::delegations::{Credential, Purpose, REFRESH_INTERVAL};
+
+/// The accounts of the members and of the latest logged set.
+pub(crate) fn known_accounts(state: &State) -> Vec<Address> {
+    let logged = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().flat_map(|set| &set.operators);
+    state.members.values().map(|member| member.operator()).chain(logged.map(|record| record.address)).collect()
+}
+
+impl AvsContext {
+    pub fn credentials(&self) -> BTreeMap<NodeId, Credential> {
+        self.ledger.read(|state| {
+            self.delegations
+                .credentials(&state.members.iter().map(|(node, member)| (*node, &member.join)).collect_tree())
+        })
+    }
+
+    /// Returns the members whose word is known to count with their operators' stake.
+    pub async fn counted_members(&self, purpose: Purpose) -> BTreeMap<NodeId, Credential> {
+        let mut members = self.credentials();
+        let uncounted = self.delegations.uncounted(&members, purpose).await;
+        members.retain(|node, _| !uncounted.contains_key(node));
+        members
+    }
+
+    /// Keeps the verdicts on delegated joins current, and checks a new member as soon as it has joined. Never returns.
+    pub async fn watch_delegations(&self) {
+        // Node ids only grow.
+        let newest_member = || self.ledger.read(|state| state.members.keys().next_back().copied());
+        let mut changes = self.ledger.changes();
+        loop {
+            let checked = newest_member();
+            let own = Some(self.identity.node).filter(|_| self.rules().allows_delegated_joins());
+            self.delegations.refresh(self.credentials(), own).await;
+            let joined = async { while newest_member() == checked && changes.changed().await.is_ok() {} };
+            let _ = self.env.timeout(REFRESH_INTERVAL, joined).await;
+        }
+    }
+}

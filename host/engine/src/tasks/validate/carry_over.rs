@@ -1,0 +1,59 @@
+//! Carries a task's observations over to the question's next attempt.
+
+use std::sync::Arc;
+
+use eigenshift_ledger::Task;
+use eigenshift_types::{Bytes, OperatorSet, TaskSpec, logic};
+
+use crate::authority::candidate::Cluster;
+use crate::authority::observations::Check;
+use crate::authority::refusal::NoResponse;
+use crate::chain::delegations::Purpose;
+use crate::context::AvsContext;
+use crate::logic::observed::{Entry, Observed};
+use crate::logic::{Callbacks, Observer, catch_panic};
+use crate::tasks::validate::view::ClusterView;
+
+/// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
+pub(crate) async fn carry_over(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    observer: &dyn Observer,
+    old: &Task,
+    spec: &TaskSpec,
+    set: &Arc<OperatorSet>,
+) -> Result<Option<Bytes>, NoResponse> {
+    let Some(Observed { entries, .. }) = Observed::decode(&old.spec.request) else { return Ok(None) };
+    let mut authors = ctx.credentials();
+    authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
+    for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
+        // A failing endpoint is no reason to give up an observation.
+        if let Some(error) = failure {
+            return Err(NoResponse::later(error));
+        }
+        authors.remove(&node);
+    }
+    // Positions are not signed, and differ between operator tables.
+    let relocate = |entry: Entry| {
+        let account = authors.get(&entry.node)?.operator;
+        Some(Entry { position: set.operators.iter().position(|record| record.address == account)?, ..entry })
+    };
+    let mut entries: Vec<Entry> = entries.into_iter().filter_map(relocate).collect();
+    entries.sort_by_key(|entry| entry.position);
+    let observed = Observed { request: spec.request.clone(), entries };
+    let authority = &ctx.authority;
+    let claims = ctx.claims()?;
+    let cluster = ClusterView::new(ctx);
+    let check = Check::new(logic, observer, &old.trigger, spec, set, cluster.observing_bundles(), authors);
+    let Ok(bundle) = authority.observing_bundle(check, &observed).await? else { return Ok(None) };
+    if authority.is_outdated(bundle, spec, observer, &claims, &cluster)
+        || authority.shortfall(&old.trigger, spec, &claims, observer, set, &observed.entries).await?.is_some()
+    {
+        return Ok(None);
+    }
+    let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
+    match catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await {
+        Err(error) if error.is_transient() => Err(NoResponse::later(error)),
+        combined => Ok(combined.is_ok().then(|| observed.encode())),
+    }
+}
