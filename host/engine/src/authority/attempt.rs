@@ -179,7 +179,6 @@ impl Attempt<'_> {
     }
 
     /// Checks everything that a new answer depends on.
-    #[eigenshift_env::boxed]
     pub async fn authorize(&self) -> Result<Warrant<'_>, Unsigned> {
         let Self { authority, candidate, cluster, rules, .. } = *self;
         let logic = authority.logic(candidate.spec.bundle_digest)?;
@@ -209,7 +208,9 @@ impl Attempt<'_> {
         }
         let digest = self.needs_long_call(logic.as_ref()).then(|| checked_digest(candidate));
         let is_new = digest.is_none_or(|digest| !authority.checked_tasks.contains(&digest));
-        let origin = authority.origin_of(candidate, logic.as_ref(), cluster);
+        let mut origin = authority.origin_of(candidate, logic.as_ref(), cluster);
+        // Only the ledger says that there was an earlier attempt. A first signature would answer the contract's question with this index.
+        origin.may_keep_index &= self.stored.index == Some(candidate.spec.index);
         let stakes = Box::pin(authority.check_signer(candidate, key, cluster));
         let mut set = None;
         if is_new {
@@ -246,7 +247,6 @@ impl Attempt<'_> {
     }
 
     /// Gives the stored answer again. The plugin is not asked for its answer, which might differ by now.
-    #[eigenshift_env::boxed]
     pub async fn repeat(&self) -> Result<Repeat<'_>, Unsigned> {
         let Self { authority, candidate, cluster, .. } = *self;
         let spec = &candidate.spec;

@@ -29,7 +29,7 @@ pub(crate) struct Claims {
     pub scheme: Scheme,
     /// The plugin's own limit applies too.
     pub keys_per_task: usize,
-    /// A larger lag admits older blocks for slots and requests, whose blocks a leader chooses anyway.
+    /// A larger lag admits older blocks for slots and requests. It is at most what an honest ledger accepts.
     pub reference_lag: u64,
     /// The voters' time in Unix milliseconds, unless their clocks disagree. See [`Authority::time`](super::Authority::time).
     pub time: Option<u64>,

@@ -69,6 +69,7 @@ impl Authority {
             block: reference_block,
             request: request.clone(),
             is_later_attempt,
+            may_keep_index: false,
             task: None,
         };
         origin.check().await?;

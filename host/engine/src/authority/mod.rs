@@ -36,6 +36,7 @@ pub(crate) mod warrant;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_bls::Scheme;
 use eigenshift_chain::Chain;
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Rules;
@@ -121,6 +122,11 @@ impl Authority {
         let own = self.own.env.clock.unix_ms();
         let head = self.own.chain.heads().borrow().timestamp.saturating_mul(1000);
         agreed.map_or(own, |agreed| clamp_time(agreed, own, head))
+    }
+
+    /// The scheme of the operator's key.
+    pub fn scheme(&self) -> Scheme {
+        self.keys.current.scheme()
     }
 
     fn now(&self) -> Duration {

@@ -54,12 +54,15 @@ impl Authority {
         let rules = self.rules(&task.claims);
         let former =
             if task.is_retry && rules.has_durable_questions() { cluster.observing_bundles() } else { Vec::new() };
-        let digest = keccak256(frame::canonical(&(&task.trigger, spec.reference_block, &spec.request)));
+        let credentials = cluster.credentials();
+        let join = |entry: &Entry| credentials.get(&entry.node).map(|known| (known.operator, known.key, known.signer));
+        let joins: Vec<_> = observed.entries.iter().map(join).collect();
+        let digest = keccak256(frame::canonical(&(&task.trigger, spec.reference_block, &spec.request, joins)));
         let check = Check {
             are_signers_verified: task.is_retry && self.accepted_observations.contains(&digest),
             arrived: Some(self.now().saturating_sub(task.age)),
             now: Some(now),
-            ..Check::new(logic, observer, &task.trigger, spec, set, former, cluster.credentials())
+            ..Check::new(logic, observer, &task.trigger, spec, set, former, credentials)
         };
         let bundle = self.observing_bundle(check, &observed).await?;
         let bundle = bundle.map_err(|why| Unsigned::InvalidObservations { why, is_retry: task.is_retry, newest })?;

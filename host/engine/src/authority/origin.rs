@@ -161,6 +161,7 @@ impl Authority {
             block: task.spec.reference_block,
             request: plain_request(&task.spec, logic),
             is_later_attempt: task.is_later_attempt,
+            may_keep_index: task.is_later_attempt,
             task: Some(task),
         }
     }
@@ -177,6 +178,8 @@ pub(crate) struct Origin<'a> {
     /// Without observations.
     pub(super) request: Bytes,
     pub(super) is_later_attempt: bool,
+    /// Whether the task may have an index of the contract's that the cluster assigned under another numbering.
+    pub(super) may_keep_index: bool,
     /// None for a call that signs nothing.
     pub(super) task: Option<&'a Candidate>,
 }
@@ -230,9 +233,8 @@ impl Origin<'_> {
         first_index(self.authority.own.identity.epoch).is_some_and(|first| index >= first)
     }
 
-    /// A later attempt keeps an index that the cluster assigned under another numbering.
     fn matches_index(&self, new: &NewTask) -> bool {
-        (new.index.is_none() && self.is_later_attempt)
+        (new.index.is_none() && self.may_keep_index)
             || self.task.is_none_or(|task| is_in_range(self.rules(), self.logic, new.index, task.spec.index))
     }
 
@@ -318,7 +320,9 @@ impl Origin<'_> {
             return Err(NoResponse::invalid(TASK_MISMATCH));
         }
         // A leader of release 0.5 supplies no trigger before the task exists, so a plugin that takes such triggers is believed.
-        if self.task.is_none() && !matches!(own, Ok(TriggerPlan::Ignore(_) | TriggerPlan::Transact(_))) {
+        let takes_requests = matches!(trigger, Trigger::Request(_)) && logic.applications().is_some();
+        let is_taken = takes_requests || !matches!(own, Ok(TriggerPlan::Ignore(_) | TriggerPlan::Transact(_)));
+        if self.task.is_none() && is_taken {
             return Ok(());
         }
         let why = if ignores_trigger_kind(rules, logic, source, block, &trigger, &own).await? {

@@ -62,7 +62,7 @@ pub(crate) enum RequirementError {
 pub(crate) struct Record {
     /// None for a new member.
     pub terms: Option<Terms>,
-    /// Weaker terms that the operator has approved, and that the cluster has not adopted yet.
+    /// Terms that the operator has approved, and that the cluster has not adopted yet.
     consent: Option<Terms>,
     /// The signed sequence of the newest release with `rollback = false`. Nothing new is signed under an earlier one.
     pub min_sequence: Option<u64>,
@@ -189,8 +189,8 @@ impl Pins {
         if !offer.is_valid() {
             return pinned;
         }
-        let is_settled = self.note_offer(offer);
-        if pinned.as_ref() == Ok(offer) {
+        let (has_changed, is_settled) = self.note_offer(offer);
+        if pinned.as_ref() == Ok(offer) && !has_changed {
             return pinned;
         }
         let contract = self.contract.latest().unwrap_or_default();
@@ -202,19 +202,20 @@ impl Pins {
                 Some(pinned) => pinned.next(offer, &contract, has_consent, is_settled),
                 None => Terms { quorums: terms::raised(&offer.quorums, |_| minimum), ..offer.clone() },
             });
-            // A consent covers one change, of the terms that the operator had then.
-            (terms != record.terms || has_consent).then_some(Record { terms, consent: None, ..record })
+            // A consent covers only the cluster's next change.
+            let consent = record.consent.clone().filter(|_| !has_consent && !has_changed);
+            Some(Record { terms, consent, ..record })
         })
         .await?;
         self.terms()
     }
 
-    /// Returns whether the offer has stood for the cooldown.
-    fn note_offer(&self, offer: &Terms) -> bool {
+    /// Returns whether the offer replaces another one, and whether it has stood for the cooldown.
+    fn note_offer(&self, offer: &Terms) -> (bool, bool) {
         let now = self.env.clock.monotonic();
         let known = &mut self.memory.lock().offer;
-        known.take_if(|(known, _)| known != offer);
-        known.get_or_insert_with(|| (offer.clone(), now)).1 + self.cooldown <= now
+        let has_changed = known.take_if(|(known, _)| known != offer).is_some();
+        (has_changed, known.get_or_insert_with(|| (offer.clone(), now)).1 + self.cooldown <= now)
     }
 
     /// Describes what the operator must consent to before this node signs under `offer`.
@@ -239,11 +240,14 @@ impl Pins {
 
     /// Records which proposed terms the operator approves, if any. They are pinned when the cluster adopts them.
     pub async fn consent_to(&self, proposed: Option<Terms>) -> Result<(), TermsError> {
-        let consent = proposed.filter(|proposed| !self.weakenings(proposed).is_empty());
+        // Even terms that are pinned now need it, if stricter ones are about to replace them.
+        let current = self.memory.lock().offer.clone().map(|(offer, _)| offer);
+        let consent =
+            proposed.filter(|proposed| Some(proposed) != current.as_ref() || !self.weakenings(proposed).is_empty());
         self.change(&|record| Some(Record { consent: consent.clone(), ..record? })).await
     }
 
-    /// Pins the cluster's current terms on the operator's word, even over a damaged record. A `barred` bundle lifts the bar.
+    /// Pins the cluster's current terms on the operator's word, even over a damaged record. The bar stays for all but `barred`.
     pub async fn accept(&self, current: &Terms, barred: Option<B256>) -> Result<(), TermsError> {
         if !current.is_valid() {
             return Err(TermsError::NotPinned);
@@ -252,10 +256,8 @@ impl Pins {
         self.change(&|record| {
             let record = record.unwrap_or_default();
             let terms = Some(record.terms.as_ref().unwrap_or(current).next(current, &contract, true, false));
-            // The ledger's history may bring back the same bar.
-            let lifted = barred
-                .map(|bundle| Record { admitted: record.min_sequence.map(|bar| (bundle, bar)), ..Record::default() });
-            Some(Record { terms, consent: None, ..lifted.unwrap_or(record) })
+            let admitted = barred.zip(record.min_sequence).or(record.admitted);
+            Some(Record { terms, consent: None, admitted, ..record })
         })
         .await?;
         self.memory.lock().disputed_at = None;

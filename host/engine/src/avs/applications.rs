@@ -97,9 +97,7 @@ impl AvsHandle {
         match self.result_when(spec.index, left(), when).await {
             Some(Ok(result)) => Ok(result),
             // The task exists, so the client must get its index rather than an error that invites a second request.
-            Some(Err(_)) | None => {
-                self.results.open_result(&spec).map_err(|error| ApplicationError::Pending(error.to_string()))
-            }
+            Some(Err(_)) | None => Ok(self.results.open_result(&spec)),
         }
     }
 

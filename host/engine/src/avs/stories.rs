@@ -12,6 +12,7 @@ use futures::future::{OptionFuture, join};
 use super::AvsHandle;
 use super::examiner::{Examiner, Open};
 use super::questions::{Lookup, QuestionName};
+use super::view::VERIFY_TIMEOUT;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::{EndedAttempt, Report, one_line, printable};
 use crate::diagnosis::rules::{Seat, Verdict};
@@ -349,7 +350,7 @@ impl AvsHandle {
         let round = Arc::new(round.unwrap_or_default());
         let local = self.local_state(Some(Arc::clone(&round)));
         let now = self.chain_time();
-        self.read(|state| {
+        let mut explanation = self.read(|state| {
             let mut rows = self.rows(Examiner::new(self, state, &local), now);
             let found = find(state, chain_id, lookup);
             let story = found.first().map(|entry| {
@@ -362,7 +363,16 @@ impl AvsHandle {
                 self.story(state, &mut rows, entry, &reports, records)
             });
             Explanation { story, others: found.iter().skip(1).map(|entry| rows.row(entry)).collect() }
-        })
+        });
+        if let Some(story) = &mut explanation.story
+            && let Some(index) = story.certificates.first().map(|certificate| certificate.task)
+            && self.check_certificates(index, &story.certificates, self.ctx.now() + VERIFY_TIMEOUT).await.is_err()
+        {
+            story.certificates.clear();
+            story.decoded_results.clear();
+            story.question.result = None;
+        }
+        explanation
     }
 
     fn story<'a>(

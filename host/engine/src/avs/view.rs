@@ -28,7 +28,7 @@ const FILTERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Anybody may ask for a bundle's filters, so the plugin is called at most this often.
 const FILTERS_TTL: Duration = Duration::from_secs(30);
 /// How long a reader of tasks waits for the verification of their certificates.
-const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn without_unverified(status: TaskStatus, verdict: Result<(), ResultError>) -> TaskStatus {
     let Err(error) = verdict else { return status };
@@ -190,7 +190,8 @@ impl AvsHandle {
             leads: ctx.leads(),
             applied: state.applied,
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
-            settings: state.settings.clone(),
+            // The operator may copy them into a proposal, and they may have changed since `terms` was read.
+            settings: state.settings.clone().inspect(|shown| drop(ctx.authority.pins.disputes(&shown.into()))),
             terms,
             publisher_threshold: state.publisher_threshold,
             settings_revision: state.settings_revision,
@@ -278,7 +279,7 @@ impl AvsHandle {
             .await
     }
 
-    async fn check_certificates(
+    pub(super) async fn check_certificates(
         &self,
         index: TaskIndex,
         certificates: &[Certificate],

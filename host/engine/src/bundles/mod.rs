@@ -175,7 +175,7 @@ mod tests {
     fn cached_signers_apply_only_to_the_same_signatures_and_terms() {
         let mut publication = Publication::unsigned(0, None);
         let hash = publication.typed_hash(&service(), B256::ZERO);
-        let other = Service { chain_id: service().chain_id + 1, ..service() };
+        let other = eigenshift_types::Service { chain_id: service().chain_id + 1, ..service() };
         let terms = [(service(), B256::ZERO), (service(), B256::with_last_byte(1)), (other, B256::ZERO)];
         for operator in &Sim::empty().operators[..2] {
             publication.add_signature(&service(), B256::ZERO, &sign_hash(&operator.account, hash)).unwrap();

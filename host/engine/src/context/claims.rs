@@ -8,6 +8,9 @@ use crate::authority::candidate::{Candidate, Claims};
 use crate::authority::refusal::NoResponse;
 use crate::authority::terms::Terms;
 
+/// An honest ledger accepts no more.
+const MAX_REFERENCE_LAG: u64 = 10_000;
+
 impl From<&Settings> for Terms {
     fn from(settings: &Settings) -> Self {
         let Settings { confirmations, ledger_version, .. } = *settings;
@@ -25,7 +28,7 @@ impl AvsContext {
             registry: settings.registry,
             scheme: settings.scheme(),
             keys_per_task: settings.keys_per_task as usize,
-            reference_lag: settings.reference_lag,
+            reference_lag: settings.reference_lag.min(MAX_REFERENCE_LAG),
             time: Some(self.env.clock.unix_ms()),
         })
     }

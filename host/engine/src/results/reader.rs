@@ -199,11 +199,9 @@ impl ResultReader {
     }
 
     /// The task's result as it was before any certificate.
-    pub fn open_result(&self, spec: &TaskSpec) -> Result<TaskResult, ResultError> {
+    pub fn open_result(&self, spec: &TaskSpec) -> TaskResult {
         let ctx = &self.ctx;
-        let signing = ctx.setting(|settings| Some((settings.registry, settings.scheme())));
-        let (registry, scheme) = signing.ok_or_else(|| unverified(spec, "the ledger has no settings yet"))?;
-        Ok(TaskResult {
+        TaskResult {
             format: FORMAT,
             chain_id: ctx.service.chain_id,
             service: ctx.service.service_manager,
@@ -213,16 +211,16 @@ impl ResultReader {
             reference_block: spec.reference_block,
             reference_time: spec.reference_time,
             table_time: spec.table_time,
-            registry,
-            scheme,
+            registry: ctx.registry,
+            scheme: ctx.authority.scheme(),
             quorums: spec.quorums.numbers.clone(),
             certificates: Vec::new(),
-        })
+        }
     }
 
     async fn result(&self, task: &Task) -> Result<TaskResult, ResultError> {
         let state = state_of(task);
-        let result = TaskResult { state, ..self.open_result(&task.spec)? };
+        let result = TaskResult { state, ..self.open_result(&task.spec) };
         if state == ResultState::Certified && task.certificates.is_empty() {
             return Err(invalid(&task.spec, "the ledger has no certificate for it"));
         }

@@ -13,7 +13,7 @@ use eigenshift_ledger::command::{Attempt, CreateTask};
 use eigenshift_ledger::durable::FormerAttempt;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::state::first_index;
-use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
+use eigenshift_ledger::{Phase, Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{BlockRef, Bytes, OperatorSet, TaskSpec};
 
@@ -27,7 +27,7 @@ use crate::authority::refusal::{NoResponse, call_failed};
 use crate::chain::operator_sets::{Scope, TaskOperators, missing_stake};
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
-use crate::logic::numbering::check_plugin_index;
+use crate::logic::numbering::{check_plugin_index, is_in_range};
 use crate::logic::observed::Observed;
 use crate::logic::triggers::plan_trigger;
 use crate::logic::triggers::{name_of, schedule_of, slot_number};
@@ -266,7 +266,8 @@ async fn bind(
     };
     // A contract may have assigned an index that this cluster must not use.
     let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| former.index < first);
-    let needs_index = new.index.is_none() && (is_inherited || is_displaced(ctx, former, &spec).await);
+    let is_contracts = !is_in_range(ctx.ledger.read(State::rules), active, None, former.index);
+    let needs_index = new.index.is_none() && (is_inherited || is_contracts || is_displaced(ctx, former, &spec).await);
     let task = Task {
         spec,
         trigger: trigger.clone(),

@@ -95,7 +95,7 @@ impl Responder {
         let question = QuestionId::of_task(task);
         // The checks read the chain concurrently. Their errors rank in the order in which they are examined.
         let is_open = OptionFuture::from(question.map(|id| Box::pin(self.check_question(id, task, logic.as_ref()))));
-        let (warrant, is_open) = match try_join(attempt.authorize(), is_open.map(Ok)).await {
+        let (warrant, is_open) = match try_join(Box::pin(attempt.authorize()), is_open.map(Ok)).await {
             Err(Unsigned::Refused(NoResponse::Later(why, _)))
                 if self.origins.is_beyond_source(task, logic.as_ref()).await =>
             {
