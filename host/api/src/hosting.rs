@@ -10,8 +10,9 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use eigenshift_engine::AvsHandle;
 use eigenshift_engine::avs::succession::OpenAtLoss;
+use eigenshift_engine::settings::Terms;
 use eigenshift_types::ids::InvalidId;
-use eigenshift_types::{AvsId, Bytes, ClusterId, Epoch};
+use eigenshift_types::{AvsId, B256, Bytes, ClusterId, Epoch};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Admin, AvsPath};
@@ -62,6 +63,19 @@ pub trait Hosting: Send + Sync + 'static {
     /// # Errors
     /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is invalid.
     async fn recover(&self, avs: &AvsId, request: RecoverRequest) -> Result<Recovering, ApiError>;
+
+    /// Like [`Hosting::recover`], for a cluster that a malicious member controls. The AVS may also be paused or failed.
+    ///
+    /// # Errors
+    /// As [`Hosting::pause`]; also when the pinned terms are needed but damaged, or the successor is invalid.
+    async fn recover_captured(
+        &self,
+        _avs: &AvsId,
+        _request: RecoverRequest,
+        _resets_terms: bool,
+    ) -> Result<Recovering, ApiError> {
+        Err(ApiError::new(409, "no-recovery", "this node does not support the recovery of a captured cluster"))
+    }
 
     /// Rereads what the operator provides to the plugin of a running AVS, so that a waiting version can load.
     ///
@@ -114,6 +128,22 @@ pub struct Recovering {
     /// The questions (contract events that become tasks) that were unanswered when the majority was lost. Only the node that bootstraps the
     /// successor reports them.
     pub open: Option<OpenAtLoss>,
+    /// Only the node that bootstraps the successor of a captured cluster reports this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub captured: Option<CapturedStart>,
+}
+
+/// What the successor of a captured cluster starts with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CapturedStart {
+    /// The pinned terms, or the configured ones after a reset.
+    pub terms: Terms,
+    /// The newest signed release that this node has seen active, or else the configured bundle.
+    #[cfg_attr(feature = "openapi", schema(value_type = schemas::Hex32))]
+    pub bundle: B256,
+    /// The first block whose events create tasks. If the configured plugin submits no results, the successor skips all past blocks instead.
+    pub start_block: u64,
 }
 
 /// Maximum size of a [`RecoverRequest`].
@@ -143,6 +173,16 @@ struct RemoveQuery {
 #[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
+struct CapturedQuery {
+    /// Whether the configured terms replace the pinned ones. Only for the node that bootstraps the successor.
+    #[serde(default)]
+    reset_terms: bool,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", into_params(parameter_in = Query))]
 struct LogsQuery {
     /// Only lines with a line number greater than this are returned.
     #[serde(default)]
@@ -157,6 +197,7 @@ pub(crate) fn routes() -> Routes<Admin> {
         .with(route!(post, "/v1/avs/{avs}/resume", resume))
         .with(route!(post, "/v1/avs/{avs}/remove", remove))
         .with(route!(post, "/v1/avs/{avs}/recover", recover))
+        .with(route!(post, "/v1/avs/{avs}/recover/captured", recover_captured))
         .with(route!(get, "/v1/avs/{avs}/logs", logs))
 }
 
@@ -304,6 +345,42 @@ async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
     let avs = parse_avs_id(path)?;
     let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
     Ok(Json(admin.hosting.recover(&avs, request).await?))
+}
+
+/// Moves to the successor of a cluster that a malicious member controls.
+///
+/// The command is `eigenshift cluster recover --captured`.
+#[cfg_attr(feature = "openapi", utoipa::path(
+    post,
+    path = "/v1/avs/{avs}/recover/captured",
+    operation_id = "recoverCapturedCluster",
+    params(CapturedQuery),
+    request_body = RecoverRequest,
+    responses(
+        (
+            status = 200,
+            description = "The checks have passed. Without `dry_run`, the AVS restarts.",
+            body = Recovering
+        ),
+        (
+            status = 409,
+            description = "A check failed (`no-recovery`), or another operation is in progress. Nothing has changed.",
+            body = ErrorBody
+        ),
+        (status = 422, description = "The AVS's configuration is invalid.", body = ErrorBody),
+        (status = 500, description = "The node failed, for example to write to its disk.", body = ErrorBody),
+    )
+))]
+async fn recover_captured(
+    State(admin): State<Admin>,
+    path: AvsPath,
+    query: Result<Query<CapturedQuery>, QueryRejection>,
+    body: Body,
+) -> ApiResult<Recovering> {
+    let Query(CapturedQuery { reset_terms }) = query?;
+    let avs = parse_avs_id(path)?;
+    let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
+    Ok(Json(admin.hosting.recover_captured(&avs, request, reset_terms).await?))
 }
 
 /// Returns the AVS's newest log lines.

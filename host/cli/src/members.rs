@@ -24,7 +24,7 @@ pub enum ClusterCommand {
     Remove(RemoveArgs),
     /// Replace the cluster with a new one (its successor) after more than half of its voters have permanently lost their disks, or when its
     /// log is halted. One surviving member runs this with --bootstrap, then the others run it with --join. Operators that lost their data
-    /// join last, as new members.
+    /// join last, as new members. With --captured, honest operators leave a cluster that a malicious member controls.
     Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),

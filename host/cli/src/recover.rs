@@ -1,7 +1,7 @@
-//! `eigenshift cluster recover`: replace a cluster that has lost its majority with a new cluster, its *successor*.
+//! `eigenshift cluster recover`: replace a cluster that has lost its majority, or is captured, with a new cluster, its *successor*.
 
 use clap::{ArgGroup, Args};
-use eigenshift_api::hosting::{RecoverRequest, Recovering};
+use eigenshift_api::hosting::{CapturedStart, RecoverRequest, Recovering};
 use eigenshift_config::FromText;
 use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_engine::status::AvsStatus;
@@ -23,6 +23,13 @@ pub struct RecoverArgs {
     /// Join the successor cluster only if it has this id.
     #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = B256::from_text)]
     cluster_id: Option<B256>,
+    /// Leave a cluster that a malicious member controls, even if it still replies or has removed this node. Nothing is taken from its
+    /// ledger, and any honest member can bootstrap the successor.
+    #[arg(long)]
+    captured: bool,
+    /// Take the quorums, thresholds, confirmations and ledger version from [avs.cluster], instead of the terms that this node has pinned.
+    #[arg(long, requires = "captured", conflicts_with = "join")]
+    reset_terms: bool,
     /// Run the checks and list the open questions (unanswered contract events), but change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -34,8 +41,14 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     let (node, avs) = args.avs.connect()?;
     let admin = args.avs.connect()?.0.admin()?;
     let request = RecoverRequest { join: args.join, cluster_id: args.cluster_id.map(ClusterId), dry_run: args.dry_run };
-    let Recovering { epoch, open } = admin.post(&format!("/v1/avs/{avs}/recover"), &request).await?;
+    let route =
+        if args.captured { format!("recover/captured?reset_terms={}", args.reset_terms) } else { "recover".to_owned() };
+    let Recovering { epoch, open, captured } = admin.post(&format!("/v1/avs/{avs}/{route}"), &request).await?;
     open.iter().for_each(print_open_questions);
+    captured.iter().for_each(print_start);
+    if args.captured {
+        println!("the AVS's team must eject the attacker from the registry: otherwise it can join the successor");
+    }
     if args.dry_run {
         println!("nothing was changed; the successor would have epoch {epoch}");
         return Ok(());
@@ -55,14 +68,23 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     }
     if let Some(this_member) = status.members.iter().find(|member| args.bootstrap && member.node == status.node) {
         let url = &this_member.http_url;
+        let (who, flag) = if args.captured { ("honest operator", " --captured") } else { ("survivor", "") };
         println!(
-            "\neach other survivor runs:\n  eigenshift cluster recover --avs {avs} --join {url} --cluster-id {cluster}"
+            "\neach other {who} runs:\n  eigenshift cluster recover{flag} --avs {avs} --join {url} --cluster-id {cluster}"
         );
         println!(
             "then operators that have lost their data start an empty node with:\n  join = [\"{url}\"]\n  cluster-id = \"{cluster}\""
         );
     }
     Ok(())
+}
+
+fn print_start(CapturedStart { terms, bundle, start_block }: &CapturedStart) {
+    println!("terms: {terms}");
+    println!("plugin version: {bundle}");
+    println!(
+        "start block: {start_block}; if the plugin submits no results, the successor skips all past events instead"
+    );
 }
 
 fn print_open_questions(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {

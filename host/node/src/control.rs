@@ -113,6 +113,16 @@ impl Hosting for Control {
         Ok(node.recover(avs, request, Box::pin(async move { source.setup(&name).await })).await?)
     }
 
+    async fn recover_captured(
+        &self,
+        avs: &AvsId,
+        request: RecoverRequest,
+        resets_terms: bool,
+    ) -> Result<Recovering, ApiError> {
+        let (node, source) = self.source(avs).await?;
+        Ok(node.recover_captured(source.setup(avs).await?, request, resets_terms).await?)
+    }
+
     async fn costs(&self) -> Costs {
         let Some(node) = self.0.upgrade() else { return Costs::default() };
         node.totals.costs().await

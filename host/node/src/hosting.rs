@@ -242,7 +242,7 @@ impl Inner {
     }
 
     /// Returns the slot of a paused or failed AVS, locked for one operation.
-    fn lock_inactive(&self, avs: &AvsId) -> Result<(Arc<Slot>, Operation), NodeError> {
+    pub fn lock_inactive(&self, avs: &AvsId) -> Result<(Arc<Slot>, Operation), NodeError> {
         let slot = self.slot(avs)?;
         let operation = slot.begin_operation()?;
         if self.stop.is_cancelled() {

@@ -141,6 +141,7 @@ impl Start {
             statement,
             events_only,
             min_threshold,
+            cluster_settings: _,
             deadline,
             first_bundle,
             publisher_threshold,
@@ -159,6 +160,7 @@ impl Start {
         let directory = node.directory(&options.service.avs);
         let folder = directory.clone();
         let plan = node.disk(move |env| RecoveryPlan::read(env, &folder)).await?;
+        let captured_head = plan.as_ref().and_then(|plan| plan.captured_head);
         let known = self.read_previous_record(&options, plan.as_ref()).await?;
         // After a recovery, the configured cluster id may still be that of the predecessor cluster.
         let pending =
@@ -211,6 +213,9 @@ impl Start {
             (Some(record), ..) if !record.removed => record,
             (_, Some(Role::Bootstrap(succession)), _) => {
                 let Succession { epoch, settings, bundle_digest, start_block, .. } = succession.as_ref().clone();
+                // Logic that submits nothing cannot tell which of the earlier questions are answered.
+                let skipped = captured_head.filter(|_| callbacks.submission().is_none());
+                let start_block = skipped.map_or(start_block, |head| head.saturating_add(1));
                 let bootstrap = applicant.bootstrap(StartOfLedger { settings, bundle_digest, start_block });
                 Record { predecessor, epoch, ..self.unless_cancelled(bootstrap).await? }
             }
@@ -277,6 +282,8 @@ impl Start {
             let earner = Earner { chain_id, coordinator, set, operator: options.wallet.address() };
             node.totals.add_rewards(&options.service.avs, Arc::clone(&source), earner);
         }
+        // The successor of a lost majority has its settings from the predecessor's ledger.
+        let has_chosen_terms = record.epoch.0 == 0 || captured_head.is_some();
         let engine = eigenshift_engine::AvsOptions {
             service: options.service,
             identity: record.identity(),
@@ -285,8 +292,7 @@ impl Start {
             retired_keys,
             registry: options.entrance.registry(),
             min_threshold,
-            // A successor has its settings from the predecessor's ledger.
-            chosen_terms: record.start.as_ref().filter(|_| record.epoch.0 == 0).map(|start| (&start.settings).into()),
+            chosen_terms: record.start.as_ref().filter(|_| has_chosen_terms).map(|start| (&start.settings).into()),
             sender: options.transactions.sender.unwrap_or_else(|| options.wallet.clone()),
             wallet: options.wallet,
             chain: options.chain,

@@ -134,7 +134,7 @@ mod used_ids;
 pub use control::Source;
 pub use eigenshift_api::Logs;
 pub use eigenshift_api::avss::{AvsEntry, Phase};
-pub use eigenshift_api::hosting::{RecoverRequest, Recovering};
+pub use eigenshift_api::hosting::{CapturedStart, RecoverRequest, Recovering};
 pub use eigenshift_bls::{Curve, Scheme};
 pub use eigenshift_engine::{BlsKey, BlsSigner};
 pub use eigenshift_ledger::{Publishers, Settings};

@@ -49,6 +49,9 @@ pub struct AvsSetup {
     /// The lowest threshold in percent that this node pins when it first joins, if the contract has no `thresholdPercentage()`. `None` and
     /// values above 67 count as 67. Later, only the operator's approval of the cluster's settings lowers it.
     pub min_threshold: Option<u8>,
+    /// The settings of a successor that this node bootstraps with [`Node::recover_captured`](crate::Node::recover_captured). `None` selects
+    /// those of [`Entrance::Found`](crate::Entrance::Found), or else [`Settings::recommended`].
+    pub cluster_settings: Option<Settings>,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
     /// The digest of the cluster's first bundle, which no publisher signed. A node that is configured with a later version needs it to run
@@ -112,6 +115,7 @@ impl AvsSetup {
             statement: None,
             events_only: false,
             min_threshold: None,
+            cluster_settings: None,
             deadline: Deadline::Default,
             first_bundle: None,
             publisher_threshold: 1,

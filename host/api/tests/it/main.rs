@@ -67,7 +67,11 @@ impl Hosting for RecordedOperations {
         self.record(if force { "force" } else { "remove" }, avs)
     }
     async fn recover(&self, avs: &AvsId, _: RecoverRequest) -> Result<Recovering, ApiError> {
-        self.record("recover", avs).map(|()| Recovering { epoch: eigenshift_types::Epoch(1), open: None })
+        self.record("recover", avs).map(|()| Recovering {
+            epoch: eigenshift_types::Epoch(1),
+            open: None,
+            captured: None,
+        })
     }
 }
 

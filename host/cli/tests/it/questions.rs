@@ -242,6 +242,11 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     }
     let refused = squares.cluster.workspace.command(3, &["cluster", "recover", "--bootstrap"]).refused();
     assert!(refused.contains("has not lost its majority"), "{refused}");
+    let captured = ["cluster", "recover", "--captured", "--bootstrap", "--dry-run"];
+    let said = squares.cluster.workspace.command(3, &captured).success();
+    for part in ["terms: quorums [0]", "start block: ", "must eject the attacker", "epoch 1"] {
+        assert!(said.contains(part), "{said}");
+    }
     // Three operators lose their disks, and one of them gets its own back.
     for number in [1, 2, 4] {
         squares.cluster.operators.remove(&number).unwrap().kill();

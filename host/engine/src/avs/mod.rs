@@ -14,10 +14,11 @@
 //! - [`unlock`]: the questions that the signing guard holds up, and the operator's exceptions to its rules.
 //! - `costs`: the figures for the operator's overview of all AVSs.
 //! - `source_chains`: the state of the other chains that the AVS reads.
-//! - [`succession`]: plans the recovery from a lost majority.
+//! - [`succession`]: plans the recovery from a lost majority. [`captured`]: from a ledger that may be forged.
 //! - `retire`: graceful shutdown.
 
 mod applications;
+pub mod captured;
 mod costs;
 mod examiner;
 mod host;

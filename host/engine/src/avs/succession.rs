@@ -33,7 +33,7 @@ const MAX_WAITING: usize = 2048;
 /// Maximum number of tasks on which a recovery tests `is-answered`.
 const MAX_SAMPLES: usize = 16;
 /// Safety margin: how many task indices the lost members may have used beyond those that this node knows.
-const INDEX_MARGIN: TaskIndex = 1 << 23;
+pub(super) const INDEX_MARGIN: TaskIndex = 1 << 23;
 
 /// The initial state of a successor cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub struct OpenAtLoss {
     pub oldest: Vec<(String, B256)>,
 }
 
-fn recovery_error(why: impl std::fmt::Display) -> RequestError {
+pub(super) fn recovery_error(why: impl std::fmt::Display) -> RequestError {
     RequestCode::NoRecovery.error(why)
 }
 
@@ -144,7 +144,7 @@ impl AvsHandle {
         }
         Err(recovery_error(format_args!(
             "the cluster has not lost its majority: {up} of {} voters reply, and too few of them have been stalled for a minute; \
-             `eigenshift status` says what is wrong with it",
+             `eigenshift status` says what is wrong with it. If a malicious member controls it, add --captured",
             voters.len()
         )))
     }

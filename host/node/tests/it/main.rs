@@ -16,6 +16,7 @@ mod backoff;
 mod batches;
 mod bridge;
 mod byzantine_leader;
+mod captured;
 mod chains;
 mod clocks;
 mod compilation;

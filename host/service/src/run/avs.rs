@@ -179,6 +179,7 @@ pub(super) async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedC
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
     setup.min_threshold = avs.cluster.as_ref().and_then(|cluster| cluster.lowest_threshold());
+    setup.cluster_settings = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);

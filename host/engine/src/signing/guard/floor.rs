@@ -14,9 +14,9 @@ use super::locks::Entry;
 use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
 
 /// Cannot collide with the database key of a response, which begins with a chain id: no chain id is this large.
-const FLOOR_PREFIX: &[u8] = b"\xfffloor";
+pub(super) const FLOOR_PREFIX: &[u8] = b"\xfffloor";
 /// Indexes with [`CLUSTER_INDEX_FLAG`] have a floor of their own, which does not cover the indexes without it.
-const FLAGGED_FLOOR_PREFIX: &[u8] = b"\xffflagged";
+pub(super) const FLAGGED_FLOOR_PREFIX: &[u8] = b"\xffflagged";
 /// Maximum number of records of each kind that one call deletes. Limited because pruning blocks signing.
 const MAX_DELETED: usize = 10_000;
 
@@ -61,7 +61,7 @@ const fn is_flagged(task: &GuardedTask) -> bool {
 }
 
 impl Guard {
-    fn floor_key(&self, prefix: &[u8]) -> Vec<u8> {
+    pub(super) fn floor_key(&self, prefix: &[u8]) -> Vec<u8> {
         [prefix, self.service_prefix().as_slice()].concat()
     }
 

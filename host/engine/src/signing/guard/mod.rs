@@ -6,7 +6,7 @@
 //!
 //! `locks` extends this to all attempts of a question, and `blocked` lists the questions that it holds up. `floor`
 //! prunes old records, and `group` lets concurrent writes share an fsync. `handover` serves a rejoining operator. `count` makes a
-//! restored copy detectable, and `terms` stores what the operator has accepted.
+//! restored copy detectable, and `terms` stores what the operator has accepted. `unused` finds free indexes for a successor.
 
 pub(crate) mod blocked;
 mod count;
@@ -15,6 +15,7 @@ mod group;
 mod handover;
 pub(crate) mod locks;
 mod terms;
+mod unused;
 
 use std::path::Path;
 use std::sync::Arc;
