@@ -48,6 +48,7 @@ function Dashboard({ avs, poll, filters, problem }) {
     ${
       status &&
       html`<div class="stack ${poll.error ? "stale" : ""}">
+      ${status.terms?.warnings.map((warning) => html`<${Notice} tone="warn">${capitalized(warning)}<//>`)}
       <${Warnings} questions=${status.questions} />
       <${Groups} avs=${avs} groups=${status.questions.groups} cause=${filters.cause} filter=${filter} />
       <${Figures} status=${status} />

@@ -115,6 +115,7 @@ export interface Status {
   leader: number | null;
   members: Member[];
   settings: { trial: { tasks: number } } | null;
+  terms?: { warnings: string[] };
   proposed_settings: ProposedSettings[];
   bundles: Bundles;
   questions: {

@@ -33,9 +33,10 @@ pub enum SettingsCommand {
         #[command(flatten)]
         avs: AvsArgs,
     },
-    /// Approve settings that another operator has proposed. This replaces your earlier proposal or approval.
+    /// Approve settings that another operator has proposed. This replaces your earlier proposal or approval. It also works after the
+    /// cluster has adopted them: your node signs under weaker terms only with your consent.
     Approve {
-        /// The proposal's digest, as `eigenshift cluster settings` shows it.
+        /// The digest that `eigenshift cluster settings` or `eigenshift status` shows.
         #[arg(value_parser = B256::from_text)]
         digest: B256,
         #[command(flatten)]
@@ -84,6 +85,7 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
                 all_keys(&current).iter().for_each(|(key, value)| println!("{key} = {value}"));
                 print_proposals(&status);
             }
+            print_warnings(&status);
             Ok(())
         }
         SettingsCommand::Set { changes, avs } => {
@@ -111,8 +113,14 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
         }
         SettingsCommand::Approve { digest, avs } => {
             let (node, id) = avs.connect()?;
+            let missing_consent = fetch_current(&avs).await?.0.terms.and_then(|terms| terms.missing_consent);
             let () = node.admin()?.post(&format!("/v1/avs/{id}/settings/approve"), &ApproveRequest { digest }).await?;
-            print_progress(&avs, digest).await
+            if missing_consent == Some(digest) {
+                println!("this operator has accepted the cluster's terms");
+                print_warnings(&fetch_current(&avs).await?.0);
+                return Ok(());
+            }
+            print_progress(&avs, digest).await.map(drop)
         }
         SettingsCommand::Withdraw(avs) => {
             let (node, id) = avs.connect()?;
@@ -176,17 +184,28 @@ async fn propose(
     let proposal = change(&fetch_current(args).await?.1)?;
     let (node, avs) = args.connect()?;
     let ApproveRequest { digest } = node.admin()?.post(&format!("/v1/avs/{avs}/settings"), &proposal).await?;
-    print_progress(args, digest).await?;
+    if let Some(terms) = print_progress(args, digest).await?.terms
+        && let Some(warning) = terms.contract.as_ref().and_then(|contract| contract.warning(&proposal.settings.quorums))
+        && !terms.warnings.contains(&warning)
+    {
+        crate::logs::warn(&format!("with these settings, {warning}"));
+    }
     Ok(proposal.settings)
 }
 
-/// Prints the progress of a proposal.
-async fn print_progress(args: &AvsArgs, digest: B256) -> Result<(), CliError> {
+/// Prints the progress of a proposal, and returns the status that shows it.
+async fn print_progress(args: &AvsArgs, digest: B256) -> Result<AvsStatus, CliError> {
     let (status, current) = fetch_current(args).await?;
     let is_active = current.was(digest);
     println!("{} {digest}", if is_active { "the cluster has adopted" } else { "this node approves" });
     print_proposals(&status);
-    Ok(())
+    print_warnings(&status);
+    Ok(status)
+}
+
+/// Warns where the cluster differs from the operator's terms or the contract's.
+fn print_warnings(status: &AvsStatus) {
+    status.terms.iter().flat_map(|terms| &terms.warnings).for_each(|warning| crate::logs::warn(warning));
 }
 
 pub fn print_proposals(status: &AvsStatus) {

@@ -77,6 +77,10 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         status.service.avs, status.service.chain_id, status.service.service_manager
     );
     println!("cluster {}, epoch {}", status.cluster_id, status.epoch);
+    if let Some(terms) = &status.terms {
+        terms.pinned.iter().for_each(|pinned| println!("pinned terms: {pinned}"));
+        terms.warnings.iter().for_each(|warning| println!("WARNING: {warning}"));
+    }
     let leader = status.leader.map_or("there is no leader".to_owned(), |leader| format!("the leader is node {leader}"));
     println!("this is node {}; {leader}; term {}; applied log index {}", status.node, status.term, status.applied);
     let age = status.head_age_ms / 1000;
@@ -171,14 +175,13 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
             let name = status.bundles.names.get(&bundle).map(String::as_str);
             format!("version {}  ", crate::questions::version(name, bundle))
         });
+        let certificates = match &task.unverified {
+            Some(why) => format!("NOT VERIFIED: {why}"),
+            None => format!("{}/{} {}", task.certificates.len(), task.keys_expected, keys.join(" ")),
+        };
         println!(
-            "  task {:<6} {:<10} {version}aggregator node {:<6} certificates {}/{} {}",
-            task.index,
-            task.phase,
-            task.aggregator,
-            task.certificates.len(),
-            task.keys_expected,
-            keys.join(" ")
+            "  task {:<6} {:<10} {version}aggregator node {:<6} certificates {certificates}",
+            task.index, task.phase, task.aggregator
         );
         if let Some(Outcome::Failed { reason }) = &task.outcome {
             println!("              {reason}");

@@ -110,6 +110,9 @@ pub(crate) enum TaskError {
     NotInitialized,
     #[error("task {task} has no result: it is {phase}")]
     NoResult { task: TaskIndex, phase: String },
+    /// Holds the node's reason.
+    #[error("task {task} has a result, but the node cannot verify it: {why}")]
+    Unverified { task: TaskIndex, why: String },
     #[error("the result of task {task} is not valid: {why}")]
     InvalidResult { task: TaskIndex, why: Box<InvalidResult> },
     #[error("give the index of a task, or a result file with --rpc URL and --threshold PERCENT")]
@@ -141,6 +144,8 @@ fn key(text: &str) -> Result<String, InvalidKey> {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the node is asked again for a result that it cannot verify. Its endpoint may be slow.
+const MAX_VERIFY_RETRIES: u32 = 5;
 
 pub async fn run(command: TaskCommand) -> Result<(), CliError> {
     match command {
@@ -302,17 +307,27 @@ pub(crate) async fn created(
 pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema: &Schema) -> Result<(), CliError> {
     // Use the list route, which does not fail if a follower has not applied the task yet.
     let path = format!("/v1/avs/{avs}/tasks?before={}&limit=1", task.saturating_add(1));
+    let mut retries = 0;
     loop {
         let status = node.get::<Vec<TaskStatus>>(&path).await?.pop().filter(|status| status.index == task);
-        let (outcome, certificates) = status.map(|status| (status.outcome, status.certificates)).unwrap_or_default();
+        let (outcome, certificates, unverified) =
+            status.map(|status| (status.outcome, status.certificates, status.unverified)).unwrap_or_default();
         match outcome {
             None => Env::real().clock.sleep(POLL_INTERVAL).await,
             Some(outcome) if outcome.is_answered_elsewhere() => {
                 print_results(&certificates, schema);
+                unverified.iter().for_each(|why| say(&format!("the node cannot verify the cluster's result: {why}")));
                 say("answered on chain by somebody else");
                 return Ok(());
             }
+            Some(Outcome::Finalized { .. } | Outcome::Done) if unverified.is_some() && retries < MAX_VERIFY_RETRIES => {
+                retries += 1;
+                Env::real().clock.sleep(POLL_INTERVAL).await;
+            }
             Some(Outcome::Finalized { .. } | Outcome::Done) => {
+                if let Some(why) = unverified {
+                    return Err(TaskError::Unverified { task, why }.into());
+                }
                 print_results(&certificates, schema);
                 return Ok(());
             }
@@ -343,6 +358,9 @@ async fn verify_on_node(avs: &AvsArgs, index: TaskIndex) -> Result<(), CliError>
     let status: AvsStatus = node.get(&format!("/v1/avs/{id}/status")).await?;
     let task: TaskStatus = node.get(&format!("/v1/avs/{id}/tasks/{index}")).await?;
     let settings = status.settings.ok_or(TaskError::NotInitialized)?;
+    if let Some(why) = task.unverified.clone() {
+        return Err(TaskError::Unverified { task: index, why }.into());
+    }
     if task.certificates.is_empty() {
         return Err(TaskError::NoResult { task: index, phase: task.phase }.into());
     }

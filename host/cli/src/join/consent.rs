@@ -20,7 +20,7 @@ fn rows<T: Display>(name: &str, values: impl IntoIterator<Item = T>) {
     values.into_iter().for_each(|value| row(name, value));
 }
 
-/// Prints everything that the operator consents to, and returns its digest.
+/// Prints everything that the operator consents to, and returns its digest. That leaves out the terms, which the cluster can change.
 pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, quorums: &[u8]) -> B256 {
     let installed = review.bundle.digest();
     row("AVS", format_args!("{} on chain {}", descriptor.id, descriptor.chain_id));
@@ -39,6 +39,7 @@ pub(super) fn show(args: &JoinArgs, descriptor: &Descriptor, review: &Review, qu
     }
     let settings = descriptor.cluster.iter().flatten().filter(|_| args.bootstrap);
     rows("setting", settings.map(|(key, value)| format!("{key} = {value}")));
+    rows("terms", &review.terms);
     rows("publisher", &descriptor.publishers);
     let threshold = Some(descriptor.publisher_threshold).filter(|threshold| *threshold > 1);
     rows("signatures", threshold.map(|threshold| format!("{threshold} of these publishers must sign each version")));

@@ -272,7 +272,8 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         let line = command.replace("URL", url).replace("ID", id);
         workspace.command(number, &line.split(' ').skip(1).collect::<Vec<_>>())
     };
-    assert!(run(bootstrap_node, "eigenshift status", "", "").success().contains("there is no leader"));
+    let said = run(bootstrap_node, "eigenshift status", "", "").success();
+    assert!(said.contains("there is no leader") && said.contains("pinned terms: quorums [0]"), "{said}");
     let dry_run = async || {
         Some(run(bootstrap_node, "eigenshift cluster recover --bootstrap --dry-run", "", ""))
             .filter(|said| said.out.contains("open questions: 2."))

@@ -24,8 +24,8 @@ pub struct ClusterConfig {
     /// Default: `[0]`.
     /// Example: `quorums = [0, 1]`
     quorums: Option<Vec<u8>>,
-    /// Share of the stake that must sign a result, in percent, one value for each quorum. On any node, it is also the
-    /// lowest threshold that the operator accepts, up to 67, if the contract has no `thresholdPercentage()`.
+    /// Share of the stake that must sign a result, in percent, one value for each quorum. On a new member, it is the lowest
+    /// threshold that the node pins at its first join, up to 67, if the contract has no `thresholdPercentage()`.
     /// Default: `[67]`.
     /// Example: `thresholds = [67, 75]`
     thresholds: Option<Vec<u8>>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_chain::development::{Key, known_keys};
 use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::settings::{ContractTerms, Terms};
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_plugin::egress::{Host, Pattern, Policy, Rule, Target, filter};
@@ -23,6 +24,8 @@ use crate::config::provided::{self, AddressException};
 use crate::{ServiceError, logs};
 
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The lowest threshold in percent that a new member pins if the contract states none.
+const MIN_PINNED_THRESHOLD: u8 = 67;
 
 /// The operator's choices that affect a review.
 #[derive(Debug, Default)]
@@ -47,7 +50,9 @@ pub struct Review {
     pub pinned_manifest: Manifest,
     /// The cluster's id and its active bundle, as a member reports them. `None` with `--bootstrap`.
     pub cluster: Option<(ClusterId, B256)>,
-    /// The limits that the version to install cannot reach.
+    /// The cluster's terms, which the node pins: as a member reports them, or those of the new cluster.
+    pub terms: Option<Terms>,
+    /// The limits that the version to install cannot reach, and the terms that the node will not follow.
     pub warnings: Vec<String>,
 }
 
@@ -69,7 +74,7 @@ pub async fn review(
     if !options.has_own_members {
         check_member_addresses(env, &descriptor.join, &addresses).await?;
     }
-    check_contracts(env, avs).await?;
+    let contract = check_contracts(env, avs).await?;
 
     let credentials = options.credentials.clone().map_or(Credentials::Anonymous, Credentials::File);
     let client = Client::new(env, ClientOptions { addresses, credentials, ..ClientOptions::for_command(None)? })?;
@@ -89,6 +94,7 @@ pub async fn review(
         manifest,
         pinned_digest,
         cluster: None,
+        terms: None,
         warnings: Vec::new(),
     };
 
@@ -98,6 +104,9 @@ pub async fn review(
             return Err(JoinError::ClusterExists(avs.id.clone()).into());
         }
         review.warnings = limit_warnings(&review.bundle, Some(avs), None);
+        let settings = avs.cluster.clone().unwrap_or_default().settings(avs.registry(), avs.curve);
+        review.terms = settings.ok().as_ref().map(Terms::from);
+        review.warnings.extend(review.terms.as_ref().and_then(|terms| contract.warning(&terms.quorums)));
         return Ok(review);
     }
     let (url, status) = reply?;
@@ -127,7 +136,21 @@ pub async fn review(
         }
     }
     review.warnings = limit_warnings(&review.bundle, Some(avs), Some(&status));
+    review.terms = status.settings.as_ref().map(Terms::from);
+    review.warnings.extend(review.terms.as_ref().and_then(|terms| new_member_warning(terms, &contract)));
     Ok(review)
+}
+
+/// Says why a new member does not sign under the cluster's terms as they are.
+fn new_member_warning(terms: &Terms, contract: &ContractTerms) -> Option<String> {
+    if contract.threshold.is_some() {
+        return contract.warning(&terms.quorums);
+    }
+    let lowest = terms.quorums.thresholds.iter().copied().min().filter(|lowest| *lowest < MIN_PINNED_THRESHOLD)?;
+    Some(format!(
+        "the cluster's threshold is {lowest} %, and the contract has no `thresholdPercentage()`: the node requires \
+         {MIN_PINNED_THRESHOLD} % until you run the `eigenshift cluster approve` command that `eigenshift status` shows"
+    ))
 }
 
 /// Whether a pinned release was replaced or deleted.
@@ -151,7 +174,8 @@ async fn fetch(client: &Client, source: &Source, descriptor: &Descriptor) -> Res
     })
 }
 
-async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<(), JoinError> {
+/// Returns what the service manager requires.
+async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<ContractTerms, JoinError> {
     let failed = |flag| move |error| JoinError::Endpoint { flag, error: Box::new(error) };
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), env).await.map_err(failed("--rpc"))?;
     let (source, source_flag) = match &avs.source_rpc {
@@ -172,8 +196,9 @@ async fn check_contracts(env: &Env, avs: &AvsConfig) -> Result<(), JoinError> {
     // An AVS whose results stay off chain needs no contract there.
     if !chain.has_code(avs.service_manager).await.map_err(failed("--rpc"))? {
         logs::warn(&format!("there is no contract at `service-manager` ({})", avs.service_manager));
+        return Ok(ContractTerms::default());
     }
-    Ok(())
+    ContractTerms::read(&chain, avs.service_manager).await.map_err(failed("--rpc"))
 }
 
 /// Keeps a descriptor from directing requests into the operator's network.

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use eigenshift_chain::{Chain, Endpoints, EthereumChain};
 use eigenshift_engine::Timer;
 use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::settings::ContractTerms;
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
     AvsOptions, AvsSetup, BlsKey, JoinMode, Logic, NodeError, PluginOptions, Provided, Publishers, Source,
@@ -141,6 +142,12 @@ async fn avs_options(
             None => chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?.block.number,
         };
         let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
+        if !has_run
+            && let Ok(contract) = ContractTerms::read(&chain, avs.service_manager).await
+            && let Some(warning) = contract.warning(&settings.quorums)
+        {
+            tracing::warn!(avs = %avs.id, "{warning}");
+        }
         JoinMode::Found { settings: Box::new(settings), start_block }
     } else {
         JoinMode::Join { urls: avs.join.clone(), registry: avs.registry() }
