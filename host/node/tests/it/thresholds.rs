@@ -10,15 +10,15 @@ use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::versions::observer;
-use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, shared_plugins, within};
-use eigenshift_testing::wait::STEP_TIMEOUT;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, shared_plugins, until, within};
+use eigenshift_testing::wait::{STEP_TIMEOUT, Wait};
 use eigenshift_types::{Address, Outcome, TaskIndex};
 
 /// It requires 67 % in quorum 0.
 const SQUARES: &str = include_str!("../../../../plugins/templates/squares/rust/contracts/out/Squares.json");
 
 /// Four equal operators, two of which meet the cluster's threshold.
-async fn prepare(has_contract: bool) -> Cluster {
+pub async fn prepare(has_contract: bool) -> Cluster {
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
         settings.quorums.thresholds = vec![50];
@@ -35,7 +35,7 @@ async fn prepare(has_contract: bool) -> Cluster {
 }
 
 /// Runs the first `count` operators with a plugin that needs all their observations.
-async fn run_observers(cluster: &mut Cluster, count: u8) {
+pub async fn run_observers(cluster: &mut Cluster, count: u8) {
     for number in 0..usize::from(count) {
         cluster.run(number, Logic::plugin(observer(0, "", count), Grants::all())).await;
     }
@@ -43,11 +43,21 @@ async fn run_observers(cluster: &mut Cluster, count: u8) {
 }
 
 /// Waits until operator 1 says that it does not sign, for a reason with all these parts.
-async fn until_refused(cluster: &Cluster, index: TaskIndex, parts: &[&str]) {
+pub async fn until_refused(cluster: &Cluster, index: TaskIndex, parts: &[&str]) {
     let node = cluster.handle(1).identity().node;
     let is_refusal =
         |answer: &Answer| matches!(answer, Answer::Missing { why } if parts.iter().all(|part| why.contains(part)));
     cluster.answers_when("operator 1 refuses", index, |answers| answers.get(&node).is_some_and(is_refusal)).await;
+}
+
+/// Waits until a node has verified a task's certificate.
+async fn until_served(cluster: &Cluster, number: usize, index: TaskIndex) {
+    let handle = cluster.handle(number);
+    let served = async || {
+        let tasks = handle.verified(vec![handle.task(index).unwrap()]).await;
+        tasks.into_iter().find(|task| !task.certificates.is_empty())
+    };
+    Wait::STEP.until_async("the certificate is served", served).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,34 +90,49 @@ async fn a_leader_gathers_observations_up_to_the_contracts_threshold() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_contracts_word_a_low_threshold_needs_the_operators_consent() {
-    let mut cluster = prepare(false).await;
-    run_observers(&mut cluster, 2).await;
-    let index = cluster.request("two", [7; 32]).await;
-    until_refused(&cluster, index, &["67 %", "[avs.cluster]"]).await;
-    // Having stored the cluster's settings is no consent.
-    cluster.stop(1).await;
-    cluster.run(1, Logic::plugin(observer(0, "", 2), Grants::all())).await;
-    until_refused(&cluster, index, &["67 %", "[avs.cluster]"]).await;
+async fn a_cluster_below_its_contracts_threshold_answers_at_the_contracts() {
+    let mut cluster = prepare(true).await;
+    for number in 0..3 {
+        cluster.run(number, cluster.native(number)).await;
+        let warns = |warning: &String| warning.contains("below the contract's 67 %");
+        until("the node warns", || cluster.handle(number).warnings().iter().any(warns)).await;
+    }
+    cluster.wait_voters(3).await;
+    cluster.operators[2].probe.hold_answers();
+    let index = cluster.request("three", [7; 32]).await;
+    let is_signed = |answer: &&Answer| matches!(answer, Answer::Signed { .. });
+    cluster.answers_when("two operators sign", index, |answers| answers.values().filter(is_signed).count() == 2).await;
+    cluster.blocks(3).await;
+    assert!(cluster.handle(0).task(index).unwrap().certificates.is_empty());
 
-    cluster.stop(1).await;
-    cluster.operators[1].setup = Box::new(|setup| setup.min_threshold = Some(50));
-    cluster.run(1, Logic::plugin(observer(0, "", 2), Grants::all())).await;
-    assert_eq!(cluster.ended(index).await.1, Outcome::Done);
+    cluster.release_answers();
+    let (task, outcome) = cluster.ended(index).await;
+    assert_eq!(outcome, Outcome::Done);
+    assert_eq!(cluster.signers(&task), [0, 1, 2]);
+    until_served(&cluster, 1, index).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_below_the_contracts_threshold_is_not_served() {
     let mut cluster = prepare(true).await;
+    // The aggregator then collects only up to the cluster's threshold.
+    cluster.operators[0].sight.refuse(Some(Refuses::Getters(cluster.service.service_manager)));
     for number in 0..2 {
         cluster.run(number, cluster.native(number)).await;
     }
     cluster.wait_voters(2).await;
     let index = cluster.request("two", [7; 32]).await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
-    let error = cluster.handle(1).result(index, STEP_TIMEOUT).await.unwrap().unwrap_err();
+    until_served(&cluster, 0, index).await;
+
+    let handle = cluster.handle(1);
+    let error = handle.result(index, STEP_TIMEOUT).await.unwrap().unwrap_err();
     assert!(!error.is_transient() && error.to_string().contains("67 percent are needed"), "{error}");
+    let stored = handle.task(index).unwrap();
+    assert_eq!(stored.certificates.len(), 1);
+    let served = handle.verified(vec![stored]).await.pop().unwrap();
+    assert!(served.certificates.is_empty() && served.unverified.is_some(), "{served:?}");
     cluster.end().await;
 }
 
