@@ -226,6 +226,10 @@ impl Pins {
 
     /// Like [`Self::weakenings`], for the settings that the operator is being shown.
     pub fn disputes(&self, current: &Terms) -> Vec<String> {
+        // The approved terms are about to be pinned.
+        if self.read(|record| record.consent.as_ref() == Some(current)) == Ok(true) {
+            return Vec::new();
+        }
         let weakenings = self.weakenings(current);
         if !weakenings.is_empty() {
             self.memory.lock().disputed_at = Some(self.env.clock.monotonic());

@@ -357,9 +357,9 @@ fn checked_url(url: Option<&str>, scheme: &str) -> Result<Option<String>, NodeEr
     checked.map_err(|why| NodeError::Configuration(format!("with_urls: {why}")))
 }
 
-/// Finds the certificates in the ledger and returns each one once.
 const VERIFY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Finds the certificates in the ledger and returns each one once.
 struct NewCertificates {
     env: Env,
     handle: AvsHandle,
