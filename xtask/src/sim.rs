@@ -72,6 +72,9 @@ pub struct Options {
     /// Play shared state, with faults, changes and an adversary; the seed also chooses the scheme
     #[arg(long, conflicts_with_all = ["versions", "scenario", "outages", "changes", "slow", "slow_scenarios", "batch", "source_chain", "fees", "nodes"])]
     state: bool,
+    /// Let a malicious leader overwrite the other nodes' ledgers, and judge only safety; the seed also chooses the scheme
+    #[arg(long, conflicts_with_all = OTHER_THAN_SLOW, conflicts_with_all = ["slow", "slow_scenarios", "state"])]
+    captured: bool,
     /// Run a scenario of docs/internals/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -143,7 +146,8 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
         && !options.outages
         && !options.changes
         && !options.slow
-        && !options.state;
+        && !options.state
+        && !options.captured;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
     // If there is an adversary, 1 of 5 operators is malicious, or 2 of 7 or 8 in every fifth seed. Each size has learners.
@@ -181,6 +185,9 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     }
     if options.state {
         run.arg("--state");
+    }
+    if options.captured {
+        run.arg("--captured");
     }
     if options.verbose {
         run.arg("--verbose");
@@ -325,6 +332,7 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         Options { seeds: 3, slow: true, ..Options::ecdsa() },
         // The first two have the adversary, and the second has a map of several parts.
         Options { seeds: 3, state: true, ..Options::ecdsa() },
+        Options { seeds: 3, captured: true, ..Options::ecdsa() },
     ];
     check_runs(modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode))), false)
 }
@@ -355,6 +363,7 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
         Options { slow: true, ..Options::ecdsa() },
         Options::unsteady(),
         Options { state: true, ..Options::default() },
+        Options { captured: true, ..Options::default() },
     ];
     let trial = move |number, _| {
         let (mode, seed) = Search::in_turn(&modes, number)?;

@@ -102,6 +102,8 @@ pub struct Endpoint {
     pub limits: Limits,
     pub missing: Arc<Mutex<Missing>>,
     pub failing_reads: Arc<Mutex<Option<FailingReads>>>,
+    /// The replies of functions that every contract appears to have, by calldata.
+    pub getters: Arc<Mutex<BTreeMap<Bytes, Bytes>>>,
     sent: Arc<Mutex<BTreeMap<B256, Sent>>>,
     pub replacements: Arc<Mutex<Replacements>>,
     /// Events that [`Health::OmitsEvents`] has omitted.
@@ -127,6 +129,7 @@ impl Endpoint {
             limits: Limits::default(),
             missing: Arc::default(),
             failing_reads: Arc::default(),
+            getters: Arc::default(),
             replacements: Arc::default(),
             left_out: Arc::default(),
             copies: Arc::default(),
@@ -311,6 +314,10 @@ impl Chain for Endpoint {
         self.allows(Health::Stateless)?;
         self.check(at).await?;
         self.failing_reads.lock().as_mut().filter(|_| to == FEED).map_or(Ok(()), FailingReads::read)?;
+        let emulated = self.getters.lock().get(&data).cloned();
+        if let Some(reply) = emulated {
+            return Ok(reply);
+        }
         self.chain.call(to, data, at).await
     }
 

@@ -14,6 +14,7 @@
 //!   `unsteady`: its web service and its chain reads, when they give operators different results.
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
+//! - `captured`: a leader overwrites the other nodes' ledgers.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
 //! - `source_chain`: the second chain of a run with `--source-chain`. `source_faults`: its scenarios.
@@ -31,6 +32,7 @@
 mod adversary;
 mod batches;
 mod callbacks;
+mod captured;
 mod changes;
 mod checker;
 mod cluster;
@@ -119,6 +121,8 @@ struct Options {
     slow: Option<(String, Plan)>,
     /// If set, the AVS has shared state.
     state: Option<state::Plan>,
+    /// If set, a leader overwrites the ledgers. The text is the arguments that select the plan.
+    captured: Option<(String, captured::Plan)>,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// If set, the run only counts round trips, in this rotation mode.
@@ -170,6 +174,7 @@ fn options() -> Option<Options> {
     let mut has_changes = false;
     let mut has_slow_calls = false;
     let mut has_state = false;
+    let mut is_captured = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -186,6 +191,10 @@ fn options() -> Option<Options> {
                 let name = arguments.next()?;
                 if let Some((_, plan)) = slow::scenarios().find(|(known, _)| *known == name) {
                     options.slow = Some((format!("--scenario {name}"), plan));
+                    continue;
+                }
+                if let Some((_, script)) = captured::SCENARIOS.into_iter().find(|(known, _)| *known == name) {
+                    options.captured = Some((format!("--scenario {name}"), captured::Plan::of(script)));
                     continue;
                 }
                 if name == state::ATTACK_SCENARIO {
@@ -208,6 +217,7 @@ fn options() -> Option<Options> {
             "--adversary" => options.adversary = true,
             "--changes" => has_changes = true,
             "--slow" => has_slow_calls = true,
+            "--captured" => is_captured = true,
             "--state" => has_state = true,
             "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
@@ -235,6 +245,11 @@ fn options() -> Option<Options> {
     }
     if has_slow_calls {
         options.slow = Some(("--slow".to_owned(), Plan::draw(options.seed)));
+    }
+    if is_captured {
+        let plan = captured::Plan::draw(options.seed, scheme);
+        let scheme = if plan.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
+        options.captured = Some((format!("--captured --scheme {scheme}"), plan));
     }
     options.state = has_state.then(|| state::Plan::draw(options.seed, scheme, options.adversary));
     let max_nodes = if options.traffic { 1024 } else { 9 };
@@ -369,6 +384,15 @@ async fn share_state(options: &Options, plan: state::Plan) -> String {
     format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
+/// Simulates one captured cluster. Returns what the run prints.
+async fn capture(options: &Options, how: &str, plan: captured::Plan) -> String {
+    let seed = options.seed;
+    let name = format!("cargo xtask sim --seed {seed} {how} --verbose\n  {plan:?}");
+    let cluster = start_planned(options, name, plan.cluster(), plan.scheme, plan.operators, Truth::default()).await;
+    let summary = captured::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
+    format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
+}
+
 /// Simulates one cluster without faults. Returns its traffic.
 async fn count_traffic(options: &Options) -> String {
     let world = World::steady(traffic::ONE_WAY_DELAY);
@@ -385,6 +409,9 @@ async fn count_traffic(options: &Options) -> String {
 async fn simulate(options: &Options) -> String {
     if options.traffic {
         return Box::pin(count_traffic(options)).await;
+    }
+    if let Some((how, plan)) = &options.captured {
+        return Box::pin(capture(options, how, *plan)).await;
     }
     if let Some(plan) = options.state {
         return Box::pin(share_state(options, plan)).await;
@@ -464,7 +491,7 @@ fn main() -> ExitCode {
     }
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow|--state] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scheme bls|ecdsa] [--batch|--source-chain] [--fees] [--scenario NAME|--adversary|--outages|--changes|--slow|--list-slow|--state|--captured] [--rounds|--rounds-of-assigned [--slow-operator WHAT]|--rotation MODE|--versions|--short-versions|--traffic (up to 1024 nodes)] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

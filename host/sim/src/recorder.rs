@@ -14,7 +14,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::truth::{Entry, Truth};
-use crate::{neighbour, report};
+use crate::{captured, neighbour, report};
 
 /// Collects the log lines of this process. `name` is the command that reproduces the run.
 pub fn start(name: String, world: &World, truth: &Truth, has_neighbour: bool, verbose: bool) {
@@ -91,7 +91,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
             "eigenshift_engine::signed" => {
                 // One answer has a different digest under each operator table.
                 let key = format!("{} under table {}", fields.take("key"), fields.take("table"));
-                truth.signed(fields.take("operator"), fields.take("task"), key, fields.take("digest"))
+                let digest = fields.take("digest");
+                captured::judge::note_signature(&fields.take("account"), &digest);
+                truth.signed(fields.take("operator"), fields.take("task"), key, digest);
             }
             target => {
                 let operator = context.event_scope(event).and_then(|mut scope| {

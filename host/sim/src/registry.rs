@@ -22,7 +22,7 @@ const TABLE_CHECKER: &str = include_str!("../../../contracts/out/EcdsaTableCheck
 const FIRST_TABLE_AGE: u32 = 86_400;
 
 /// The weight of each operator in a stake registry.
-const WEIGHT: u64 = 100;
+pub const WEIGHT: u64 = 100;
 /// The cost of a new stake depends on the block, so an estimate may be too low.
 const STAKE_GAS: u64 = 2_000_000;
 
@@ -74,13 +74,25 @@ pub async fn publish_table(owner: &Setup<'_>, registry: Registry, age: u32, stal
 
 /// Raises an operator's stake by a tenth. That changes the operator set, but not how many operators a certificate needs.
 pub async fn raise_stake(owner: &Setup<'_>, registry: Registry, keys: &OperatorKeys) -> Result<(), Error> {
+    set_stakes(owner, registry, keys, &[(0, WEIGHT + WEIGHT / 10)]).await
+}
+
+/// Sets an operator's weight in each of these quorums. An ECDSA registry has only the first.
+pub async fn set_stakes(
+    owner: &Setup<'_>,
+    registry: Registry,
+    keys: &OperatorKeys,
+    weights: &[(u8, u64)],
+) -> Result<(), Error> {
     let operator = keys.wallet.address();
-    let weight = WEIGHT + WEIGHT / 10;
     let data = if registry.kind().is_ecdsa() {
         let key = keys.bls.contract_key().address().unwrap_or_default();
+        let weight = weights.first().map_or(0, |(_, weight)| *weight);
         setOperatorCall { operator, key, weight }.abi_encode().into()
     } else {
-        set_stakes_calldata(operator, &[(0, Stake::from(u128::from(weight)))])
+        let stakes: Vec<_> =
+            weights.iter().map(|(quorum, weight)| (*quorum, Stake::from(u128::from(*weight)))).collect();
+        set_stakes_calldata(operator, &stakes)
     };
     let request = TransactionRequest { to: Some(registry.address()), data, gas: Some(STAKE_GAS), ..Default::default() };
     owner.run(&request).await.map(drop)

@@ -71,6 +71,8 @@ struct History {
     lost_votes: BTreeSet<NodeId>,
     /// Whether an adversary proposes commands. It can violate the invariants about timers, certificates and outcomes in the ledger.
     is_attacked: bool,
+    /// Whether an adversary overwrites the ledgers. No invariant of this module holds from then on.
+    is_captured: bool,
     /// The number of signatures, including repeated ones.
     signatures: watch::Sender<u64>,
 }
@@ -136,6 +138,14 @@ impl History {
 impl Truth {
     pub fn expect_attacks(&self) {
         self.0.lock().is_attacked = true;
+    }
+
+    pub fn capture(&self) {
+        self.0.lock().is_captured = true;
+    }
+
+    pub fn is_captured(&self) -> bool {
+        self.0.lock().is_captured
     }
 
     pub fn expect_unlocks(&self) {
@@ -208,6 +218,9 @@ impl Truth {
     /// Records that a node has applied a log entry.
     pub fn applied(&self, node: u64, index: u64, entry: Entry) {
         let mut history = self.0.lock();
+        if history.is_captured {
+            return;
+        }
         let other = differs(&mut history.applied, index, entry.clone());
         let leader_id = |entry: &Entry| (entry.term, entry.leader);
         let before = history.applied.range(..index).next_back().map_or((0, 0), |(_, before)| leader_id(before));
@@ -233,7 +246,7 @@ impl Truth {
     pub fn signed(&self, operator: String, task: String, key: String, digest: String) {
         let mut history = self.0.lock();
         let other = differs(&mut history.signed, (operator.clone(), task.clone(), key), digest.clone());
-        let other = other.filter(|_| !history.has_unlocks);
+        let other = other.filter(|_| !history.has_unlocks && !history.is_captured);
         history.digests.entry(operator.clone()).or_default().insert(digest.clone());
         history.signatures.send_modify(|count| *count += 1);
         drop(history);
@@ -259,6 +272,9 @@ impl Truth {
     /// Checks a node's copy of the ledger. `now` is the true time, in milliseconds since 1970.
     pub fn check(&self, node: NodeId, state: &State, now: u64) {
         let mut history = self.0.lock();
+        if history.is_captured {
+            return;
+        }
         history.checked = history.checked.max(state.applied);
         if let Some(settings) = &state.settings {
             history.check_settings(state.settings_revision, settings, now);

@@ -60,6 +60,21 @@ fn an_ecdsa_seed_with_faults_violates_no_invariant() {
 }
 
 #[test]
+fn a_captured_ledger_gets_nothing_false_signed_and_the_seed_is_deterministic() {
+    is_deterministic(&["--captured", "--seed", "3"]);
+}
+
+#[test]
+fn a_captured_ledger_cannot_lower_the_threshold_of_observers() {
+    passes("captured-threshold");
+}
+
+#[test]
+fn honest_operators_recover_from_a_captured_cluster() {
+    passes("captured-successor");
+}
+
+#[test]
 fn a_restored_node_does_not_run_under_its_old_id() {
     passes_with_ecdsa(&["--scenario", "halt-after-a-restore"]);
 }

@@ -8,6 +8,7 @@ use eigenshift_ledger::settings::{Expiry, LEDGER_VERSION, Mode, Order as Rotate,
 use eigenshift_types::{Address, Registry};
 
 use super::{LARGE_CAPACITY, SHORT_EXPIRY, settings};
+use crate::captured;
 use crate::notes::Shape;
 use crate::questions::Style;
 use crate::releases::Manifest;
@@ -55,6 +56,8 @@ pub struct Attack {
     pub call_limits: Option<CallLimits>,
     /// If set, the AVS is that of `notes`.
     pub state: Option<Shape>,
+    /// If set, the AVS is that of `captured`.
+    pub captured: Option<captured::Plan>,
     /// The limit of open tasks, if tasks are assigned.
     pub capacity: u32,
     /// Otherwise the number of confirmations is drawn from the seed.
@@ -89,6 +92,7 @@ impl Attack {
             manifest: None,
             call_limits: None,
             state: None,
+            captured: None,
             capacity: 8,
             waits_for_finality: false,
             has_tables: false,
@@ -118,7 +122,7 @@ impl Attack {
         let (mode, policy) = self.rotation.unwrap_or((drawn.rotation.mode, policy));
         let order =
             [Rotate::BlockHash, Rotate::Stake].get(dice.below(6) as usize).copied().filter(|_| !self.is_scripted);
-        Settings {
+        let mut settings = Settings {
             ledger_version: self.version,
             rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
             max_open_tasks: if mode == Mode::Assignment { self.capacity } else { 1 },
@@ -131,6 +135,10 @@ impl Attack {
             },
             confirmations: drawn.confirmations.filter(|_| !self.waits_for_finality),
             ..drawn
+        };
+        if let Some(plan) = self.captured {
+            plan.adjust(&mut settings);
         }
+        settings
     }
 }

@@ -52,7 +52,7 @@ pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of an attempt in a run with changes. With shared state, also the response window of a step.
 pub const SHORT_EXPIRY: Duration = Duration::from_secs(30);
-const FINALITY_DEPTH: u64 = 4;
+pub const FINALITY_DEPTH: u64 = 4;
 /// Ethereum's finality depth, in blocks.
 pub const LATE_FINALITY_DEPTH: u64 = 64;
 /// The number of operators with open ports in a cluster with outbound-only members, counted from the first.

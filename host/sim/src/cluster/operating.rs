@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{Attack, Cluster, DATA, Kind, Operator, Order, Ports, until};
+use crate::captured;
 use crate::logic::{Oracle, Versions, version};
 use crate::notes::{self, Folder, Host};
 use crate::questions::{Answerer, Style};
@@ -80,6 +81,7 @@ impl Cluster {
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None, notes: None });
         let logic = match self.attack {
+            Some(Attack { captured: Some(plan), .. }) => captured::logic_of(plan, self, operator, env),
             Some(Attack { state: Some(shape), .. }) => {
                 let host = Arc::new(Host {
                     shape,
@@ -154,7 +156,7 @@ impl Cluster {
         }
     }
 
-    fn avs_setup(&self, operator: &Operator, env: &Env) -> AvsSetup {
+    pub fn avs_setup(&self, operator: &Operator, env: &Env) -> AvsSetup {
         let mut setup = AvsSetup::from(self.avs_options(operator, env));
         setup.cluster_id = *operator.cluster_id.lock();
         setup.events_only = self.attack.is_some_and(|attack| attack.style == Style::EventsOnly);
@@ -166,6 +168,9 @@ impl Cluster {
         }
         if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
             setup.deadline = Deadline::After(deadline);
+        }
+        if let Some(plan) = self.attack.and_then(|attack| attack.captured) {
+            plan.configure(&mut setup, self, operator);
         }
         if let Some(key) = operator.new_key.lock().clone() {
             setup.retired_keys = vec![std::mem::replace(&mut setup.options.bls, BlsKey::local(key))];
@@ -210,6 +215,8 @@ impl Cluster {
         }));
         let options = || self.avs_setup(operator, &env);
         let added = match node.add(options()).await {
+            // Nobody rejoins a captured cluster.
+            Err(error) if self.truth.is_captured() && !matches!(error, NodeError::Paused) => Err(error),
             Err(NodeError::Paused) => node.resume(options()).await,
             Err(NodeError::Left) => node.rejoin(options()).await,
             Err(error @ NodeError::Reverted { .. }) if operator.backup.lock().is_empty() => Err(error),
@@ -321,6 +328,10 @@ impl Cluster {
             if let Some(why) = node.list().into_iter().find_map(|entry| entry.failure) {
                 operator.running.lock().take();
                 observing.abort_all();
+                if self.truth.is_captured() {
+                    sleep(Duration::from_millis(500)).await;
+                    continue;
+                }
                 let is_attacked = self.attack.is_some_and(|attack| !attack.is_honest);
                 if why.code == "halted" || why.code == "log-reverted" || (is_attacked && why.code == "group-stopped") {
                     fail("no node halts", format_args!("operator {}: {}", operator.number, why.message));
