@@ -85,6 +85,7 @@ fn configured(setup: &AvsSetup, resets_terms: bool) -> Configured {
         Logic::Plugin(plugin) => plugin.bundle.digest(),
     };
     Configured {
+        service: options.service.clone(),
         settings: Settings { publishers: options.publishers.clone(), registry, ..settings },
         publisher_threshold: setup.publisher_threshold.max(1),
         bundle,

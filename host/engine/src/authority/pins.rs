@@ -15,6 +15,8 @@ use crate::signing::guard::{Guard, GuardError};
 
 /// A command that fetches the settings and then proposes a change takes less than this.
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
+/// A cluster has one, and so may each of its successors.
+const MAX_UNSIGNED_BUNDLES: usize = 17;
 
 /// Why this node has no terms, and so signs nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,14 +72,16 @@ pub(crate) struct Record {
     pub(super) admitted: Option<(B256, u64)>,
     /// The active or former release with the highest signed sequence.
     pub newest_release: Option<(B256, Publication)>,
+    /// The bundles that the operator has configured while the cluster had them without a signature. Oldest first.
+    pub unsigned: Vec<B256>,
 }
 
 /// Where the terms come from when a node starts.
 pub(crate) enum Start {
     /// The operator has chosen them for a cluster that this node bootstraps. Only a successor continues the sequence of releases.
     Chosen { terms: Terms, is_successor: bool },
-    /// Those of the guard. One that predates terms pins these, unless the node is a new member.
-    Stored(Option<Terms>),
+    /// Those of the guard. One that predates terms pins these, and the unsigned bundles, unless the node is a new member.
+    Stored(Option<(Terms, Vec<B256>)>),
 }
 
 /// Times are monotonic.
@@ -131,8 +135,9 @@ impl Pins {
                     Record { terms: Some(terms), consent: None, ..former }
                 }
                 (Start::Stored(_), Err(GuardError::Corrupt(_))) => return Ok(None),
-                (Start::Stored(terms), Ok(None)) => {
-                    Record { terms: terms.filter(Terms::is_valid), ..Record::default() }
+                (Start::Stored(ledger), Ok(None)) => {
+                    let (terms, unsigned) = ledger.filter(|(terms, _)| terms.is_valid()).unzip();
+                    Record { terms, unsigned: unsigned.unwrap_or_default(), ..Record::default() }
                 }
                 (Start::Stored(_), stored) => return stored,
             };
@@ -268,17 +273,31 @@ impl Pins {
         Ok(())
     }
 
-    /// Records a release that is or was active. The caller has verified its publication.
+    pub(super) async fn note_unsigned(&self, bundle: B256) -> Result<(), TermsError> {
+        self.change(&|record| {
+            let mut record = record.filter(|record| !record.unsigned.contains(&bundle))?;
+            record.unsigned.drain(..record.unsigned.len().saturating_sub(MAX_UNSIGNED_BUNDLES - 1));
+            record.unsigned.push(bundle);
+            Some(record)
+        })
+        .await
+    }
+
+    /// Records a release that is or was active. The caller has verified its publication. It replaces the newest one if that has a lower
+    /// sequence. Unless it is barred, it also replaces an `untrusted` one.
     pub(super) async fn note_release(
         &self,
         bundle: B256,
         publication: &Publication,
         bars: bool,
+        untrusted: Option<B256>,
     ) -> Result<(), TermsError> {
         self.change(&|record| {
             let mut record = record?;
             record.min_sequence = record.min_sequence.max(bars.then_some(publication.sequence));
-            if record.newest_release.as_ref().is_none_or(|(_, newest)| newest.sequence < publication.sequence) {
+            let untrusted = untrusted.filter(|_| record.min_sequence <= Some(publication.sequence));
+            let newest = record.newest_release.as_ref().filter(|(newest, _)| Some(*newest) != untrusted);
+            if newest.is_none_or(|(_, newest)| newest.sequence < publication.sequence) {
                 record.newest_release = Some((bundle, publication.clone()));
             }
             Some(record)

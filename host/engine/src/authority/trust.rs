@@ -52,10 +52,13 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// An unsigned bundle that `is_approved` was configured or trusted earlier, and stays trusted when the operator replaces the
-    /// `component` file. The approval of a signed bundle does not count: removing a publisher must stop its bundles.
-    pub(crate) fn check(&self, digest: B256, signature: Signature, is_approved: bool) -> Result<(), UntrustedBundle> {
-        if self.configured.contains(&digest) || self.first_bundle == Some(digest) {
+    fn is_configured(&self, digest: B256) -> bool {
+        self.configured.contains(&digest) || self.first_bundle == Some(digest)
+    }
+
+    /// An unsigned bundle that `was_configured` stays trusted when the operator replaces the `component` file.
+    fn check(&self, digest: B256, signature: Signature, was_configured: bool) -> Result<(), UntrustedBundle> {
+        if self.is_configured(digest) {
             return Ok(());
         }
         match signature {
@@ -65,7 +68,7 @@ impl Trust {
                 Err(Shortfall::TooFew { signed, needed }) => Err(UntrustedBundle::TooFewPublishers { signed, needed }),
             },
             Signature::Invalid => Err(UntrustedBundle::InvalidSignature),
-            Signature::Missing if is_approved => Ok(()),
+            Signature::Missing if was_configured => Ok(()),
             Signature::Missing => Err(UntrustedBundle::FirstBundleMismatch),
         }
     }
@@ -85,19 +88,43 @@ pub(crate) fn signers_of(publication: &Publication, service: &Service, digest: B
     })
 }
 
+/// Whether enough of the operator's own publishers have signed a bundle with this sequence.
+pub(crate) fn is_published(
+    publishers: &Publishers,
+    service: &Service,
+    bundle: B256,
+    publication: &Publication,
+) -> bool {
+    signers_of(publication, service, bundle).is_some_and(|signers| publishers.check(&signers).is_ok())
+}
+
 impl Authority {
-    /// Whether enough of the operator's own publishers have signed a bundle with this sequence.
-    fn is_published(&self, bundle: B256, publication: &Publication) -> bool {
-        let signers = signers_of(publication, &self.own.service, bundle);
-        signers.is_some_and(|signers| self.trust.lock().publishers.check(&signers).is_ok())
+    /// An approval alone does not make a bundle trusted: the ledger could omit the signature of a publisher that the operator has removed.
+    pub fn check_trust(&self, digest: B256, signature: Signature, is_approved: bool) -> Result<(), UntrustedBundle> {
+        let was_configured = is_approved && self.pins.read(|record| record.unsigned.contains(&digest)) == Ok(true);
+        self.trust.lock().check(digest, signature, was_configured)
     }
 
-    /// Records a release that the cluster has activated, once this node has fetched it. One with `rollback = false` bars all earlier ones.
-    pub async fn note_release(&self, bundle: B256, publication: &Publication) -> Result<(), TermsError> {
-        match self.own.versions.allows_rollback.get(&bundle).filter(|_| self.is_published(bundle, publication)) {
-            Some(allows_rollback) => self.pins.note_release(bundle, publication, !allows_rollback).await,
-            None => Ok(()),
-        }
+    fn is_published(&self, bundle: B256, publication: &Publication) -> bool {
+        let publishers = self.trust.lock().publishers.clone();
+        is_published(&publishers, &self.own.service, bundle, publication)
+    }
+
+    /// Records a bundle that the cluster has activated, once this node has fetched it. A release with `rollback = false` bars all earlier
+    /// ones.
+    pub async fn note_release(&self, bundle: B256, publication: Option<&Publication>) -> Result<(), TermsError> {
+        let Some(publication) = publication else {
+            let is_configured = self.trust.lock().is_configured(bundle);
+            return if is_configured { self.pins.note_unsigned(bundle).await } else { Ok(()) };
+        };
+        let allows_rollback = self.own.versions.allows_rollback.get(&bundle);
+        let Some(allows_rollback) = allows_rollback.filter(|_| self.is_published(bundle, publication)) else {
+            return Ok(());
+        };
+        // A stolen key may have signed any sequence before the operator removed it.
+        let newest = self.pins.read(|record| record.newest_release.clone())?;
+        let untrusted = newest.filter(|(newest, signed)| !self.is_published(*newest, signed)).map(|(newest, _)| newest);
+        self.pins.note_release(bundle, publication, !allows_rollback, untrusted).await
     }
 
     /// Whether a release with `rollback = false` has a later signed sequence than `bundle`. Before ledger version 5, a task cannot move to
@@ -131,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_approval_keeps_an_unsigned_bundle_trusted_but_not_one_of_a_removed_publisher() {
+    fn a_formerly_configured_bundle_stays_trusted_but_not_one_of_a_removed_publisher() {
         let [configured, first, other] = [1, 2, 3].map(B256::repeat_byte);
         let [known, removed] = [1, 2].map(Address::repeat_byte);
         let trust = Trust {
@@ -139,7 +166,7 @@ mod tests {
             first_bundle: Some(first),
             configured: [configured].into(),
         };
-        for (digest, signature, is_approved, expected) in [
+        for (digest, signature, was_configured, expected) in [
             (configured, Signature::By(vec![removed]), false, Ok(())),
             (first, Signature::Missing, false, Ok(())),
             (other, Signature::By(vec![known]), false, Ok(())),
@@ -148,7 +175,7 @@ mod tests {
             (other, Signature::By(vec![removed]), true, Err(UntrustedBundle::UnknownPublisher(removed))),
             (other, Signature::Invalid, true, Err(UntrustedBundle::InvalidSignature)),
         ] {
-            assert_eq!(trust.check(digest, signature.clone(), is_approved), expected, "{digest}, {signature:?}");
+            assert_eq!(trust.check(digest, signature.clone(), was_configured), expected, "{digest}, {signature:?}");
         }
     }
 

@@ -4,17 +4,18 @@
 
 use eigenshift_chain::Chain;
 use eigenshift_chain::source::search::boundary;
-use eigenshift_ledger::publishers::threshold_problem;
+use eigenshift_ledger::publishers::{Publishers, threshold_problem};
 use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Rules, Settings};
-use eigenshift_types::{B256, Epoch, TaskIndex};
+use eigenshift_types::{B256, Epoch, Service, TaskIndex};
 
 use super::AvsHandle;
 use super::succession::{INDEX_MARGIN, Succession, recovery_error};
 use crate::authority::pins::Record;
 use crate::authority::terms::Terms;
+use crate::authority::trust::is_published;
 use crate::rpc::requests::RequestError;
 use crate::settings::deadline_problem;
 use crate::signing::guard::{Guard, GuardError};
@@ -68,9 +69,10 @@ impl AvsHandle {
 
 /// What a successor takes from the operator's configuration.
 pub struct Configured {
+    pub service: Service,
     pub settings: Settings,
     pub publisher_threshold: u32,
-    /// Counts only if the guard knows no signed release.
+    /// Counts only if the guard knows no release that the configured publishers have signed.
     pub bundle: B256,
     /// Whether the terms of `settings` replace the pinned ones.
     pub resets_terms: bool,
@@ -86,7 +88,7 @@ pub async fn plan(
     deadline_of: impl FnOnce(&Settings) -> u64,
 ) -> Result<(Succession, u64), RequestError> {
     let Guarded { record, epoch } = guarded;
-    let Configured { mut settings, publisher_threshold, bundle, resets_terms } = configured;
+    let Configured { service, mut settings, publisher_threshold, bundle, resets_terms } = configured;
     if first_index(epoch).is_none() {
         return Err(recovery_error(
             "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",
@@ -118,7 +120,9 @@ pub async fn plan(
     } else {
         boundary(chain, head.timestamp.saturating_sub(deadline_ms / 1000), None, head).await?.after.block.number
     };
-    let (released, publication) = record.newest_release.unzip();
+    let publishers = Publishers::new(&settings.publishers, publisher_threshold);
+    let newest = record.newest_release.filter(|(bundle, signed)| is_published(&publishers, &service, *bundle, signed));
+    let (released, publication) = newest.unzip();
     let succession = Succession {
         epoch,
         settings,

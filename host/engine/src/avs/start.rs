@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, Signer};
 use eigenshift_consensus::Group;
 use eigenshift_env::{Env, Pool};
-use eigenshift_ledger::Publishers;
+use eigenshift_ledger::{Publishers, State};
 use eigenshift_types::{Amount, B256, CollectTree, NodeKey, Service, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -50,6 +50,7 @@ use crate::questions::{Queue, driver, intake};
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
+use crate::settings::terms::releases;
 use crate::settings::{Ballot, terms};
 use crate::shared_map::{MapKeeper, keeper};
 use crate::signing::bls_key::BlsKey;
@@ -176,7 +177,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let pins =
         Pins::new(env.clone(), guard.clone(), io_pool.clone(), contract, options.settings_pause, options.min_threshold);
     // A new member has its ledger from the leader. Any other node's first start with this release pins what it has stored.
-    let stored = replica.read(|state| state.settings.as_ref().map(Terms::from)).filter(|_| !fresh);
+    let unsigned = |state: &State| {
+        releases(state).into_iter().filter_map(|(bundle, signed)| signed.is_none().then_some(bundle)).collect()
+    };
+    let stored =
+        replica.read(|state| Some((Terms::from(state.settings.as_ref()?), unsigned(state)))).filter(|_| !fresh);
     let chosen = options.chosen_terms.map(|terms| Start::Chosen { terms, is_successor: identity.epoch.0 > 0 });
     pins.load(chosen.unwrap_or(Start::Stored(stored))).await?;
     let evidence_env = env.clone();

@@ -113,6 +113,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, load_semaphore: &Semap
                     return Ok(wait_for_configuration("untrusted", UntrustedBundle::FirstBundleMismatch.to_string()));
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
+                ctx.authority.trust.lock().configured.insert(digest);
                 // Another approval would release a quarantined bundle.
                 if !store.is_approved(digest) {
                     store.approve(digest).await?;

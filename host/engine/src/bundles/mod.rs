@@ -80,7 +80,7 @@ impl Bundles {
 
     fn check_trust(&self, store: &dyn BundleStore, digest: B256) -> Result<(), UntrustedBundle> {
         let signature = self.signature(digest);
-        self.ctx.authority.trust.lock().check(digest, signature, store.is_approved(digest))
+        self.ctx.authority.check_trust(digest, signature, store.is_approved(digest))
     }
 
     fn record_failure(&self, state: &State) {

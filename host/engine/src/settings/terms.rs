@@ -26,15 +26,16 @@ impl From<TermsError> for SettingsError {
     }
 }
 
-fn releases(state: &State) -> Vec<(B256, Publication)> {
+/// The active bundle and the former ones, newest first.
+pub(crate) fn releases(state: &State) -> Vec<(B256, Option<Publication>)> {
     let bundles = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev()).take(MAX_RELEASES);
-    bundles.filter_map(|bundle| Some((*bundle, state.publications.get(bundle)?.clone()))).collect()
+    bundles.map(|bundle| (*bundle, state.publications.get(bundle).cloned())).collect()
 }
 
 async fn offer(ctx: &AvsContext) -> Result<(), TermsError> {
     ctx.authority.follow(&ctx.claims().map_err(|_| TermsError::NotPinned)?).await?;
     for (bundle, publication) in ctx.ledger.read(releases) {
-        ctx.authority.note_release(bundle, &publication).await?;
+        ctx.authority.note_release(bundle, publication.as_ref()).await?;
     }
     Ok(())
 }

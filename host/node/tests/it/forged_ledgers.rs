@@ -113,3 +113,27 @@ async fn a_version_that_its_fix_has_barred_signs_nothing_when_the_ledger_returns
     until_refused(&cluster, index, "`rollback = false` has replaced").await;
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn omitting_its_signature_does_not_revive_an_approved_version() {
+    let settings = |settings: &mut Settings| {
+        keep_leader(settings);
+        settings.publishers = vec![publisher().address()];
+    };
+    let mut cluster = Cluster::prepare(&Plan { settings, ..Plan::of(1) }).await;
+    cluster.plugins = shared_plugins(&cluster.env);
+    let first = version(0, 0);
+    let signed = version(1, 0);
+    cluster.run(0, Logic::plugin(first.clone(), Grants::all())).await;
+    cluster.leader().await;
+    deploy(&cluster, 0, &signed).await;
+    wait_active(&cluster, signed.digest()).await;
+
+    forge(&cluster, |state| state.publications.clear()).await;
+    store_snapshot(&cluster).await;
+    cluster.stop(0).await;
+    cluster.run(0, Logic::plugin(first, Grants::all())).await;
+    let is_refused = || cluster.handle(0).counters().get("bundle-load", "untrusted") > 0;
+    until("the version is untrusted", is_refused).await;
+    cluster.end().await;
+}
