@@ -145,6 +145,8 @@ fn goes_on(release: Release, archive: &str) {
     oracle.until("it has its tasks", || member.tasks().len() >= answered.len());
     // The node can go on with a request that the release had no time for. So there may be a newer task already.
     let are_kept = || {
+        let is_verified = |task: &Value| task["unverified"].is_null();
+        oracle.until("it has verified their certificates", || member.tasks().iter().all(is_verified));
         let mut now = member.tasks();
         let now = now.split_off(now.len().saturating_sub(answered.len()));
         assert!(includes(&json!(now), &json!(answered)), "{now:#?}\n{answered:#?}");

@@ -77,14 +77,21 @@ impl Authority {
     }
 
     async fn genuine_set(&self, task: &Candidate, cluster: &dyn Cluster) -> Result<Arc<OperatorSet>, NoResponse> {
-        let why = match self.check_set(&task.spec, &task.claims, cluster).await {
-            Err(NoResponse::Later(why, _)) => why,
-            checked => return checked,
-        };
         // An endpoint may have pruned the state of an old block. A set that equals the current one is genuine all the same.
-        let newest =
-            self.newest_set(&task.spec, &task.claims).await.ok().filter(|set| set.digest == task.spec.set_digest);
-        newest.ok_or_else(|| NoResponse::later(format_args!("cannot read the operators at the reference block: {why}")))
+        let current = async || {
+            self.newest_set(&task.spec, &task.claims).await.ok().filter(|set| set.digest == task.spec.set_digest)
+        };
+        if self.is_old(&task.spec)
+            && let Some(set) = current().await
+        {
+            return Ok(set);
+        }
+        match self.check_set(&task.spec, &task.claims, cluster).await {
+            Err(NoResponse::Later(why, _)) => current().await.ok_or_else(|| {
+                NoResponse::later(format_args!("cannot read the operators at the reference block: {why}"))
+            }),
+            checked => checked,
+        }
     }
 
     /// Whether the signing guard holds the certified responses for this question.

@@ -74,7 +74,8 @@ impl Authority {
         }
         // The leader may be honest: it follows the cluster's thresholds, or has read the contract's earlier.
         if let Some(why) = self.shortfall(&task.trigger, spec, &task.claims, observer, set, &observed.entries).await? {
-            return Err(NoResponse::Final(why).into());
+            let awaits_consent = !self.pins.weakenings(&task.claims.terms).is_empty();
+            return Err(if awaits_consent { NoResponse::later(why) } else { NoResponse::Final(why) }.into());
         }
         self.accepted_observations.put(digest, ());
         Ok(observed.seen(set, &spec.quorums))

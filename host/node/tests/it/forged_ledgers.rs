@@ -7,6 +7,7 @@ use std::fs::DirEntry;
 
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::logic::Schedule;
+use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Phase, Settings, State, Task, TriggerId};
 use eigenshift_node::Logic;
 use eigenshift_plugin::Grants;
@@ -81,6 +82,9 @@ async fn a_version_that_its_fix_has_barred_signs_nothing_when_the_ledger_returns
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
         settings.publishers = vec![publisher().address()];
+        // The refused tasks stay open.
+        settings.rotation.mode = Mode::Assignment;
+        settings.max_open_tasks = 4;
     };
     let mut cluster = Cluster::prepare(&Plan { settings, ..Plan::of(1) }).await;
     cluster.plugins = shared_plugins(&cluster.env);

@@ -78,8 +78,6 @@ async fn without_the_contracts_word_a_low_threshold_needs_a_new_members_consent(
     until_refused(&cluster, index, &["67 %", ADVICE]).await;
 
     consent(&cluster, "thresholds [50] instead of [67]").await;
-    cluster.leader().await;
-    let index = cluster.request("after", [7; 32]).await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     cluster.end().await;
 }
@@ -106,7 +104,7 @@ async fn a_majority_lowers_the_threshold_only_for_those_who_approve() {
     until_refused(&cluster, index, &["67 %", ADVICE]).await;
 
     consent(&cluster, "thresholds [60] instead of [67]").await;
-    let (task, outcome) = cluster.ended(cluster.request("after", [7; 32]).await).await;
+    let (task, outcome) = cluster.ended(index).await;
     assert_eq!(outcome, Outcome::Done);
     assert_eq!(cluster.signers(&task), [0, 1, 2]);
     cluster.end().await;

@@ -16,19 +16,19 @@ mod mutations;
 use std::time::Duration;
 
 use eigenshift_bls::Scheme;
+use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::settings::Policy;
 use eigenshift_ledger::{Settings, State};
-use eigenshift_node::{AvsSetup, RecoverRequest};
+use eigenshift_node::{AvsSetup, Logic, RecoverRequest};
 use eigenshift_types::{Bytes, TaskIndex, U256, keccak256};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, until};
+use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, CustomAvs, Operator, until};
 use crate::fees::check_daily_limits;
 use crate::report::{fail, note, untested};
 pub use attacks::{SCENARIOS, Script};
 use captor::Captor;
-pub use logic::logic_of;
 
 /// In percent. Three of four operators reach it.
 const THRESHOLD: u8 = 67;
@@ -83,23 +83,9 @@ impl Plan {
         }
     }
 
-    pub const fn cluster(self) -> Attack {
+    pub fn cluster(self) -> Attack {
         // The questions that the adversary has spoilt must not fill the successor's capacity.
-        Attack { captured: Some(self), capacity: 64, ..Attack::scripted(Policy::Sticky) }
-    }
-
-    pub fn adjust(self, settings: &mut Settings) {
-        settings.quorums.thresholds = vec![THRESHOLD];
-        settings.confirmations = self.confirmations;
-    }
-
-    pub fn configure(self, setup: &mut AvsSetup, cluster: &Cluster, operator: &Operator) {
-        setup.events_only = self.events_only;
-        setup.cluster_settings = Some(cluster.settings.clone());
-        if self.states_threshold {
-            let selector: Bytes = keccak256("thresholdPercentage()").0.into_iter().take(4).collect();
-            operator.endpoint.getters.lock().insert(selector, U256::from(THRESHOLD).to_be_bytes::<32>().into());
-        }
+        Attack { custom: Some(Box::leak(Box::new(self))), capacity: 64, ..Attack::scripted(Policy::Sticky) }
     }
 
     fn scripts(self, dice: &Dice) -> Vec<Script> {
@@ -120,6 +106,26 @@ impl Plan {
         scripts.truncate(SCRIPTS);
         scripts.sort_by_key(|script| *script == Script::FormerStakes);
         scripts
+    }
+}
+
+impl CustomAvs for Plan {
+    fn logic(&self, cluster: &Cluster, operator: &Operator, env: &Env) -> Logic {
+        logic::logic_of(*self, cluster, operator, env)
+    }
+
+    fn adjust(&self, settings: &mut Settings) {
+        settings.quorums.thresholds = vec![THRESHOLD];
+        settings.confirmations = self.confirmations;
+    }
+
+    fn configure(&self, setup: &mut AvsSetup, cluster: &Cluster, operator: &Operator) {
+        setup.events_only = self.events_only;
+        setup.cluster_settings = Some(cluster.settings.clone());
+        if self.states_threshold {
+            let selector: Bytes = keccak256("thresholdPercentage()").0.into_iter().take(4).collect();
+            operator.endpoint.getters.lock().insert(selector, U256::from(THRESHOLD).to_be_bytes::<32>().into());
+        }
     }
 }
 

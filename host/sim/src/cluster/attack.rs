@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use eigenshift_env::Env;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSION, Mode, Order as Rotate, Policy, RotationSettings};
+use eigenshift_node::{AvsSetup, Logic};
 use eigenshift_types::{Address, Registry};
 
-use super::{LARGE_CAPACITY, SHORT_EXPIRY, settings};
-use crate::captured;
+use super::{Cluster, LARGE_CAPACITY, Operator, SHORT_EXPIRY, settings};
 use crate::notes::Shape;
 use crate::questions::Style;
 use crate::releases::Manifest;
@@ -26,6 +27,21 @@ pub enum Forgery {
     /// Each event of the source chain gets a later position.
     Position,
 }
+
+/// An AVS that a mode brings itself.
+pub trait CustomAvs: std::fmt::Debug + Sync {
+    fn logic(&self, cluster: &Cluster, operator: &Operator, env: &Env) -> Logic;
+    fn adjust(&self, settings: &mut Settings);
+    fn configure(&self, setup: &mut AvsSetup, cluster: &Cluster, operator: &Operator);
+}
+
+impl PartialEq for dyn CustomAvs {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::addr_eq(self, other)
+    }
+}
+
+impl Eq for dyn CustomAvs {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attack {
@@ -56,8 +72,7 @@ pub struct Attack {
     pub call_limits: Option<CallLimits>,
     /// If set, the AVS is that of `notes`.
     pub state: Option<Shape>,
-    /// If set, the AVS is that of `captured`.
-    pub captured: Option<captured::Plan>,
+    pub custom: Option<&'static dyn CustomAvs>,
     /// The limit of open tasks, if tasks are assigned.
     pub capacity: u32,
     /// Otherwise the number of confirmations is drawn from the seed.
@@ -92,7 +107,7 @@ impl Attack {
             manifest: None,
             call_limits: None,
             state: None,
-            captured: None,
+            custom: None,
             capacity: 8,
             waits_for_finality: false,
             has_tables: false,
@@ -136,8 +151,8 @@ impl Attack {
             confirmations: drawn.confirmations.filter(|_| !self.waits_for_finality),
             ..drawn
         };
-        if let Some(plan) = self.captured {
-            plan.adjust(&mut settings);
+        if let Some(avs) = self.custom {
+            avs.adjust(&mut settings);
         }
         settings
     }

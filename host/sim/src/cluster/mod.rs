@@ -45,7 +45,7 @@ use crate::report::{fail, untested};
 use crate::slow_service::SlowService;
 use crate::source_chain::{self, Source};
 use crate::truth::Truth;
-pub use attack::{Attack, Forgery};
+pub use attack::{Attack, CustomAvs, Forgery};
 pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 

@@ -24,7 +24,6 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{Attack, Cluster, DATA, Kind, Operator, Order, Ports, until};
-use crate::captured;
 use crate::logic::{Oracle, Versions, version};
 use crate::notes::{self, Folder, Host};
 use crate::questions::{Answerer, Style};
@@ -81,7 +80,7 @@ impl Cluster {
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None, notes: None });
         let logic = match self.attack {
-            Some(Attack { captured: Some(plan), .. }) => captured::logic_of(plan, self, operator, env),
+            Some(Attack { custom: Some(avs), .. }) => avs.logic(self, operator, env),
             Some(Attack { state: Some(shape), .. }) => {
                 let host = Arc::new(Host {
                     shape,
@@ -169,8 +168,8 @@ impl Cluster {
         if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
             setup.deadline = Deadline::After(deadline);
         }
-        if let Some(plan) = self.attack.and_then(|attack| attack.captured) {
-            plan.configure(&mut setup, self, operator);
+        if let Some(avs) = self.attack.and_then(|attack| attack.custom) {
+            avs.configure(&mut setup, self, operator);
         }
         if let Some(key) = operator.new_key.lock().clone() {
             setup.retired_keys = vec![std::mem::replace(&mut setup.options.bls, BlsKey::local(key))];
