@@ -45,7 +45,7 @@ pub fn verify_aggregates(responses: Vec<AdmittedResponse>) -> AggregateVerdicts 
     unverified.extend(single.into_iter().flatten());
     let aggregates: Vec<(PublicKey, B256, Signature)> = groups.iter().filter_map(|group| aggregate(group)).collect();
     let mut valid = Vec::new();
-    for (group, is_valid) in groups.into_iter().zip(verify_each(&aggregates)) {
+    for (group, is_valid) in groups.into_iter().zip(crate::recent::verify_each(&aggregates)) {
         if is_valid { valid.push(group) } else { unverified.extend(group) }
     }
     AggregateVerdicts { valid, unverified }

@@ -19,6 +19,7 @@
 //! - [`evidence`]: proof that an operator signed two digests for one response key.
 //! - [`batch`]: verifies many responses at once.
 //! - [`prepared`]: a cache of public keys that are prepared for single verifications.
+//! - [`recent`]: the signatures that this process has verified last.
 //! - [`core`]: the state machine. It does no I/O and reads no clock.
 //! - [`service`]: the async service around the state machine.
 //! - [`error`]: why an operator set, a task's quorums or a new task is refused.
@@ -54,6 +55,7 @@ pub mod evidence;
 pub mod operators;
 pub mod prepared;
 pub mod quorums;
+pub mod recent;
 pub mod response;
 pub mod service;
 pub mod table;

@@ -7,8 +7,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use eigenshift_aggregation::{Operators, check_certificate};
-use eigenshift_bls::any;
+use eigenshift_aggregation::{Operators, check_certificate, recent};
 use eigenshift_types::{Certificate, TaskIndex, TaskSpec};
 
 use crate::cache::{Cache, certificate_id};
@@ -146,7 +145,7 @@ pub(crate) fn batch(state: &State, cache: &Cache, entries: &[LedgerEntry]) -> Ca
             }
         }
     }
-    let mut verdicts = any::verify_each(&checks).into_iter();
+    let mut verdicts = recent::verify_each(&checks).into_iter();
     for (id, signatures) in ids {
         if verdicts.by_ref().take(signatures).filter(|valid| *valid).count() == signatures {
             prepared.verified.insert(id);

@@ -37,6 +37,8 @@ const EXCHANGE_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between two exchanges of the guard's watermark. After a longer pause, a write is reported at once.
 const GUARD_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Under load, a write to the log for each write of the guard would double the work of the log's writer.
+const GUARD_SAVE_INTERVAL: Duration = Duration::from_millis(100);
 /// A silent witness delays the start of an AVS by this long for the log, and again for the guard.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -182,6 +184,7 @@ impl ReversionCheck {
             if count > saved && self.store.save_guard_writes(&self.client.identity, count).await.is_ok() {
                 saved = count;
                 self.needs_flush.store(true, Ordering::Relaxed);
+                self.client.env.clock.sleep(GUARD_SAVE_INTERVAL).await;
             }
             if writes.changed().await.is_err() {
                 std::future::pending::<()>().await;

@@ -122,7 +122,7 @@ impl Authority {
 
     /// Under load, the tasks that arrive together share one job. Their workers then continue together, so that the guest threads
     /// get their calls in one go, too.
-    async fn read_guard(&self, question: Question, cluster: &dyn Cluster) -> GuardRead {
+    pub(super) async fn read_guard(&self, question: Question, cluster: &dyn Cluster) -> GuardRead {
         let guard = self.own.guard.clone();
         let read = move |question: Question| Ok((guard.stored(&question)?, guard.event_blocks(question.task.index)?));
         let pool = self.own.io_pool.clone();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use eigenshift_aggregation::{CertificateError, ContractParts, Operators, check_certificate, contract_parts};
+use eigenshift_aggregation::{CertificateError, ContractParts, Operators, check_certificate, contract_parts, recent};
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{Blame, ProcessError};
 use eigenshift_types::{Address, B256, Certificate, OperatorSet, Quorums, TaskSpec};
@@ -17,25 +17,30 @@ use super::terms::Requirement;
 use crate::logic::observed::plugin_task;
 use crate::logic::{Callbacks, of_certified};
 
-/// Converts a certificate for a contract. `None` if its signature is invalid.
+/// Converts a certificate for a contract, if it `needs_parts`. `None` if its signature is invalid.
 fn verified_parts(
     operators: &Operators,
     quorums: &Quorums,
     certificate: &Certificate,
+    needs_parts: bool,
 ) -> Result<Option<ContractParts>, CertificateError> {
-    let is_valid = check_certificate(operators, quorums, certificate)?.verifies();
-    is_valid.then(|| contract_parts(operators, quorums, certificate)).transpose()
+    let check = check_certificate(operators, quorums, certificate)?;
+    let is_valid = check.items().all(|item| recent::is_verified(&item)) || check.verifies();
+    let parts =
+        || if needs_parts { contract_parts(operators, quorums, certificate) } else { Ok(ContractParts::default()) };
+    is_valid.then(parts).transpose()
 }
 
 impl Authority {
-    /// Verifies the stake and the signatures of a task's certificates. Returns each in the form for a contract, and whether this operator
-    /// has signed the same responses.
+    /// Verifies the stake and the signatures of a task's certificates. Returns each in the form for a contract if it `needs_parts`, and
+    /// whether this operator has signed the same responses.
     #[eigenshift_env::boxed]
     pub async fn verify_signatures(
         &self,
         task: &Candidate,
         certificates: &[Certificate],
         logic: Option<&dyn Callbacks>,
+        needs_parts: bool,
         cluster: &dyn Cluster,
     ) -> Result<(Vec<ContractParts>, bool), NoResponse> {
         self.follow(&task.claims).await?;
@@ -45,7 +50,7 @@ impl Authority {
                 RequirementError::OtherQuorums(_) => NoResponse::invalid(error),
                 error => error.into(),
             })?;
-        let is_own = self.has_signed(task, certificates).await?;
+        let is_own = self.has_signed(task, certificates, cluster).await?;
         // Operators that had the stake long ago could certify anything at an old block, unless an event there has asked for it.
         let is_asked = async || match logic.filter(|_| matches!(task.trigger, TriggerId::Event { .. })) {
             Some(logic) => self.origin_of(task, logic, cluster).check_request().await.is_ok(),
@@ -67,7 +72,7 @@ impl Authority {
         let work = move || {
             let operators =
                 sets.decoded(&set).ok_or_else(|| NoResponse::later("its endpoint returns an invalid operator set"))?;
-            let verify = |certificate| match verified_parts(&operators, &quorums, certificate) {
+            let verify = |certificate| match verified_parts(&operators, &quorums, certificate, needs_parts) {
                 Ok(parts) => parts.ok_or_else(|| NoResponse::invalid("the signature of its certificate is invalid")),
                 Err(error) => Err(NoResponse::invalid(format_args!("{error}{advice}"))),
             };
@@ -95,11 +100,14 @@ impl Authority {
     }
 
     /// Whether the signing guard holds the certified responses for this question.
-    async fn has_signed(&self, task: &Candidate, certificates: &[Certificate]) -> Result<bool, NoResponse> {
-        let guard = self.own.guard.clone();
+    async fn has_signed(
+        &self,
+        task: &Candidate,
+        certificates: &[Certificate],
+        cluster: &dyn Cluster,
+    ) -> Result<bool, NoResponse> {
         let question = task.question();
-        let stored = self.own.io_pool.run(move || guard.stored(&question)).await.map_err(NoResponse::later)?;
-        let stored = stored.map_err(NoResponse::later)?;
+        let (stored, _) = self.read_guard(question, cluster).await.map_err(NoResponse::later)?;
         let is_own = |known: &Certificate| {
             stored
                 .responses

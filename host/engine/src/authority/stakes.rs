@@ -109,7 +109,7 @@ impl Authority {
     }
 
     /// Whether the stakes at a task's block may have changed since, by more than an honest task has to tolerate.
-    pub(super) fn is_old(&self, spec: &TaskSpec) -> bool {
+    pub fn is_old(&self, spec: &TaskSpec) -> bool {
         self.own.chain.heads().borrow().timestamp.saturating_sub(spec.reference_time) > MAX_LOGGED_AGE.as_secs()
     }
 

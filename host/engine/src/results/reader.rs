@@ -298,18 +298,25 @@ impl ResultReader {
     async fn verify(&self, task: &Task, needs_proofs: bool) -> Verdict {
         let ctx = &*self.ctx;
         let spec = &task.spec;
-        let _permit = self.verifications.acquire().await.map_err(|error| unverified(spec, error))?;
+        let turn = async || self.verifications.acquire().await.map_err(|error| unverified(spec, error));
+        // The node knows the operators and the signatures of a recent task. A queue would only break up the batches of waiting clients.
+        let permit = if ctx.authority.is_old(spec) { Some(turn().await?) } else { None };
         let candidate = ctx.candidate(task).map_err(|why| refused(spec, why))?;
         let certificates: Vec<Certificate> = task.certificates.values().cloned().collect();
         // A replaced version is unloaded when its last task ends. The active version can confirm such a certificate, but not refute it.
         let logic = ctx.logic_of(spec).or_else(|| ctx.active_logic());
         let cluster = ClusterView::new(ctx);
-        let verified = ctx.authority.verify_signatures(&candidate, &certificates, logic.as_deref(), &cluster).await;
+        let verified =
+            ctx.authority.verify_signatures(&candidate, &certificates, logic.as_deref(), needs_proofs, &cluster).await;
         let (parts, is_own) = verified.map_err(|why| refused(spec, why))?;
         let mut verified = Vec::new();
         if is_own && !needs_proofs {
             return Ok(verified);
         }
+        let _permit = match permit {
+            Some(permit) => permit,
+            None => turn().await?,
+        };
         let logic = logic.ok_or_else(|| unverified(spec, NOT_LOADED))?;
         for (certificate, parts) in certificates.into_iter().zip(parts) {
             let message = self.message(task, &certificate, logic.as_ref()).await?;
