@@ -154,7 +154,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, false));
         let operators = Operators::from_set(&sim.set).unwrap();
         let quorums = sim.state().tasks[&0].spec.quorums.clone();
-        let is_served = |certificate| matches!(verified_parts(&operators, &quorums, &certificate), Ok(Some(_)));
+        let is_served = |certificate| matches!(verified_parts(&operators, &quorums, &certificate, true), Ok(Some(_)));
         let valid = sim.certificate(0, "key", &[0, 1, 2], 1);
         let alone = sim.certificate(0, "key", &[0], 1);
         assert!(is_served(valid.clone()));
