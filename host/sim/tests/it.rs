@@ -95,9 +95,14 @@ fn a_voter_changes_its_url_although_the_quorum_needs_it() {
     assert!(passed && text.contains("new URLs are not published yet") && !text.contains("MoveBack"), "{text}");
 }
 
+/// The adversary can flood only while it is a task's aggregator, which not every seed brings about.
 fn flood_is_throttled(scenario: &str) {
-    let (passed, text) = output_of(&["--scheme", "ecdsa", "--scenario", scenario, "--verbose"]);
-    assert!(passed && text.contains("invalid certificates"), "{:?}", text.lines().rev().take(3).collect::<Vec<_>>());
+    let has_flood = |seed: &str| {
+        let (passed, text) = output_of(&["--scheme", "ecdsa", "--scenario", scenario, "--seed", seed, "--verbose"]);
+        assert!(passed, "{:?}", text.lines().rev().take(3).collect::<Vec<_>>());
+        text.contains("invalid certificates")
+    };
+    assert!(["0", "1", "2", "3", "4", "5"].into_iter().any(has_flood), "no seed has a flood");
 }
 
 #[test]
