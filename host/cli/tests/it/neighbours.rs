@@ -34,6 +34,8 @@ impl Rig {
             let avs = "share-bls-key = true\npoll = \"300ms\"\ngrants = [\"chain\", \"log\", \"config\", \"http\"]\nsecrets = {}\n\
                        cluster = { thresholds = [1], allow-minority-thresholds = true, expiry = \"10m\" }";
             config["avs"][0].as_table_mut().unwrap().extend(avs.parse::<toml::Table>().unwrap());
+            // One operator answers alone, which the example's contract would not accept. The registry states no threshold.
+            config["avs"][0]["service-manager"] = workspace.registry.to_string().into();
         });
         configure(&workspace, NEIGHBOUR, &Guest::default().bundle());
         let wrapper = wrapper.iter().map(|word| (*word).to_owned()).collect();
