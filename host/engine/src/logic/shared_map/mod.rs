@@ -1,20 +1,19 @@
 //! Answers the steps of a contract that inherits `SharedState`: reads the events, lets the logic fold them, and stores the new map.
 
+mod events;
 mod store;
 
 use std::sync::Arc;
 
 use eigenshift_chain::Chain;
 use eigenshift_env::threads::PoolClosed;
-use eigenshift_ledger::queue::Position;
-use eigenshift_state::{Draft, Page, Settings, Step};
+use eigenshift_state::{Draft, Settings, Step};
 use eigenshift_types::logic::{CallError, Task};
-use eigenshift_types::{B256, BlockRef, Bytes, EventLog};
+use eigenshift_types::{B256, Bytes, EventLog};
 use tokio::sync::Mutex;
 
+use self::events::Reading;
 pub use self::store::{Meter, Store};
-use crate::chain::event_log::Pager;
-use crate::chain::feed::Feed;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::reason;
 
@@ -45,13 +44,6 @@ impl From<MapError> for CallError {
     }
 }
 
-/// The events of the latest step that has no result. A retry continues with them, so a slow endpoint only delays the step.
-#[derive(Default)]
-struct Reading {
-    pager: Pager,
-    page: Option<((Step, BlockRef), Page)>,
-}
-
 /// The shared state of one version of an AVS's logic.
 pub struct SharedState {
     pub(crate) store: Arc<Store>,
@@ -80,37 +72,15 @@ impl SharedState {
         })?;
         let mut reading = self.reading.lock().await;
         let start = self.store.load(step.start.root).await?.ok_or(MapError::Missing(step.start.root))?;
-        let page = self.read(&mut reading, step, task.reference_block).await?;
+        let page =
+            reading.read(&*self.chain, &self.settings, step, task.reference_block).await.map_err(MapError::Chain)?;
         let mut draft = Draft::new(start, self.settings.bytes);
         if !page.events().is_empty() {
             draft = fold(page.events(), draft).await?;
         }
         let block = (!self.is_shadow).then_some(task.reference_block.number);
         let response = page.response(self.store.commit(draft, step.start.root, block, self.settings.bytes).await?);
-        reading.page = None;
+        reading.finish();
         Ok(response)
-    }
-
-    #[eigenshift_env::boxed]
-    async fn read<'a>(&self, reading: &'a mut Reading, step: Step, asked_in: BlockRef) -> Result<&'a Page, MapError> {
-        let chain = &*self.chain;
-        let Reading { pager, page } = reading;
-        page.take_if(|(known, _)| *known != (step, asked_in));
-        let (_, page) =
-            page.get_or_insert_with(|| ((step, asked_in), Page::new(&step, asked_in.number, &self.settings)));
-        let feed = Feed { filters: self.settings.filters.clone(), ..Feed::default() };
-        // Logs are read by block number. They belong to the signed parent hash only while it is canonical.
-        let parent = BlockRef { number: asked_in.number.saturating_sub(1), hash: step.parentHash };
-        let check_parent = async || match chain.is_canonical(parent).await {
-            Ok(false) => Err(eigenshift_chain::Error::UnknownBlock(parent.hash)),
-            checked => checked.map(drop),
-        };
-        check_parent().await?;
-        while let Some(unread) = page.unread() {
-            let read = pager.read(chain, &feed, Position::start_of(*unread.start()), *unread.end()).await?;
-            check_parent().await?;
-            page.add(read.events.into_iter().map(|event| event.log), read.last_block);
-        }
-        Ok(&*page)
     }
 }

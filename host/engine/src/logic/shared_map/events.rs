@@ -1,0 +1,49 @@
+//! Reads the events of a step.
+
+use eigenshift_chain::{Chain, Error};
+use eigenshift_ledger::queue::Position;
+use eigenshift_state::{Page, Settings, Step};
+use eigenshift_types::BlockRef;
+
+use crate::chain::event_log::Pager;
+use crate::chain::feed::Feed;
+
+/// The events of the latest step that has no result. A retry continues with them, so a slow endpoint only delays the step.
+#[derive(Default)]
+pub(super) struct Reading {
+    pager: Pager,
+    page: Option<((Step, BlockRef), Page)>,
+}
+
+impl Reading {
+    pub fn finish(&mut self) {
+        self.page = None;
+    }
+
+    #[eigenshift_env::boxed]
+    pub async fn read<'a>(
+        &'a mut self,
+        chain: &'a dyn Chain,
+        settings: &'a Settings,
+        step: Step,
+        asked_in: BlockRef,
+    ) -> Result<&'a Page, Error> {
+        let Self { pager, page } = self;
+        page.take_if(|(known, _)| *known != (step, asked_in));
+        let (_, page) = page.get_or_insert_with(|| ((step, asked_in), Page::new(&step, asked_in.number, settings)));
+        let feed = Feed { filters: settings.filters.clone(), ..Feed::default() };
+        // Logs are read by block number. They belong to the signed parent hash only while it is canonical.
+        let parent = BlockRef { number: asked_in.number.saturating_sub(1), hash: step.parentHash };
+        let check_parent = async || match chain.is_canonical(parent).await {
+            Ok(false) => Err(Error::UnknownBlock(parent.hash)),
+            checked => checked.map(drop),
+        };
+        check_parent().await?;
+        while let Some(unread) = page.unread() {
+            let read = pager.read(chain, &feed, Position::start_of(*unread.start()), *unread.end()).await?;
+            check_parent().await?;
+            page.add(read.events.into_iter().map(|event| event.log), read.last_block);
+        }
+        Ok(&*page)
+    }
+}
