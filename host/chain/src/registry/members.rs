@@ -123,6 +123,7 @@ impl<'a> OperatorSetContracts<'a> {
         self.query(self.key_registrar, abi::getOperatorSetCurveTypeCall { set: self.abi_set() }).await
     }
 
+    /// A key of zeros is none. While anvil mines a registration, two reads at one block can disagree on whether it exists.
     async fn registered_key(&self, operator: Address) -> Result<Option<OperatorId>, Error> {
         if !self.query(self.key_registrar, abi::isRegisteredCall { set: self.abi_set(), operator }).await? {
             return Ok(None);
@@ -130,10 +131,11 @@ impl<'a> OperatorSetContracts<'a> {
         if self.curve_type().await? == ECDSA {
             let key =
                 self.query(self.key_registrar, abi::getECDSAAddressCall { set: self.abi_set(), operator }).await?;
-            return Ok(Some(ContractKey::Ecdsa(key).operator_id()));
+            return Ok((!key.is_zero()).then(|| ContractKey::Ecdsa(key).operator_id()));
         }
         let key = self.query(self.key_registrar, abi::getBN254KeyCall { set: self.abi_set(), operator }).await?;
-        Ok(Some(OperatorId(keccak256(key.g1.abi_encode()))))
+        let point = key.g1.abi_encode();
+        Ok(point.iter().any(|byte| *byte != 0).then(|| OperatorId(keccak256(point))))
     }
 
     async fn strategies(&self) -> Result<Vec<Address>, Error> {
