@@ -83,10 +83,10 @@ func nodeSection(m *member, listeners []string) string {
 	return fmt.Sprintf(nodeConfig, m.dataDir, listeners[0], listeners[1], listeners[2])
 }
 
-func avsSection(o *options, m *member, id, rpcURL, component, ending string) string {
+func avsSection(o *options, m *member, id, rpcURL, contract, component, ending string) string {
 	manifest := strings.TrimSuffix(o.plugin, ".wasm") + ".avs.toml"
 	key := filepath.Join(o.keys, m.name)
-	return fmt.Sprintf(avsConfig, id, rpcURL, serviceManagerAddress, registryAddress, component, manifest, key+".key", key+".bls", ending)
+	return fmt.Sprintf(avsConfig, id, rpcURL, contract, registryAddress, component, manifest, key+".key", key+".bls", ending)
 }
 
 // startBaseline starts the same cluster with another program.
@@ -166,7 +166,7 @@ func (c *eigenShiftCluster) startMember(o *options, g *group, rpcURL string, lis
 	} else {
 		membership = fmt.Sprintf("join = [%q]", c.members[0].publicURL)
 	}
-	config := nodeSection(m, listeners) + avsSection(o, m, "squaring", rpcURL, o.plugin, membership)
+	config := nodeSection(m, listeners) + avsSection(o, m, "squaring", rpcURL, serviceManagerAddress, o.plugin, membership)
 	err := os.WriteFile(file, []byte(config), 0o600)
 	if err != nil {
 		return err

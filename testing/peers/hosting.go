@@ -145,7 +145,8 @@ func configureHost(o *options, m *member, rpcURL string, listeners []string, cou
 		if err := os.WriteFile(path, component, 0o600); err != nil {
 			return nil, err
 		}
-		config += avsSection(o, m, hostedID(i), rpcURL, path, soleOperator)
+		// The service manager requires 67 % of the stake, which one operator lacks. The registry states no threshold.
+		config += avsSection(o, m, hostedID(i), rpcURL, registryAddress, path, soleOperator)
 		flags = append(flags, "--bootstrap", hostedID(i))
 	}
 	return flags, os.WriteFile(m.dataDir+".toml", []byte(config), 0o600)
