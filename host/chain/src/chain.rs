@@ -13,7 +13,10 @@ use eigenshift_types::{BlockRef, EventLog};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::{Bid, Error, Fees, GasPrice, Signer};
+use crate::{Bid, Error, Fees, GasPrice, LogQuery, Signer};
+
+/// The gas of a plugin's contract call, unless its manifest names less. It is geth's default cap.
+pub const MAX_CALL_GAS: u64 = 50_000_000;
 
 /// Checks that a filter's block range is not reversed.
 pub(crate) fn check_range(filter: &LogFilter) -> Result<(), Error> {
@@ -90,6 +93,15 @@ pub struct RequestCounts {
     pub shared: u64,
 }
 
+/// The budget of the AVS that a chain's handle reads for.
+pub trait Payer: Send + Sync {
+    /// Charges requests as they are sent to an endpoint. `may_wait` is true for those of the plugin's handle.
+    fn charge(&self, requests: u64, may_wait: bool);
+
+    /// Counts events as the AVS's memory until the result is dropped. Never waits.
+    fn hold(&self, bytes: u64) -> Box<dyn Send + Sync>;
+}
+
 /// The health of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -135,12 +147,27 @@ pub trait Chain: Send + Sync + 'static {
     /// Calls a contract without a transaction, in the state after the canonical block with the hash `at`.
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error>;
 
+    /// Like [`Chain::call`], with exactly this gas limit. An endpoint that grants less is not used.
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
+        let _ = gas;
+        self.call(to, data, at).await
+    }
+
     /// Runs the code of a contract that is not on chain, in the state after the canonical block with the hash `at`. The
     /// code can read many contracts, so one request can replace hundreds of [`Chain::call`]s.
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error>;
 
-    /// Returns the events that match a filter, in chain order.
+    /// Returns the events that match a filter, in chain order. A range that ends in the future stops at the newest block.
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error>;
+
+    /// Returns all events of a range of the canonical chain, in order and without duplicates, or an error.
+    async fn read_logs(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        let logs = query.merge(|filter| async move { self.logs(&filter).await }).await?;
+        match query.bound {
+            Some(bound) if !self.is_canonical(bound).await? => Err(Error::UnknownBlock(bound.hash)),
+            _ => Ok(logs),
+        }
+    }
 
     /// Returns the next nonce of an account. Only mined transactions count.
     async fn transaction_count(&self, account: Address) -> Result<u64, Error>;
@@ -217,6 +244,13 @@ pub trait Chain: Send + Sync + 'static {
     /// chain replies immediately, in which case plugins use it directly.
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
         None
+    }
+
+    /// Charges the requests of this handle, its clones and its plugin handles to `payer`, instead of an earlier one. Returns false if
+    /// this chain sends no requests.
+    fn set_payer(&self, payer: Arc<dyn Payer>) -> bool {
+        let _ = payer;
+        false
     }
 
     /// Returns the endpoint's request statistics, which chains with the same endpoint share. Zero without an endpoint.

@@ -26,6 +26,8 @@
 //!   [`Error::Reverted`] with its data.
 //! - [`Chain::send`] is idempotent: the same signed transaction may be sent any number of times.
 //! - Replies from an endpoint are limited in size, and checked against the request.
+//! - [`Chain::read_logs`] returns a complete range in chain order, or an error. [`LogQuery`] says how that is checked.
+//! - [`Chain::call_with_gas`] never runs with less gas than it names.
 //! - The EVM never runs on the async runtime's threads.
 //! - A [`Wallet`]'s secret is zeroised on drop and cannot be printed or serialised.
 //! - A transaction goes to the next endpoint only if the previous one does not reply, is overloaded, or lacks the method.
@@ -44,6 +46,7 @@ pub mod embedded;
 pub mod error;
 pub mod ethereum;
 mod fees;
+mod logs;
 pub mod networks;
 pub mod refunds;
 pub mod registry;
@@ -55,14 +58,15 @@ pub mod wallet;
 pub mod web3signer;
 
 pub use chain::{
-    Chain, EndpointStatus, Header, LogFilter, Receipt, RequestCounts, RequestTotals, SignedTransaction,
-    TransactionRequest,
+    Chain, EndpointStatus, Header, LogFilter, MAX_CALL_GAS, Payer, Receipt, RequestCounts, RequestTotals,
+    SignedTransaction, TransactionRequest,
 };
 #[cfg(feature = "embedded")]
 pub use embedded::{EmbeddedChain, EmbeddedOptions};
 pub use error::Error;
 pub use ethereum::{Endpoints, EthereumChain, EthereumOptions, RpcUrl};
 pub use fees::{Bid, Fees, GasPrice};
+pub use logs::LogQuery;
 pub use signer::{Elsewhere, Signer};
 pub use wallet::Wallet;
 pub use web3signer::Web3Signer;

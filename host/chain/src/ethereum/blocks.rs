@@ -30,7 +30,8 @@ pub(super) enum HeaderKey {
 pub(super) async fn fetch_head(provider: &RootProvider<Ethereum>) -> Result<Head, Error> {
     let block = provider.get_block(BlockId::latest()).hashes().await.map_err(request_error)?;
     let block = block.ok_or_else(|| Error::malformed("the endpoint has no newest block"))?;
-    Ok(Head { header: convert::header(&block), base_fee: block.header.inner.base_fee_per_gas.map(u128::from) })
+    let base_fee = block.header.inner.base_fee_per_gas.map(u128::from);
+    Ok(Head { header: convert::header(&block), base_fee, bloom: block.header.inner.logs_bloom })
 }
 
 impl Connection {
@@ -61,7 +62,7 @@ impl Connection {
 
     /// Records and publishes the reply to a request that began at `began`.
     pub(super) fn adopt(&self, head: Head, began: Stamp) {
-        self.headers.add(head.header);
+        self.headers.add(head.header, head.bloom);
         // Lock the channel before the view, as a subscriber does that reads the base fee while it borrows the head.
         self.heads.send_if_modified(|published| {
             let mut view = self.view.lock();
@@ -90,7 +91,7 @@ impl EthereumChain {
             self.connection.adopt(head, began);
         } else {
             // Only a poll moves the head back. Otherwise each reply of a lagging server would look like a reorg.
-            self.connection.headers.add(head.header);
+            self.connection.headers.add(head.header, head.bloom);
             let mut view = self.connection.view.lock();
             // Otherwise a newer reply has merely overtaken this one.
             if view.stamp().version == began.version {
@@ -110,16 +111,17 @@ impl EthereumChain {
         if self.is_plugin || !self.connection.is_current() { None } else { self.connection.view.lock().find(number) }
     }
 
-    async fn fetch_header(&self, at: BlockId) -> Result<Option<Header>, Error> {
+    pub(super) async fn fetch_header(&self, at: BlockId) -> Result<Option<Header>, Error> {
         let block = self.provider.get_block(at).hashes().await.map_err(request_error)?;
-        let Some(header) = block.as_ref().map(convert::header) else { return Ok(None) };
+        let Some(block) = block else { return Ok(None) };
+        let header = convert::header(&block);
         if at.as_u64().is_some_and(|number| number != header.block.number) {
             return Err(Error::malformed("the block's number is wrong"));
         }
         if at.as_block_hash().is_some_and(|hash| hash != header.block.hash) {
             return Err(Error::malformed("the block's hash is wrong"));
         }
-        self.connection.headers.add(header);
+        self.connection.headers.add(header, block.header.inner.logs_bloom);
         self.connection.note_block(header.block);
         Ok(Some(header))
     }

@@ -92,21 +92,25 @@ pub(super) fn log(log: RpcLog) -> Result<EventLog, Error> {
     Ok(EventLog { address: log.inner.address, topics, data, block: BlockRef { number, hash }, tx, index })
 }
 
-/// Converts logs. Rejects the reply if a log does not match the filter.
-pub(super) fn logs(reply: Vec<RpcLog>, filter: &Query) -> Result<Vec<EventLog>, Error> {
+/// Sorts the logs of one reply, and drops repeated and removed ones. The error says what the endpoint has done wrong.
+pub(super) fn logs(reply: Vec<RpcLog>, filter: &Query) -> Result<Vec<EventLog>, String> {
     let mut logs = Vec::with_capacity(reply.len());
-    for entry in reply {
-        if entry.removed {
-            continue;
-        }
-        let log = log(entry)?;
-        if !filter.matches(&log) {
-            return Err(Error::malformed("a log does not match the request"));
-        }
-        logs.push(log);
+    for entry in reply.into_iter().filter(|entry| !entry.removed) {
+        let transaction = entry.transaction_index;
+        let log = log(entry).ok().filter(|log| filter.matches(log));
+        logs.push((transaction, log.ok_or("returned a log that does not match the request")?));
     }
-    logs.sort_by_key(|log| (log.block.number, log.index));
-    Ok(logs)
+    logs.sort_by_key(|(_, log)| (log.block.number, log.index));
+    logs.dedup();
+    for ((earlier, first), (later, second)) in logs.iter().zip(logs.iter().skip(1)) {
+        let number = first.block.number;
+        if number == second.block.number
+            && (first.block != second.block || first.index == second.index || earlier > later)
+        {
+            return Err(format!("returned logs of block {number} with conflicting positions or hashes"));
+        }
+    }
+    Ok(logs.into_iter().map(|(_, log)| log).collect())
 }
 
 /// A receipt of any transaction type, with the fields that rollups of the OP stack add.

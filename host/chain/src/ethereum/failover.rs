@@ -7,8 +7,8 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use alloy::rpc::json_rpc::{
@@ -20,18 +20,20 @@ use eigenshift_env::Env;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::convert::not_json_rpc;
+use super::convert::{not_json_rpc, request_error};
 use super::replies::{
-    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of, is_pruned, quality, refusal,
-    result_of,
+    AMBIGUOUS, GET_LOGS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of, is_pruned, quality,
+    refusal, result_of,
 };
 use super::retention::{Doubt, Probe};
 use super::target::Target;
-use super::{EthereumOptions, RpcUrl};
+use super::{EthereumOptions, MAX_SERVER_LAG_BLOCKS, RpcUrl};
 use crate::error::{PRUNED_HISTORY, sanitize_message};
-use crate::{EndpointStatus, Error};
+use crate::{EndpointStatus, Error, Payer};
 
 /// How far an endpoint's head may lag behind another's.
 const MAX_LAG_SECONDS: u64 = 30;
@@ -43,6 +45,24 @@ struct Head {
     number: u64,
     /// Unix seconds.
     time: u64,
+}
+
+/// The requests of one AVS.
+#[derive(Default)]
+pub(super) struct Account {
+    /// Those that nobody has taken yet.
+    pub requests: AtomicU64,
+    pub payer: Mutex<Option<Arc<dyn Payer>>>,
+}
+
+/// For whom a request is sent. By default, it serves all AVSs of the connection.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Caller<'a> {
+    pub account: Option<&'a Account>,
+    /// A plugin's request may be slow or rejected through its own fault, so it never marks an endpoint as unhealthy.
+    pub is_plugin: bool,
+    /// The gas that the endpoint must grant.
+    pub gas: Option<u64>,
 }
 
 pub(super) struct Failover {
@@ -160,10 +180,28 @@ impl Failover {
         self.env.timeout(timeout, work).await.unwrap_or_else(|| Err(custom(TIMED_OUT)))
     }
 
-    /// Tries the endpoints in turn until one gives a [final](ReplyQuality::Final) reply, or else returns the best reply. A plugin's request
-    /// may be slow or rejected through its own fault, so it never marks an endpoint as unhealthy. Each attempt is counted in
-    /// `sent`.
-    pub async fn request(&self, packet: &RequestPacket, is_plugin: bool, sent: &AtomicU64) -> Reply {
+    /// Makes an endpoint the last choice for logs. Returns an error that names it.
+    pub fn distrust(&self, endpoint: usize, why: String) -> Error {
+        let Some(target) = self.targets.get(endpoint) else { return Error::malformed(why) };
+        target.record_wrong_logs(self.now(), &why);
+        Error::malformed(format_args!("{} {why}", target.url))
+    }
+
+    /// Returns the gas that each endpoint grants a call with the limit `wanted`.
+    pub async fn granted_gas(&self, wanted: u64) -> Vec<(String, Result<u64, Error>)> {
+        join_all(self.targets.iter().map(async |target| {
+            let probe = Direct { failover: self, target, caller: Caller::default() };
+            let granted = self.with_timeout(self.timeout, target.grants.granted(&probe, wanted, self.now())).await;
+            (target.url.to_string(), granted.map_err(request_error))
+        }))
+        .await
+    }
+
+    /// Tries the endpoints in turn until one gives a [final](ReplyQuality::Final) reply, or else returns the best reply. Also returns the
+    /// index of the reply's endpoint.
+    pub async fn request(&self, packet: &RequestPacket, caller: Caller<'_>) -> (usize, Reply) {
+        // Too little gas for one plugin's calls is no outage either.
+        let is_plugin = caller.is_plugin || caller.gas.is_some();
         let method = packet.method_names().next().unwrap_or_default();
         let started_at = self.now();
         let mut untried: Vec<(usize, &Target)> = self.targets.iter().enumerate().collect();
@@ -184,7 +222,7 @@ impl Failover {
                 let timeout = if has_reply { self.timeout_share() } else { left.max(self.timeout_share()) };
                 in_flight.insert(index, (target, self.now()));
                 attempts.push(async move {
-                    (index, self.with_timeout(timeout, self.send_and_disambiguate(target, packet, sent)).await)
+                    (index, self.with_timeout(timeout, self.send_and_disambiguate(target, packet, caller)).await)
                 });
             }
             let ended = match untried.len() {
@@ -204,7 +242,7 @@ impl Failover {
                     overloaded.iter().for_each(|(other, why)| other.record_failure(now, Duration::ZERO, why));
                     let overtaken = in_flight.values().filter(|(_, since)| !is_plugin && *since <= sent_at);
                     overtaken.for_each(|(other, _)| other.record_failure(now, self.timeout, &TIMED_OUT));
-                    return reply;
+                    return (index, reply);
                 }
                 _ if is_plugin => {}
                 (Err(why), _) if quality == ReplyQuality::NoReply => {
@@ -228,15 +266,16 @@ impl Failover {
         overloaded.iter().for_each(|(target, why)| target.record_rejection(method, self.now(), why));
         // Callers skip pruned blocks, so an endpoint that failed in another way gets time to serve them.
         let is_unanimous = pruned.len() == self.targets.len();
+        let ((_, Reverse(index)), best) = best;
         match pruned.into_iter().next().zip(logs_from) {
-            Some((reply, from)) if is_unanimous || self.doubt.is_over(from, self.now()) => reply,
-            _ => best.1,
+            Some((reply, from)) if is_unanimous || self.doubt.is_over(from, self.now()) => (index, reply),
+            _ => (index, best),
         }
     }
 
     async fn fetch_head(&self, target: &Target) -> Result<Head, TransportError> {
         let request = single_request("eth_getBlockByNumber", json!(["latest", false]))?;
-        let reply = Ok(self.send_with_chain_check(target, &request, &self.shared_requests).await?);
+        let reply = Ok(self.send_with_chain_check(target, &request, Caller::default()).await?);
         let head = || {
             let block: Value = serde_json::from_str(result_of(&reply)?).ok()?;
             let field = |name| serde_json::from_value::<U64>(block.get(name)?.clone()).ok().map(|value| value.to());
@@ -250,12 +289,19 @@ impl Failover {
 
     /// Sends a request. If the reply has an ambiguous error code, also sends a probe (see [`control_request`]). If the probe succeeds, the
     /// original request is at fault and not the endpoint, so the code is replaced with [`INVALID_INPUT`].
-    async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
-        self.check_retention(target, packet).await?;
-        let mut reply = self.send_with_chain_check(target, packet, sent).await;
+    async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket, caller: Caller<'_>) -> Reply {
+        let direct = Direct { failover: self, target, caller };
+        if let Some((from, to)) = log_range(packet) {
+            direct.check_height(to).await?;
+            direct.check_retention(from).await?;
+        }
+        if let Some(gas) = caller.gas {
+            direct.check_gas(gas).await?;
+        }
+        let mut reply = self.send_with_chain_check(target, packet, caller).await;
         if error_of(&reply).is_some_and(|error| AMBIGUOUS.contains(&error.code))
             && let Some(control) = control_request(packet)
-            && result_of(&self.send(target, &control, sent).await).is_some()
+            && result_of(&self.send(target, &control, caller).await).is_some()
             && let Ok(ResponsePacket::Single(response)) = &mut reply
             && let ResponsePayload::Failure(error) = &mut response.payload
         {
@@ -264,21 +310,9 @@ impl Failover {
         reply
     }
 
-    /// Refuses a request for logs that the endpoint has pruned, because the endpoint itself may not.
-    async fn check_retention(&self, target: &Target, packet: &RequestPacket) -> Result<(), TransportError> {
-        let Some((from, _)) = log_range(packet) else { return Ok(()) };
-        let probe = Direct { failover: self, target };
-        if target.retention.reaches(&probe, from, self.height.load(Ordering::Relaxed), self.now()).await? {
-            return Ok(());
-        }
-        let message = format!("it has pruned the logs of block {from}").into();
-        Err(RpcError::ErrorResp(ErrorPayload { code: PRUNED_HISTORY, message, data: None }))
-    }
-
-    async fn send_with_chain_check(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
+    async fn send_with_chain_check(&self, target: &Target, packet: &RequestPacket, caller: Caller<'_>) -> Reply {
         if let Some(expected) = self.chain_id.get().filter(|_| !target.is_chain_id_verified.load(Ordering::Relaxed)) {
-            let reply =
-                Ok(self.send(target, &single_request("eth_chainId", json!([]))?, &self.shared_requests).await?);
+            let reply = Ok(self.send(target, &single_request("eth_chainId", json!([]))?, Caller::default()).await?);
             let Some(found) = result_of(&reply) else {
                 // The endpoint has not seen the request, so its error must not be reported as a rejection of the transaction.
                 let is_send = packet.method_names().any(|method| method == SEND);
@@ -293,14 +327,18 @@ impl Failover {
             }
             target.is_chain_id_verified.store(true, Ordering::Relaxed);
         }
-        self.send(target, packet, sent).await
+        self.send(target, packet, caller).await
     }
 
-    async fn send(&self, target: &Target, packet: &RequestPacket, sent: &AtomicU64) -> Reply {
+    async fn send(&self, target: &Target, packet: &RequestPacket, caller: Caller<'_>) -> Reply {
         let json = serde_json::to_vec(packet).map_err(RpcError::ser_err)?;
         let request = target.url.request("", Some(json)).map_err(custom)?;
         let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE_SIZE_FACTOR } else { 1 });
-        sent.fetch_add(packet.len() as u64, Ordering::Relaxed);
+        let count = packet.len() as u64;
+        caller.account.map_or(&self.shared_requests, |own| &own.requests).fetch_add(count, Ordering::Relaxed);
+        if let Some(payer) = caller.account.and_then(|own| own.payer.lock().clone()) {
+            payer.charge(count, caller.is_plugin);
+        }
         let response = target.client.send(request, max).await.map_err(|error| custom(error.into()))?;
         let status = response.status();
         // A body that is not UTF-8 is not JSON either.
@@ -308,13 +346,16 @@ impl Failover {
         // With these status codes, the same request can succeed later, even if the body holds an error that looks final. But
         // Nethermind refuses too many logs with status 503, and the caller must narrow its range.
         if matches!(status.as_u16(), 408 | 425 | 429 | 500..) {
-            let may_narrow = status.is_server_error() && log_range(packet).is_some_and(|(from, to)| from < to);
+            let may_narrow = status.is_server_error() && log_range(packet).is_some();
             let refusal =
                 serde_json::from_str::<ResponsePacket>(&body).ok().filter(|reply| may_narrow && reply.is_error());
             return refusal.ok_or_else(|| custom(Error::Unavailable(format!("HTTP status {}", status.as_u16()))));
         }
         match serde_json::from_str(&body) {
-            Ok(reply) => Ok(reply),
+            Ok(reply) => {
+                note_height(target, packet, &reply);
+                Ok(reply)
+            }
             // The endpoint's status shows this error, so it must name the remedy.
             Err(err) if status.is_success() => Err(custom(not_json_rpc(&err))),
             Err(_) => {
@@ -329,13 +370,47 @@ impl Failover {
 struct Direct<'a> {
     failover: &'a Failover,
     target: &'a Target,
+    caller: Caller<'a>,
 }
 
 impl Direct<'_> {
+    /// Refuses a request for logs that ends beyond the endpoint's head, because the endpoint itself may return those that it has.
+    async fn check_height(&self, to: u64) -> Result<(), TransportError> {
+        let has_block = || self.target.height.load(Ordering::Relaxed) >= to;
+        if !has_block() {
+            match self.request("eth_getBlockByNumber", json!(["latest", false])).await {
+                Ok(_) | Err(RpcError::ErrorResp(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let lags = || custom(Error::Unavailable(format!("{} has not synced block {to} yet", self.target.url)));
+        if has_block() { Ok(()) } else { Err(lags()) }
+    }
+
+    /// Refuses a request for logs that the endpoint has pruned, because the endpoint itself may not.
+    async fn check_retention(&self, from: u64) -> Result<(), TransportError> {
+        let head = self.failover.height.load(Ordering::Relaxed);
+        if self.target.retention.reaches(self, from, head, self.failover.now()).await? {
+            return Ok(());
+        }
+        let message = format!("it has pruned the logs of block {from}").into();
+        Err(RpcError::ErrorResp(ErrorPayload { code: PRUNED_HISTORY, message, data: None }))
+    }
+
+    async fn check_gas(&self, wanted: u64) -> Result<(), TransportError> {
+        let now = self.failover.now();
+        let granted = self.target.grants.granted(self, wanted, now).await?;
+        if granted >= wanted {
+            return Ok(());
+        }
+        let why = format!("it grants {granted} gas; raise its gas cap, or add another endpoint to `rpc`");
+        self.target.record_rejection(&format!("calls with {wanted} gas"), now, &why);
+        Err(custom(Error::Unavailable(format!("{} cannot run a call with {wanted} gas: {why}", self.target.url))))
+    }
+
     async fn request(&self, method: &'static str, params: Value) -> Result<Value, TransportError> {
         let request = single_request(method, params)?;
-        let reply: Reply =
-            Ok(self.failover.send_with_chain_check(self.target, &request, &self.failover.shared_requests).await?);
+        let reply: Reply = Ok(self.failover.send_with_chain_check(self.target, &request, self.caller).await?);
         match error_of(&reply) {
             Some(error) => Err(RpcError::ErrorResp(error.clone())),
             None => Ok(result_of(&reply).and_then(|json| serde_json::from_str::<Value>(json).ok()).unwrap_or_default()),
@@ -346,6 +421,24 @@ impl Direct<'_> {
 impl Probe for Direct<'_> {
     fn ask(&self, method: &'static str, params: Value) -> BoxFuture<'_, Result<Value, TransportError>> {
         Box::pin(self.request(method, params))
+    }
+}
+
+/// Records the block that an endpoint has returned by number or tag.
+fn note_height(target: &Target, packet: &RequestPacket, reply: &ResponsePacket) {
+    #[derive(Deserialize)]
+    struct Numbered {
+        number: U64,
+    }
+    let Some(request) = packet.as_single().filter(|request| request.method() == "eth_getBlockByNumber") else { return };
+    let block = reply.first_payload().and_then(|payload| payload.as_success());
+    let Some(block) = block.and_then(|block| serde_json::from_str::<Numbered>(block.get()).ok()) else { return };
+    let number: u64 = block.number.to();
+    let highest = target.height.fetch_max(number, Ordering::Relaxed);
+    let is_head = request.params().is_some_and(|params| params.get().contains("latest"));
+    // The endpoint is syncing again.
+    if is_head && highest > number.saturating_add(MAX_SERVER_LAG_BLOCKS) {
+        target.height.store(number, Ordering::Relaxed);
     }
 }
 
@@ -373,7 +466,8 @@ const INDIVISIBLE_SIZE_FACTOR: usize = 8;
 /// or a transaction with events.
 fn is_indivisible(packet: &RequestPacket) -> bool {
     packet.method_names().any(|method| matches!(method, "eth_getTransactionReceipt" | "eth_getBlockReceipts"))
-        || log_range(packet).is_some_and(|(from, to)| from == to)
+        || (packet.method_names().any(|method| method == GET_LOGS)
+            && log_range(packet).is_none_or(|(from, to)| from == to))
 }
 
 /// Of the methods that a node uses, only calls and estimates have a fourth parameter.
@@ -384,7 +478,7 @@ fn has_block_override(packet: &RequestPacket) -> bool {
 
 /// The first and last block of an `eth_getLogs`.
 fn log_range(packet: &RequestPacket) -> Option<(u64, u64)> {
-    let request = packet.as_single().filter(|request| request.method() == "eth_getLogs")?;
+    let request = packet.as_single().filter(|request| request.method() == GET_LOGS)?;
     let [filter]: [Value; 1] = serde_json::from_str(request.params()?.get()).ok()?;
     let block = |name: &str| serde_json::from_value::<U64>(filter.get(name)?.clone()).ok();
     Some((block("fromBlock")?.to(), block("toBlock")?.to()))

@@ -8,11 +8,12 @@ use alloy_primitives::{Address, B256, Bytes, U256};
 use async_trait::async_trait;
 use eigenshift_env::{Backoff, Clock, Env};
 use eigenshift_types::{BlockRef, EventLog};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, Receipt, RequestCounts, RequestTotals,
-    SignedTransaction, Signer, TransactionRequest,
+    Bid, Chain, EndpointStatus, Error, GasPrice, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts,
+    RequestTotals, SignedTransaction, Signer, TransactionRequest,
 };
 
 const CONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -27,6 +28,8 @@ pub struct LazyChain {
     chain_id: u64,
     attempt: watch::Receiver<Attempt>,
     heads: watch::Receiver<Header>,
+    /// Waits here for the connection.
+    payer: Mutex<Option<Arc<dyn Payer>>>,
     clock: Arc<dyn Clock>,
     /// Monotonic.
     started_at: Duration,
@@ -49,7 +52,14 @@ impl LazyChain {
                 () = run(chain_id, connect, &attempts, &head_sender, clock.as_ref()) => {}
             }
         });
-        Self { chain_id, attempt, heads, clock: Arc::clone(&env.clock), started_at: env.clock.monotonic() }
+        Self {
+            chain_id,
+            attempt,
+            heads,
+            payer: Mutex::default(),
+            clock: Arc::clone(&env.clock),
+            started_at: env.clock.monotonic(),
+        }
     }
 
     /// Waits until an attempt to connect has ended. Returns the error of the latest one, unless it succeeded.
@@ -61,7 +71,12 @@ impl LazyChain {
 
     fn connected(&self) -> Result<Arc<dyn Chain>, Error> {
         match &*self.attempt.borrow() {
-            Some(Ok(chain)) => Ok(Arc::clone(chain)),
+            Some(Ok(chain)) => {
+                if let Some(payer) = self.payer.lock().take() {
+                    chain.set_payer(payer);
+                }
+                Ok(Arc::clone(chain))
+            }
             Some(Err(error @ Error::Unavailable(_))) => Err(error.clone()),
             Some(Err(error)) => Err(Error::Unavailable(error.to_string())),
             None => Err(still_connecting()),
@@ -140,12 +155,20 @@ impl Chain for LazyChain {
         self.connected()?.call(to, data, at).await
     }
 
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
+        self.connected()?.call_with_gas(to, data, at, gas).await
+    }
+
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
         self.connected()?.run_code(code, data, at).await
     }
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         self.connected()?.logs(filter).await
+    }
+
+    async fn read_logs(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        self.connected()?.read_logs(query).await
     }
 
     async fn transaction_count(&self, account: Address) -> Result<u64, Error> {
@@ -206,6 +229,11 @@ impl Chain for LazyChain {
 
     fn max_fee_per_gas(&self) -> Option<u128> {
         self.connected().ok()?.max_fee_per_gas()
+    }
+
+    fn set_payer(&self, payer: Arc<dyn Payer>) -> bool {
+        *self.payer.lock() = Some(payer);
+        true
     }
 
     fn request_totals(&self) -> RequestTotals {

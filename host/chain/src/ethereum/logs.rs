@@ -1,39 +1,106 @@
-//! Reads events, in ranges that the endpoint accepts.
+//! Reads events, in ranges that the endpoint accepts and does not cut short.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy::providers::Provider;
-use alloy::rpc::types::Filter;
-use alloy_primitives::{Address, B256};
+use alloy::rpc::types::Log as RpcLog;
 use eigenshift_types::EventLog;
 use futures::FutureExt;
 
 use super::EthereumChain;
+use super::audit::Recent;
 use super::convert::{self, request_error};
-use super::replies::is_request_at_fault;
+use super::replies::{GET_LOGS, is_request_at_fault};
 use super::scans::Query;
 use crate::chain::check_range;
 use crate::error::PRUNED_HISTORY;
-use crate::{Error, LogFilter};
+use crate::logs::LogSet;
+use crate::{Error, LogFilter, LogQuery};
 
 /// How long a combined scan is reused at one head. All AVSs scan as soon as the head arrives.
 const SCAN_TTL: Duration = Duration::from_secs(2);
 /// With more events, separate scans are cheaper, and one AVS's flood must not slow down the others.
 const MAX_COMBINED_LOGS: usize = 1_000;
+const MAX_COMBINED_BYTES: usize = 1 << 20;
+/// For [`Chain::logs`](crate::Chain::logs), whose caller names no limit.
+const MAX_BYTES: usize = 64 << 20;
+/// No endpoint is assumed to cut a reply with fewer events.
+const MIN_CAP: usize = 10;
+
+/// The events of one filter.
+pub(super) struct Fetched {
+    pub logs: LogSet,
+    /// The first block of each reply, and the index of its endpoint.
+    pub served_by: BTreeMap<u64, usize>,
+    /// The events' share of the AVS's memory.
+    held: Vec<Box<dyn Send + Sync>>,
+}
+
+/// Whether a reply with `count` events may have been cut without an error. A scan is repeated at every block, so it suspects only
+/// round numbers. Other reads suspect every reply, unless it continues a larger one of `continued` events.
+fn may_be_cut(count: usize, is_scan: bool, continued: usize) -> bool {
+    count >= MIN_CAP && (count.is_multiple_of(10) || count.is_power_of_two() || (!is_scan && count >= continued))
+}
 
 impl EthereumChain {
-    pub(super) async fn read_logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+    /// Stops at the newest block: a caller's range may end far in the future.
+    pub(super) async fn read_existing_logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         check_range(filter)?;
-        let mut filter = filter.clone();
-        if filter.to > self.connection.height() {
-            // Stop at the newest block: a caller's range may end far in the future.
-            filter.to = filter.to.min(self.fresh_head().await?.header.block.number);
+        let to = self.clip(filter.to).await?;
+        let limits = LogQuery { max_bytes: MAX_BYTES, ..LogQuery::new(Vec::new(), filter.from, to) };
+        self.scan(LogFilter { to, ..filter.clone() }, &limits).await
+    }
+
+    pub(super) async fn read_range(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        if query.filters.is_empty() {
+            return Ok(Vec::new());
         }
-        match self.combined_scan(&filter).await {
-            Some(logs) => Ok(logs.iter().filter(|log| filter.matches(log)).cloned().collect()),
-            None => self.fetch_logs(Query::of(&filter), self.connection.options.max_logs).await,
+        let Some(bound) = query.bound else {
+            if self.clip(query.to).await? < query.to {
+                return Err(Error::Unavailable(format!("the endpoint has not synced block {} yet", query.to)));
+            }
+            return self.with_failover(|| query.merge(|filter| self.scan(filter, query))).await;
+        };
+        let recent = self.recent_blocks(bound, query).await?;
+        let read = || async {
+            let logs = query.merge(|filter| self.read_audited(filter, query, &recent)).await;
+            self.require_canonical(bound).await.and(logs)
+        };
+        self.with_failover(read).await
+    }
+
+    /// Repeats a read whose reply was wrong, once for each other endpoint. Such an endpoint has become the last choice.
+    async fn with_failover<T, F>(&self, read: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut others = self.connection.options.fallbacks.len();
+        loop {
+            match read().await {
+                Err(Error::Malformed(_)) if others > 0 => others -= 1,
+                result => return result,
+            }
         }
+    }
+
+    async fn clip(&self, to: u64) -> Result<u64, Error> {
+        Ok(if to > self.connection.height() { to.min(self.fresh_head().await?.header.block.number) } else { to })
+    }
+
+    async fn read_audited(&self, filter: LogFilter, query: &LogQuery, recent: &Recent) -> Result<Vec<EventLog>, Error> {
+        check_range(&filter)?;
+        let filter = Query::of(&filter);
+        let fetched = self.fetch_logs(&filter, query, usize::MAX).await?;
+        self.audit(&filter, &fetched, query, recent).await?;
+        Ok(fetched.logs.into_vec())
+    }
+
+    async fn scan(&self, filter: LogFilter, limits: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        if let Some(logs) = self.combined_scan(&filter).await {
+            return Ok(logs.iter().filter(|log| filter.matches(log)).cloned().collect());
+        }
+        Ok(self.fetch_logs(&Query::of(&filter), limits, self.connection.options.max_logs).await?.logs.into_vec())
     }
 
     /// Returns a superset of the filter's events, if its scan can be combined with others.
@@ -46,8 +113,9 @@ impl EthereumChain {
         let query = connection.scans.lock().plan(filter, head, connection.clock.monotonic())?;
         let key = (connection.stamp().version, query.clone());
         let max = connection.options.max_logs.min(MAX_COMBINED_LOGS);
+        let limits = LogQuery { max_bytes: MAX_COMBINED_BYTES, ..LogQuery::new(Vec::new(), query.from, query.to) };
         let chain = self.for_shared_read();
-        let read = async move { chain.fetch_logs(query, max).await.map(Arc::new) }.boxed();
+        let read = async move { Ok(Arc::new(chain.fetch_logs(&query, &limits, max).await?.logs.into_vec())) }.boxed();
         let logs = self.merge(&connection.scan_reads, key, SCAN_TTL, read).await;
         if logs.is_err() {
             connection.scans.lock().suspend(connection.clock.monotonic());
@@ -55,35 +123,71 @@ impl EthereumChain {
         logs.ok()
     }
 
-    async fn fetch_logs(&self, query: Query, max: usize) -> Result<Vec<EventLog>, Error> {
+    #[eigenshift_env::boxed]
+    async fn fetch_logs<'a>(&'a self, filter: &'a Query, query: &'a LogQuery, max: usize) -> Result<Fetched, Error> {
         let clock = &self.connection.clock;
-        let addresses: Vec<Address> = query.addresses.iter().copied().collect();
-        let topics0: Vec<B256> = query.topics0.iter().copied().collect();
-        let events = Filter::new().address(addresses).event_signature(topics0);
-        let mut logs: Vec<EventLog> = Vec::new();
-        let mut walk = self.spans.walk(query.from, query.to);
+        let mut fetched = Fetched { logs: query.empty_set(), served_by: BTreeMap::new(), held: Vec::new() };
+        let mut walk = self.spans.walk(filter.from, filter.to);
+        let mut continued = 0;
         while let Some((from, to)) = walk.range(clock.monotonic()) {
-            let request = events.clone().from_block(from).to_block(to);
-            let reply = match self.provider.get_logs(&request).await {
+            let part = Query { from, to, ..filter.clone() };
+            let request = [part.events().from_block(from).to_block(to)];
+            let (endpoint, reply) = self.transport.request::<_, Vec<RpcLog>>(GET_LOGS, request).await;
+            fetched.served_by.insert(from, endpoint);
+            let reply = match reply {
                 // Also if the logs are pruned: another endpoint may have them, and accept only a shorter range.
                 Err(error) if from < to && is_request_at_fault(&error) => {
                     walk.refused(from, to);
                     continue;
                 }
-                reply => reply.map_err(|error| explain_pruning(request_error(error), from))?,
+                Err(error) if is_request_at_fault(&error) => {
+                    let logs = self.read_refused_block(&part, explain_pruning(request_error(error), from)).await?;
+                    self.keep(&mut fetched, logs)?;
+                    walk.accepted(from, to, clock.monotonic());
+                    continue;
+                }
+                reply => reply.map_err(request_error)?,
             };
-            walk.accepted(from, to, clock.monotonic());
+            let count = reply.len();
+            let is_suspect = may_be_cut(count, query.bound.is_none(), std::mem::take(&mut continued));
+            let is_ascending = reply.is_sorted_by_key(|log| log.block_number);
+            let logs = convert::logs(reply, &part).map_err(|why| self.transport.failover().distrust(endpoint, why))?;
+            let ends = logs.first().zip(logs.last()).map(|(first, last)| (first.block, last.block));
+            self.keep(&mut fetched, logs)?;
             // The limit does not apply to a single block, because a caller cannot split that range.
-            if logs.len().saturating_add(reply.len()) > max && query.from < query.to {
+            if fetched.logs.iter().len() > max && filter.from < filter.to {
                 return Err(Error::TooLarge { max, unit: "logs" });
             }
-            logs.extend(convert::logs(reply, &Query { from, to, ..query.clone() })?);
+            let Some((first, last)) = ends.filter(|_| is_suspect) else {
+                walk.accepted(from, to, clock.monotonic());
+                continue;
+            };
+            if from < to && !is_ascending {
+                // Any part of the range may be missing.
+                walk.refused(from, to);
+            } else if first != last {
+                continued = count;
+                walk.resume_at(last.number);
+            } else {
+                let count = fetched.logs.of_block(last.number).count();
+                if let Some(all) = self.complete_block(&part, last, count).await? {
+                    self.keep(&mut fetched, all)?;
+                }
+                walk.resume_at(last.number.saturating_add(1));
+            }
         }
-        if let Some(last) = logs.last() {
+        if let Some(last) = fetched.logs.iter().next_back() {
             self.connection.note_block(last.block);
         }
         self.connection.view.lock().note_read();
-        Ok(logs)
+        Ok(fetched)
+    }
+
+    fn keep(&self, fetched: &mut Fetched, logs: Vec<EventLog>) -> Result<(), Error> {
+        if !logs.is_empty() {
+            fetched.held.extend(self.transport.hold(logs.iter().map(LogQuery::bytes_of).sum()));
+        }
+        fetched.logs.add(logs)
     }
 }
 

@@ -4,9 +4,11 @@
 //! nonces and receipts always come from the endpoint. Other reads may be as old as the last poll.
 
 pub mod anvil;
+mod audit;
 mod blocks;
 mod convert;
 mod failover;
+mod gas;
 mod headers;
 mod lazy;
 mod logs;
@@ -45,6 +47,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+use self::audit::Findings;
 use self::blocks::{HeaderKey, fetch_head};
 use self::convert::{RpcReceipt, request_error, simulation_error};
 use self::headers::HeaderCache;
@@ -62,8 +65,8 @@ pub use self::url::RpcUrl;
 use crate::chain::READER;
 use crate::fees::{Bid, GasPrice};
 use crate::{
-    Chain, EndpointStatus, Error, Header, LogFilter, Receipt, RequestCounts, RequestTotals, SignedTransaction, Signer,
-    TransactionRequest,
+    Chain, EndpointStatus, Error, Header, LogFilter, LogQuery, Payer, Receipt, RequestCounts, RequestTotals,
+    SignedTransaction, Signer, TransactionRequest,
 };
 use eigenshift_types::{BlockRef, EventLog};
 
@@ -146,6 +149,7 @@ struct Call {
     data: Bytes,
     /// Overrides the code at `to`.
     code: Option<Bytes>,
+    gas: Option<u64>,
 }
 
 struct Connection {
@@ -166,6 +170,7 @@ struct Connection {
     offers: Mutex<Offers>,
     spans: Arc<Spans>,
     scans: Mutex<Scans>,
+    findings: Mutex<Findings>,
     header_reads: Merged<HeaderKey, Option<Header>>,
     canonical_checks: Merged<(u64, B256, Stamp), bool>,
     /// Keyed by transaction and view version. All tasks of a batch ask for its receipt at once.
@@ -208,6 +213,7 @@ impl EthereumChain {
             offers: Mutex::default(),
             spans: Arc::new(Spans::new(options.max_log_range)),
             scans: Mutex::default(),
+            findings: Mutex::default(),
             header_reads: Merged::default(),
             canonical_checks: Merged::default(),
             receipts: Merged::default(),
@@ -236,8 +242,11 @@ impl EthereumChain {
 
     /// Returns a handle for a read whose result serves all AVSs of the connection, so that none is charged for it.
     fn for_shared_read(&self) -> Self {
-        let provider = if self.is_plugin { &self.provider } else { &self.connection.provider };
-        Self { provider: provider.clone(), ..self.clone() }
+        if self.is_plugin {
+            return self.clone();
+        }
+        let Connection { provider, transport, .. } = self.connection.as_ref();
+        Self { provider: provider.clone(), transport: transport.clone(), ..self.clone() }
     }
 
     /// Shares a read among the node's callers. A plugin's read waits in that plugin's queue, so nobody may join it.
@@ -270,6 +279,12 @@ impl EthereumChain {
     #[eigenshift_env::boxed]
     pub async fn compare_endpoints(&self) {
         self.connection.transport.failover().compare_heads(false).await;
+    }
+
+    /// Returns each endpoint's scheme, host and port, and the gas that it grants a call with the limit `wanted`.
+    #[eigenshift_env::boxed]
+    pub async fn granted_gas(&self, wanted: u64) -> Vec<(String, Result<u64, Error>)> {
+        self.transport.failover().granted_gas(wanted).await
     }
 
     /// Returns the newest block's number, and the `block.number` that contracts see in that block. On Arbitrum, the two differ.
@@ -344,14 +359,16 @@ impl EthereumChain {
         self.merge(&self.connection.calls, key, Duration::ZERO, read).await
     }
 
-    async fn fetch_call(&self, Call { at, to, data, code }: Call) -> Result<Bytes, Error> {
+    async fn fetch_call(&self, Call { at, to, data, code, gas }: Call) -> Result<Bytes, Error> {
         let account = code.map(|code| (to, AccountOverride { code: Some(code), ..AccountOverride::default() }));
         let changes = StateOverride::from_iter(account);
-        let request = rpc_request(&TransactionRequest::call(to, data));
+        let request = RpcRequest { gas, ..rpc_request(&TransactionRequest::call(to, data)) };
+        let checked = gas.map(|gas| RootProvider::new(RpcClient::new(self.transport.with_gas(gas), false)));
+        let provider = checked.as_ref().unwrap_or(&self.provider);
         // `requireCanonical` of EIP-1898: the endpoint must refuse a read at an orphaned block.
         let mut delays = CALL_RETRY_DELAYS.into_iter();
         loop {
-            let call = self.provider.call(request.clone()).block(BlockId::hash_canonical(at));
+            let call = provider.call(request.clone()).block(BlockId::hash_canonical(at));
             let call = if changes.is_empty() { call } else { call.overrides(changes.clone()) };
             let error = match call.await {
                 Ok(output) => return Ok(output),
@@ -415,15 +432,23 @@ impl Chain for EthereumChain {
     }
 
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
-        self.merged_call(Call { at, to, data, code: None }).await
+        self.merged_call(Call { at, to, data, code: None, gas: None }).await
+    }
+
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
+        self.merged_call(Call { at, to, data, code: None, gas: Some(gas) }).await
     }
 
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
-        self.merged_call(Call { at, to: READER, data, code: Some(code) }).await
+        self.merged_call(Call { at, to: READER, data, code: Some(code), gas: None }).await
     }
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
-        self.read_logs(filter).await
+        self.read_existing_logs(filter).await
+    }
+
+    async fn read_logs(&self, query: &LogQuery) -> Result<Vec<EventLog>, Error> {
+        self.read_range(query).await
     }
 
     async fn transaction_count(&self, account: Address) -> Result<u64, Error> {
@@ -499,6 +524,11 @@ impl Chain for EthereumChain {
 
     fn max_fee_per_gas(&self) -> Option<u128> {
         Some(self.max_fee_per_gas)
+    }
+
+    fn set_payer(&self, payer: Arc<dyn Payer>) -> bool {
+        self.transport.set_payer(payer);
+        true
     }
 
     fn request_totals(&self) -> RequestTotals {

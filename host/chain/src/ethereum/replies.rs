@@ -10,6 +10,7 @@ use crate::error::{PRUNED_HISTORY, sanitize_message};
 pub(super) type Reply = Result<ResponsePacket, TransportError>;
 
 pub(super) const SEND: &str = "eth_sendRawTransaction";
+pub(super) const GET_LOGS: &str = "eth_getLogs";
 
 // The codes are those of EIP-1474.
 pub(super) const METHOD_NOT_FOUND: i64 = -32601;

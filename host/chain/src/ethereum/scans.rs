@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use alloy_primitives::{Address, B256};
+use alloy::rpc::types::Filter;
+use alloy_primitives::{Address, B256, Bloom, BloomInput, Keccak256};
 use eigenshift_types::{CollectTree, EventLog};
 
 use crate::LogFilter;
@@ -35,10 +36,36 @@ impl Query {
         Self { addresses, topics0, from: filter.from, to: filter.to }
     }
 
+    /// The request for these events, without blocks.
+    pub fn events(&self) -> Filter {
+        let addresses: Vec<Address> = self.addresses.iter().copied().collect();
+        let topics0: Vec<B256> = self.topics0.iter().copied().collect();
+        Filter::new().address(addresses).event_signature(topics0)
+    }
+
+    /// Identifies the selection of events, whatever the blocks.
+    pub fn digest(&self) -> B256 {
+        let mut hasher = Keccak256::new();
+        self.addresses.iter().for_each(|address| hasher.update(address));
+        self.topics0.iter().for_each(|topic| hasher.update(topic));
+        hasher.update(self.addresses.len().to_be_bytes());
+        hasher.finalize()
+    }
+
+    pub fn selects(&self, address: Address, topic0: Option<&B256>) -> bool {
+        self.addresses.contains(&address)
+            && (self.topics0.is_empty() || topic0.is_some_and(|topic| self.topics0.contains(topic)))
+    }
+
     pub fn matches(&self, log: &EventLog) -> bool {
-        self.addresses.contains(&log.address)
-            && (self.from..=self.to).contains(&log.block.number)
-            && (self.topics0.is_empty() || log.topics.first().is_some_and(|topic| self.topics0.contains(topic)))
+        self.selects(log.address, log.topics.first()) && (self.from..=self.to).contains(&log.block.number)
+    }
+
+    /// Whether a block with this bloom filter may have a selected event.
+    pub fn may_match(&self, bloom: &Bloom) -> bool {
+        let has = |bytes: &[u8]| bloom.contains_input(BloomInput::Raw(bytes));
+        self.addresses.iter().any(|address| has(address.as_slice()))
+            && (self.topics0.is_empty() || self.topics0.iter().any(|topic| has(topic.as_slice())))
     }
 
     fn covers(&self, other: &Self) -> bool {

@@ -68,6 +68,11 @@ impl Walk<'_> {
         self.retry.get_or_insert(Retry { end: to, span, longest_accepted: 1 }).span = span;
     }
 
+    /// Continues at this block after a reply that may have been cut.
+    pub const fn resume_at(&mut self, block: u64) {
+        self.next = Some(block);
+    }
+
     pub fn accepted(&mut self, from: u64, to: u64, now: Duration) {
         let blocks = to - from + 1;
         self.next = to.checked_add(1);

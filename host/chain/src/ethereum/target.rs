@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use eigenshift_env::Backoff;
@@ -11,7 +11,8 @@ use eigenshift_types::CollectTree;
 use parking_lot::Mutex;
 
 use super::RpcUrl;
-use super::replies::SEND;
+use super::gas::Grants;
+use super::replies::{GET_LOGS, SEND};
 use super::retention::Retention;
 use crate::EndpointStatus;
 use crate::error::sanitize_message;
@@ -30,7 +31,10 @@ pub(super) struct Target {
     pub url: RpcUrl,
     /// Whether the endpoint's chain id has been verified.
     pub is_chain_id_verified: AtomicBool,
+    /// The highest block that the endpoint has returned since its last failure.
+    pub height: AtomicU64,
     pub retention: Retention,
+    pub grants: Grants,
     record: Mutex<Record>,
 }
 
@@ -47,6 +51,8 @@ struct Record {
     behind: Option<u64>,
     /// Methods that the endpoint rejected, with the message and its expiry.
     refused: BTreeMap<String, (String, Duration)>,
+    /// Why its logs are not trusted, and until when. A later reply does not end this, because it may be wrong too.
+    distrusted: Option<(String, Duration)>,
 }
 
 impl Target {
@@ -55,18 +61,29 @@ impl Target {
             client,
             url,
             is_chain_id_verified: AtomicBool::new(false),
+            height: AtomicU64::new(0),
             retention: Retention::default(),
+            grants: Grants::default(),
             record: Mutex::default(),
         }
     }
 
     /// The sort key for a request: healthy endpoints come first, then those that reject the method, failed ones, and lagging ones.
+    /// Those whose logs were wrong come last for logs, and take turns.
     pub fn priority(&self, method: &str, now: Duration) -> impl Ord + use<> {
         let record = self.record.lock();
         let refuses = record.refused.get(method).is_some_and(|(_, expires_at)| now < *expires_at);
         // Lag and failed reads do not demote an endpoint for sending transactions: this endpoint may be private, and the next one public.
         let is_read = method != SEND;
-        (is_read && record.behind.is_some(), record.is_unresponsive, is_read && record.failures > 0, refuses)
+        let distrusted =
+            record.distrusted.as_ref().map(|(_, until)| *until).filter(|until| method == GET_LOGS && now < *until);
+        (
+            distrusted,
+            is_read && record.behind.is_some(),
+            record.is_unresponsive,
+            is_read && record.failures > 0,
+            refuses,
+        )
     }
 
     pub fn is_unresponsive(&self) -> bool {
@@ -82,6 +99,7 @@ impl Target {
     pub fn record_failure(&self, now: Duration, waited: Duration, why: &dyn Display) {
         // A different server may be behind the URL next time.
         self.is_chain_id_verified.store(false, Ordering::Relaxed);
+        self.height.store(0, Ordering::Relaxed);
         let mut record = self.record.lock();
         record.is_unresponsive = waited >= SLOW_FAILURE_THRESHOLD;
         if now < record.probe_at {
@@ -102,6 +120,14 @@ impl Target {
         let ttl = if method == "eth_call" { CALL_REJECTION_TTL } else { REJECTION_TTL };
         if record.refused.insert(method.to_owned(), (why.clone(), now.saturating_add(ttl))).is_none() {
             tracing::info!("the endpoint at {} refuses {method}: {why}", self.url);
+        }
+    }
+
+    /// Records that the endpoint's logs were wrong.
+    pub fn record_wrong_logs(&self, now: Duration, why: &str) {
+        let entry = (format!("its replies cannot be trusted: it {why}"), now.saturating_add(REJECTION_TTL));
+        if self.record.lock().distrusted.replace(entry).is_none_or(|(_, until)| until <= now) {
+            tracing::warn!("the endpoint at {} {why}; replace it, or add another one to `rpc`", self.url);
         }
     }
 
@@ -136,11 +162,13 @@ impl Target {
     pub fn status(&self, now: Duration) -> EndpointStatus {
         let mut record = self.record.lock();
         record.refused.retain(|_, (_, expires_at)| now < *expires_at);
+        let distrusted = record.distrusted.iter().filter(|(_, until)| now < *until).map(|entry| (GET_LOGS, entry));
+        let refused = record.refused.iter().map(|(method, entry)| (method.as_str(), entry)).chain(distrusted);
         EndpointStatus {
             url: self.url.to_string(),
             out: (record.failures > 0).then(|| record.why.clone()),
             behind_seconds: record.behind,
-            refuses: record.refused.iter().map(|(method, (why, _))| (method.clone(), why.clone())).collect_tree(),
+            refuses: refused.map(|(method, (why, _))| (method.to_owned(), why.clone())).collect_tree(),
         }
     }
 }

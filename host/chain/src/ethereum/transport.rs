@@ -5,16 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task;
 use std::time::Duration;
 
-use alloy::rpc::json_rpc::{RequestPacket, ResponsePacket};
+use alloy::rpc::json_rpc::{Id, Request, RequestPacket, ResponsePacket, RpcError, RpcSend};
 use alloy::transports::{TransportError, TransportFut};
 use eigenshift_env::Env;
+use serde::de::DeserializeOwned;
 use tower::Service;
 
-use super::failover::Failover;
+use super::failover::{Account, Caller, Failover};
 use super::permits::{Permits, Share};
-use super::replies::{Reply, custom};
+use super::replies::{Reply, custom, error_of, result_of};
 use super::{EthereumOptions, RpcUrl};
-use crate::{Error, RequestCounts, RequestTotals};
+use crate::{Error, Payer, RequestCounts, RequestTotals};
 
 /// Clones share the limits and the count of requests.
 #[derive(Clone)]
@@ -23,8 +24,10 @@ pub(super) struct BoundedHttp {
     /// The plugin's share of the request permits. `None` for the node's own requests.
     share: Option<Share>,
     meter: Arc<Meter>,
-    /// One AVS's requests that nobody has taken yet. `None` if the requests are shared.
-    own_requests: Option<Arc<AtomicU64>>,
+    /// `None` if the requests are shared.
+    account: Option<Arc<Account>>,
+    /// The gas that an endpoint must grant.
+    gas: Option<u64>,
 }
 
 /// Counts requests.
@@ -51,7 +54,7 @@ impl BoundedHttp {
             env: env.clone(),
             permits: Permits::new(options.max_in_flight),
         };
-        Ok(Self { inner: Arc::new(inner), share: None, meter: Arc::default(), own_requests: None })
+        Ok(Self { inner: Arc::new(inner), share: None, meter: Arc::default(), account: None, gas: None })
     }
 
     pub(super) fn failover(&self) -> &Failover {
@@ -70,12 +73,29 @@ impl BoundedHttp {
 
     /// Returns a transport whose requests are attributed to one AVS.
     pub(super) fn for_avs(&self) -> Self {
-        Self { own_requests: Some(Arc::default()), ..self.clone() }
+        Self { account: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Returns a transport that uses only endpoints that grant a call this much gas.
+    pub(super) fn with_gas(&self, gas: u64) -> Self {
+        Self { gas: Some(gas), ..self.clone() }
+    }
+
+    pub(super) fn set_payer(&self, payer: Arc<dyn Payer>) {
+        if let Some(account) = &self.account {
+            *account.payer.lock() = Some(payer);
+        }
+    }
+
+    /// Counts bytes as the AVS's memory until the result is dropped.
+    pub(super) fn hold(&self, bytes: usize) -> Option<Box<dyn Send + Sync>> {
+        let payer = self.account.as_ref()?.payer.lock().clone()?;
+        Some(payer.hold(bytes as u64))
     }
 
     pub(super) fn take_requests(&self) -> RequestCounts {
         RequestCounts {
-            own: self.own_requests.as_ref().map_or(0, |own| own.swap(0, Ordering::Relaxed)),
+            own: self.account.as_ref().map_or(0, |own| own.requests.swap(0, Ordering::Relaxed)),
             shared: self.inner.failover.shared_requests.swap(0, Ordering::Relaxed),
         }
     }
@@ -88,14 +108,40 @@ impl BoundedHttp {
             time: Duration::from_micros(micros.load(Ordering::Relaxed)),
         }
     }
-}
 
-impl Inner {
-    async fn request(&self, packet: &RequestPacket, share: Option<Share>, own_requests: Option<&AtomicU64>) -> Reply {
-        let is_plugin = share.is_some();
-        let permit = self.env.timeout(self.timeout, self.permits.take(share)).await;
-        let _permit = permit.ok_or_else(|| custom(Error::Timeout { what: "waiting for a request permit" }))?;
-        self.failover.request(packet, is_plugin, own_requests.unwrap_or(&self.failover.shared_requests)).await
+    /// Sends a request. Also returns the index of the endpoint that has replied.
+    pub(super) async fn request<P: RpcSend, T: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        params: P,
+    ) -> (usize, Result<T, TransportError>) {
+        let (endpoint, reply) = match Request::new(method, Id::Number(0), params).serialize() {
+            Ok(request) => self.send(&RequestPacket::Single(request)).await,
+            Err(error) => (0, Err(RpcError::ser_err(error))),
+        };
+        let result = serde_json::from_str(result_of(&reply).unwrap_or("null"));
+        let result = match error_of(&reply) {
+            Some(error) => Err(RpcError::ErrorResp(error.clone())),
+            None => reply.and_then(|_| result.map_err(|error| RpcError::deser_err(error, ""))),
+        };
+        (endpoint, result)
+    }
+
+    async fn send(&self, packet: &RequestPacket) -> (usize, Reply) {
+        let Inner { failover, timeout, env, permits } = self.inner.as_ref();
+        self.meter.requests.fetch_add(packet.len() as u64, Ordering::Relaxed);
+        let began = env.clock.monotonic();
+        let caller = Caller { account: self.account.as_deref(), is_plugin: self.share.is_some(), gas: self.gas };
+        let (endpoint, reply) = match env.timeout(*timeout, permits.take(self.share.clone())).await {
+            Some(_permit) => failover.request(packet, caller).await,
+            None => (0, Err(custom(Error::Timeout { what: "waiting for a request permit" }))),
+        };
+        let took = env.clock.monotonic().saturating_sub(began);
+        self.meter.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        if reply.is_err() {
+            self.meter.failures.fetch_add(packet.len() as u64, Ordering::Relaxed);
+        }
+        (endpoint, reply)
     }
 }
 
@@ -109,20 +155,7 @@ impl Service<RequestPacket> for BoundedHttp {
     }
 
     fn call(&mut self, packet: RequestPacket) -> Self::Future {
-        self.meter.requests.fetch_add(packet.len() as u64, Ordering::Relaxed);
-        let inner = Arc::clone(&self.inner);
-        let share = self.share.clone();
-        let meter = Arc::clone(&self.meter);
-        let own_requests = self.own_requests.clone();
-        Box::pin(async move {
-            let began = inner.env.clock.monotonic();
-            let reply = inner.request(&packet, share, own_requests.as_deref()).await;
-            let took = inner.env.clock.monotonic().saturating_sub(began);
-            meter.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-            if reply.is_err() {
-                meter.failures.fetch_add(packet.len() as u64, Ordering::Relaxed);
-            }
-            reply
-        })
+        let transport = self.clone();
+        Box::pin(async move { transport.send(&packet).await.1 })
     }
 }

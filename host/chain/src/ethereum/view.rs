@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use alloy_primitives::Bloom;
 use eigenshift_types::BlockRef;
 
 use crate::Header;
@@ -14,6 +15,7 @@ const MAX_ANCESTORS: usize = 256;
 pub(super) struct Head {
     pub header: Header,
     pub base_fee: Option<u128>,
+    pub bloom: Bloom,
 }
 
 /// Orders a request relative to what the connection learns while it is in flight.
@@ -117,7 +119,11 @@ mod tests {
 
     fn head(number: u64, hash: u8, parent: u8) -> Head {
         let block = BlockRef { number, hash: B256::repeat_byte(hash) };
-        Head { header: Header { block, parent: B256::repeat_byte(parent), timestamp: 0 }, base_fee: None }
+        Head {
+            header: Header { block, parent: B256::repeat_byte(parent), timestamp: 0 },
+            base_fee: None,
+            bloom: Bloom::ZERO,
+        }
     }
 
     #[test]

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::{Chain, Error, Receipt};
+use eigenshift_chain::{Chain, Error, LogQuery, Receipt};
 use eigenshift_ledger::queue::{Position, QuestionId};
-use eigenshift_types::B256;
-use eigenshift_types::EventLog;
 use eigenshift_types::logic::EventFilter;
+use eigenshift_types::{B256, BlockRef, EventLog};
 
-use super::feed::{Event, Feed, read_logs};
+use super::feed::{Event, Feed};
 use super::pruned::{self, PrunedLogs};
 use super::source_events::{self, SourceReader};
 use crate::util::cache::Cache;
@@ -21,6 +20,8 @@ const MAX_SPAN_BLOCKS: u64 = 500;
 const PROBE_SPAN_BLOCKS: u64 = 32;
 /// Target number of events per page. Paging keeps memory use independent of the backlog.
 pub(crate) const PAGE_EVENTS: usize = 1000;
+/// After a page of this size, the block range does not grow. It is half of what one read may return.
+const LARGE_PAGE_BYTES: usize = 2 << 20;
 /// Number of already scanned blocks that each scan reads again. A load-balanced endpoint may omit events, because one of its servers lacks
 /// a block that another already has. 64 blocks are 13 minutes on Ethereum.
 pub(crate) const OVERLAP: u64 = 64;
@@ -42,11 +43,13 @@ pub(crate) struct Page {
 pub(crate) struct Pager {
     span: u64,
     source_reader: SourceReader,
+    /// Set if the events are read only once, and a mistake is permanent: see [`LogQuery::bound`].
+    pub bound: Option<BlockRef>,
 }
 
 impl Default for Pager {
     fn default() -> Self {
-        Self { span: MAX_SPAN_BLOCKS, source_reader: SourceReader::default() }
+        Self { span: MAX_SPAN_BLOCKS, source_reader: SourceReader::default(), bound: None }
     }
 }
 
@@ -58,7 +61,9 @@ impl Pager {
             let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
             match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
-                    self.span = next_span(self.span, events.iter().map(|event| event.id.position.block));
+                    let next = next_span(self.span, events.iter().map(|event| event.id.position.block));
+                    let bytes: usize = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
+                    self.span = if bytes < LARGE_PAGE_BYTES { next } else { next.min(self.span) };
                     events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
                     return Ok(Page { events, last_block, last_pruned: None });
                 }
@@ -97,8 +102,10 @@ impl Pager {
 
     async fn read_blocks(&mut self, chain: &dyn Chain, feed: &Feed, from: u64, to: u64) -> Result<Vec<Event>, Error> {
         let Some(source) = &feed.source else {
-            let filters = feed.filters_in(from, to);
-            return Ok(read_logs(chain, &filters, from, to).await?.into_iter().map(Event::of_own_chain).collect());
+            let mut query = LogQuery::new(feed.filters_in(from, to), from, to);
+            query.bound = self.bound;
+            query.is_permanent = self.bound.is_some();
+            return Ok(chain.read_logs(&query).await?.into_iter().map(Event::of_own_chain).collect());
         };
         let mut events = self.source_reader.read(chain, source, &feed.filters, from, to).await?;
         events.sort_by_key(|event| event.id);
@@ -219,7 +226,7 @@ impl EventFinder {
         if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
             return Ok(None);
         }
-        Ok(read_logs(chain, filters, block, block).await?.iter().find(is_wanted).cloned())
+        Ok(chain.read_logs(&LogQuery::new(filters.to_vec(), block, block)).await?.iter().find(is_wanted).cloned())
     }
 
     async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {

@@ -4,11 +4,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use eigenshift_chain::source::SourceChain;
-use eigenshift_chain::{Chain, Error, LogFilter};
-use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_chain::{Chain, Error};
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::{EventFilter, Subscription};
 use eigenshift_types::{B256, BlockRef, EventLog};
-use futures::future::try_join_all;
 
 use super::source_events;
 
@@ -102,23 +101,6 @@ impl Feed {
             None => Ok(Some(to)),
         }
     }
-}
-
-/// The events of a range of blocks that match any of `filters`, in chain order.
-pub(super) async fn read_logs(
-    chain: &dyn Chain,
-    filters: &[EventFilter],
-    from: u64,
-    to: u64,
-) -> Result<Vec<EventLog>, Error> {
-    let read = |EventFilter { address, topics0 }: EventFilter| async move {
-        chain.logs(&LogFilter { address, topics0, from, to }).await
-    };
-    let reads = try_join_all(filters.iter().cloned().map(read));
-    let mut logs: Vec<EventLog> = reads.await?.into_iter().flatten().collect();
-    logs.sort_by_key(Position::of);
-    logs.dedup_by_key(|log| QuestionId::of_event(log));
-    Ok(logs)
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use eigenshift_chain::source::SourceChain;
 use eigenshift_chain::source::search::{boundary, header};
-use eigenshift_chain::{Chain, Error, Header};
+use eigenshift_chain::{Chain, Error, Header, LogQuery};
 use eigenshift_ledger::queue::{Position, QuestionId, SOURCE_FLAG};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{B256, BlockRef, EventLog};
 
-use super::feed::{Event, read_logs};
+use super::feed::Event;
 
 /// Below [`SOURCE_FLAG`], a synthetic log index has a tag of the chain id, and the low bits of the event's block number and log index. With
 /// the transaction hash, these identify the event: one transaction has gas for fewer than 2^18 events.
@@ -74,7 +74,7 @@ async fn logs_between(
     let mut to = end;
     let mut logs = Vec::new();
     while from <= end {
-        match read_logs(&**source.chain(), filters, from, to).await {
+        match source.chain().read_logs(&LogQuery::new(filters.to_vec(), from, to)).await {
             // The caller cannot split one block of the AVS's chain.
             Err(Error::TooLarge { .. }) if to > from && last.parent == before.block.hash => to = from + (to - from) / 2,
             part => {
@@ -85,7 +85,7 @@ async fn logs_between(
             }
         }
     }
-    // After a failover, the endpoint may lack the anchor. It then returns the events that it has, without an error.
+    // After a failover, the endpoint may be on another fork.
     if !source.chain().is_canonical(anchor.block).await? {
         return Err(Error::UnknownBlock(anchor.block.hash));
     }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use eigenshift_chain::registry::history::has_state;
 use eigenshift_chain::source::SourceChain;
-use eigenshift_chain::{Chain, Error, LogFilter};
+use eigenshift_chain::{Chain, Error, LogQuery, MAX_CALL_GAS};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
+use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 
 pub(super) struct Reader {
@@ -50,7 +51,11 @@ impl Reader {
 #[async_trait]
 impl ChainReader for Reader {
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
-        let result = self.chain.call(to, data, at.hash).await;
+        self.call_with_gas(to, data, at, MAX_CALL_GAS).await
+    }
+
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: BlockRef, gas: u64) -> Result<Bytes, ChainReadError> {
+        let result = self.chain.call_with_gas(to, data, at.hash, gas).await;
         // geth refuses a call on pruned state as it refuses one that runs out of gas. Only the latter is permanent, and
         // may count against the question.
         if matches!(result, Err(Error::Refused { .. }))
@@ -69,12 +74,14 @@ impl ChainReader for Reader {
         to: u64,
         bound: BlockRef,
     ) -> Result<Vec<EventLog>, ChainReadError> {
-        let filter = LogFilter { address, topics0: topics0.to_vec(), from, to };
-        let logs = self.chain.logs(&filter).await.map_err(read_error)?;
-        if !self.chain.is_canonical(bound).await.map_err(read_error)? {
-            return Err(ChainReadError::UnknownBlock);
-        }
-        Ok(logs)
+        let mut query = LogQuery::new(vec![EventFilter { address, topics0: topics0.to_vec() }], from, to);
+        query.bound = Some(bound);
+        self.chain.read_logs(&query).await.map_err(|error| match error {
+            // The size of a reply depends on the endpoint. The host reports too many events as it does above its own, lower limit.
+            Error::TooLarge { unit, .. } if unit != "bytes" => ChainReadError::Other(error.to_string()),
+            Error::UnknownBlock(_) | Error::InvalidInput(_) => read_error(error),
+            error => ChainReadError::Unavailable(error.to_string()),
+        })
     }
 
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {

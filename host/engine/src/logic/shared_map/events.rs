@@ -34,14 +34,12 @@ impl Reading {
         let feed = Feed { filters: settings.filters.clone(), ..Feed::default() };
         // Logs are read by block number. They belong to the signed parent hash only while it is canonical.
         let parent = BlockRef { number: asked_in.number.saturating_sub(1), hash: step.parentHash };
-        let check_parent = async || match chain.is_canonical(parent).await {
-            Ok(false) => Err(Error::UnknownBlock(parent.hash)),
-            checked => checked.map(drop),
-        };
-        check_parent().await?;
+        if !chain.is_canonical(parent).await? {
+            return Err(Error::UnknownBlock(parent.hash));
+        }
+        pager.bound = Some(parent);
         while let Some(unread) = page.unread() {
             let read = pager.read(chain, &feed, Position::start_of(*unread.start()), *unread.end()).await?;
-            check_parent().await?;
             page.add(read.events.into_iter().map(|event| event.log), read.last_block);
         }
         Ok(&*page)
