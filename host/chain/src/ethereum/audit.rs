@@ -89,6 +89,12 @@ impl EthereumChain {
         if self.check_canonical(block).await? { Ok(()) } else { Err(Error::UnknownBlock(block.hash)) }
     }
 
+    /// Returns the error for a reply that contradicts another. After a reorg both may be right, which only a bound rules out.
+    pub(super) async fn blame(&self, endpoint: usize, query: &LogQuery, why: String) -> Error {
+        let Some(bound) = query.bound else { return Error::Unavailable(format!("it {why}, or there was a reorg")) };
+        self.require_canonical(bound).await.err().unwrap_or_else(|| self.transport.failover().distrust(endpoint, why))
+    }
+
     /// Fails if the events of `filter` are wrong, and makes the endpoint that has served them the last choice.
     #[eigenshift_env::boxed]
     pub(super) async fn audit<'a>(
@@ -123,12 +129,8 @@ impl EthereumChain {
             } else {
                 continue;
             };
-            // After a reorg, the endpoint is right.
-            if let Some(bound) = query.bound {
-                self.require_canonical(bound).await?;
-            }
             let endpoint = fetched.served_by.range(..=number).next_back().map_or(0, |(_, endpoint)| *endpoint);
-            return Err(self.transport.failover().distrust(endpoint, why));
+            return Err(self.blame(endpoint, query, why).await);
         }
         Ok(())
     }
@@ -160,20 +162,20 @@ impl EthereumChain {
         Ok(logs.iter().eq(served.iter().copied()))
     }
 
-    /// Returns all events of a block whose reply may have been cut after `count`, unless those are known to be all.
+    /// Returns all events of a block whose reply may have been cut after `count`, or none if those are known to be all.
     pub(super) async fn complete_block(
         &self,
         filter: &Query,
         block: BlockRef,
         count: usize,
-    ) -> Result<Option<Vec<EventLog>>, Error> {
+    ) -> Result<Vec<EventLog>, Error> {
         let key = (block.hash, filter.digest(), true);
         if self.connection.findings.lock().confirmed.get(&key) == Some(&count) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let logs = self.read_receipts(filter, block).await?;
         self.connection.findings.lock().confirmed.put(key, logs.len());
-        Ok(Some(logs))
+        Ok(logs)
     }
 
     /// Reads a single block from its receipts, if it may have been refused for the number of its events.

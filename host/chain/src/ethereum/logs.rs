@@ -65,7 +65,12 @@ impl EthereumChain {
         let recent = self.recent_blocks(bound, query).await?;
         let read = || async {
             let logs = query.merge(|filter| self.read_audited(filter, query, &recent)).await;
-            self.require_canonical(bound).await.and(logs)
+            self.require_canonical(bound).await?;
+            // The bound is canonical, so a server lacks one of its ancestors.
+            logs.map_err(|error| match error {
+                Error::UnknownBlock(hash) => Error::Unavailable(format!("it does not have block {hash}")),
+                error => error,
+            })
         };
         self.with_failover(read).await
     }
@@ -79,9 +84,20 @@ impl EthereumChain {
         loop {
             match read().await {
                 Err(Error::Malformed(_)) if others > 0 => others -= 1,
-                result => return result,
+                result => return result.map_err(|error| self.name_endpoints(error)),
             }
         }
+    }
+
+    /// Adds the endpoints to an error that names none.
+    fn name_endpoints(&self, mut error: Error) -> Error {
+        let urls: Vec<String> = self.transport.failover().endpoints().into_iter().map(|status| status.url).collect();
+        if let Error::Unavailable(why) | Error::Malformed(why) = &mut error
+            && !urls.iter().any(|url| why.contains(url))
+        {
+            *why = format!("{why} (logs from {})", urls.join(" or "));
+        }
+        error
     }
 
     async fn clip(&self, to: u64) -> Result<u64, Error> {
@@ -153,7 +169,10 @@ impl EthereumChain {
             let is_ascending = reply.is_sorted_by_key(|log| log.block_number);
             let logs = convert::logs(reply, &part).map_err(|why| self.transport.failover().distrust(endpoint, why))?;
             let ends = logs.first().zip(logs.last()).map(|(first, last)| (first.block, last.block));
-            self.keep(&mut fetched, logs)?;
+            match self.keep(&mut fetched, logs) {
+                Err(Error::Unavailable(_)) => return Err(self.blame(endpoint, query, other_fork(from)).await),
+                kept => kept?,
+            }
             // The limit does not apply to a single block, because a caller cannot split that range.
             if fetched.logs.iter().len() > max && filter.from < filter.to {
                 return Err(Error::TooLarge { max, unit: "logs" });
@@ -170,8 +189,12 @@ impl EthereumChain {
                 walk.resume_at(last.number);
             } else {
                 let count = fetched.logs.of_block(last.number).count();
-                if let Some(all) = self.complete_block(&part, last, count).await? {
-                    self.keep(&mut fetched, all)?;
+                let all = self.complete_block(&part, last, count).await;
+                match all.and_then(|all| self.keep(&mut fetched, all)) {
+                    Err(Error::UnknownBlock(_)) => {
+                        return Err(self.blame(endpoint, query, other_fork(last.number)).await);
+                    }
+                    kept => kept?,
                 }
                 walk.resume_at(last.number.saturating_add(1));
             }
@@ -189,6 +212,10 @@ impl EthereumChain {
         }
         fetched.logs.add(logs)
     }
+}
+
+fn other_fork(block: u64) -> String {
+    format!("returned events of block {block} that its other replies contradict")
 }
 
 fn explain_pruning(error: Error, block: u64) -> Error {
