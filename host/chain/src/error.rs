@@ -8,24 +8,49 @@ use crate::revert::explain;
 /// The JSON-RPC code with which geth refuses expired history (EIP-4444).
 pub(crate) const PRUNED_HISTORY: i64 = 4444;
 
-/// How endpoints name an exceptional halt of the EVM, in lower case and without separators. They share no error code for it.
-const HALTS: [&str; 15] = [
+/// How clients name an exceptional halt of the EVM, in lower case and without separators. They share no error code for it. Only the
+/// outermost frame's halt reaches the caller, so the failures of contract creation are absent.
+const HALTS: [&str; 24] = [
+    "accessviolation",
     "badinstruction",
     "evmerror",
     "executionhalted",
     "gasuintoverflow",
+    "invalidinstruction",
     "invalidjump",
     "invalidopcode",
     "maxcalldepth",
     "outofgas",
+    "precompileerror",
+    "precompilefailure",
+    "programexpired",
+    "programneedsupgrade",
+    "programnotactivated",
     "returndataoutofbounds",
     "revert",
     "stacklimit",
     "stackoverflow",
     "stackunderflow",
+    "staticcallviolation",
+    "transactionprocessingcouldnotbecompleted",
     "vmexecutionerror",
     "writeprotection",
 ];
+
+/// A client's own failures and limits, which it reports with the words of a halt.
+const NOT_HALTS: [&str; 6] = [
+    "FatalExternalError",
+    "MemoryLimit",
+    "Revm error",
+    "TX_MAX_GAS_LIMIT",
+    "gas required exceeds allowance",
+    "ibs fatal error",
+];
+
+fn is_halt(message: &str) -> bool {
+    let letters: String = message.to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
+    HALTS.iter().any(|halt| letters.contains(halt)) && !NOT_HALTS.iter().any(|text| message.contains(text))
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -126,10 +151,9 @@ impl Error {
     pub fn is_deterministic(&self) -> bool {
         match self {
             Self::Reverted(_) | Self::InvalidInput(_) | Self::TooLarge { .. } => true,
-            Self::Refused { message, .. } | Self::Unavailable(message) => {
-                let letters: String = message.to_lowercase().chars().filter(char::is_ascii_alphabetic).collect();
-                HALTS.iter().any(|halt| letters.contains(halt))
-            }
+            Self::Refused { message, .. } => is_halt(message),
+            // A reply with an ambiguous code. Other texts are the node's own, and may contain a host name or a probe's failure.
+            Self::Unavailable(message) => message.starts_with("code ") && is_halt(message),
             _ => false,
         }
     }
@@ -168,18 +192,160 @@ pub(crate) fn sanitize_message(text: &str) -> String {
 mod tests {
     use super::*;
 
+    const BESU: &str = "Transaction processing could not be completed due to an exception";
+
+    /// For each client: the messages of its halts, and those of its other failures. op-geth and Nitro also have those of geth.
+    const MESSAGES: [(&str, &[&str], &[&str]); 8] = [
+        (
+            "geth",
+            &[
+                "execution reverted",
+                "execution reverted: ERC20: transfer amount exceeds allowance",
+                "gas uint64 overflow",
+                "invalid jump destination",
+                "invalid opcode: INVALID",
+                "max call depth exceeded",
+                "out of gas",
+                "return data out of bounds",
+                "stack limit reached 1024 (1023)",
+                "stack underflow (0 <=> 1)",
+                "write protection",
+            ],
+            &[
+                "err: intrinsic gas too low: have 20000, want 21000 (supplied gas 20000)",
+                "execution aborted (timeout = 5s)",
+                "gas required exceeds allowance (5000000)",
+                "header for hash not found",
+                "missing trie node",
+            ],
+        ),
+        (
+            "Erigon",
+            &[
+                "invalid opcode: DUPN (operand: 0x5b)",
+                "out of gas: write protection",
+                "return stack limit reached",
+                "runtime: out of gas",
+            ],
+            &["ibs fatal error", "out of gas: ibs fatal error"],
+        ),
+        (
+            "Nitro",
+            &["error ProgramExpired(31536001)", "error ProgramNeedsUpgrade(1, 2)", "error ProgramNotActivated()"],
+            &[],
+        ),
+        (
+            "reth",
+            &[
+                "EVM error: InvalidFEOpcode",
+                "EVM error: InvalidJump",
+                "EVM error: NotActivated",
+                "EVM error: OpcodeNotFound",
+                "EVM error: OutOfOffset",
+                "EVM error: PrecompileError",
+                "out of gas: gas exhausted during memory expansion: 50000000",
+                "out of gas: gas required exceeds: 50000000",
+                "out of gas: invalid operand to an opcode: 50000000",
+            ],
+            &[
+                "Revm error: database error",
+                "gas limit too high",
+                "internal blocking task error",
+                "intrinsic gas too high",
+                "out of memory: memory limit exceeded during memory expansion",
+                "pruned history unavailable",
+            ],
+        ),
+        (
+            "anvil",
+            &["EVM error InvalidFEOpcode", "EVM error InvalidJump", "EVM error OutOfGas", "EVM error StackUnderflow"],
+            &[
+                "BlockOutOfRangeError: block height is 1 but requested was 2",
+                "EVM error FatalExternalError",
+                "EVM error MemoryLimitOOG",
+                "Out of gas: gas required exceeds allowance: 0",
+                "Required data unavailable",
+            ],
+        ),
+        (
+            "Nethermind",
+            &[
+                "AccessViolation",
+                "BadInstruction",
+                "InvalidJumpDestination",
+                "OutOfGas",
+                "PrecompileFailure",
+                "StackOverflow",
+                "StaticCallViolation",
+                "VM execution error.",
+                "invalid instruction",
+                "precompile error",
+            ],
+            &[
+                "GasLimit value is too large, max value 5000000",
+                "Internal error",
+                "No state available for block 7",
+                "error",
+            ],
+        ),
+        (
+            "Besu",
+            &["Execution reverted"],
+            &[
+                "Block not found",
+                "Internal error",
+                "Intrinsic gas exceeds gas limit",
+                "Timeout expired",
+                "Transaction gas limit exceeds block gas limit",
+                "World state unavailable",
+            ],
+        ),
+        (
+            "the embedded chain, and providers",
+            &["execution halted: OutOfGas(Basic)"],
+            &["", "Unauthorized", "block range out of bounds", "monthly quota exceeded"],
+        ),
+    ];
+
     #[test]
     fn only_what_the_evm_reports_is_a_fact_about_the_chain() {
-        for message in
-            ["out of gas", "invalid opcode: INVALID", "execution reverted", "execution halted: OutOfGas(Basic)"]
-        {
-            assert!(Error::refused(-32000, message).is_deterministic(), "{message}");
+        for (client, halts, others) in MESSAGES {
+            for (messages, is_fact) in [(halts, true), (others, false)] {
+                for message in messages {
+                    for error in
+                        [Error::refused(-32000, message), Error::Unavailable(format!("code -32603: {message}"))]
+                    {
+                        assert_eq!(error.is_deterministic(), is_fact, "{client}: {error}");
+                    }
+                }
+            }
         }
-        assert!(Error::Unavailable("code -32603: EVM error InvalidFEOpcode".to_owned()).is_deterministic());
-        for message in
-            ["execution aborted (timeout = 5s)", "missing trie node", "monthly quota exceeded", "Unauthorized", ""]
-        {
-            assert!(!Error::refused(-32000, message).is_deterministic(), "{message}");
+    }
+
+    #[test]
+    fn besus_prefix_marks_a_halt_unless_it_wraps_a_gas_cap() {
+        let is_fact = |reason: &str| Error::refused(-32000, &format!("{BESU}{reason}")).is_deterministic();
+        for reason in [
+            "Bad instruction",
+            "Bad jump destination",
+            "Illegal state change",
+            "Invalid opcode: 0xc8",
+            "Out of bounds",
+            "Out of gas",
+            "Out of stack",
+            "Precompile error",
+            "Stack underflow",
+        ] {
+            assert!(is_fact(&format!(" ({reason})")), "{reason}");
+        }
+        assert!(is_fact(": INVALID_OPERATION"));
+        assert!(!is_fact(" (Regular gas consumption exceeds TX_MAX_GAS_LIMIT)"));
+    }
+
+    #[test]
+    fn the_nodes_own_messages_are_never_a_halt() {
+        for message in ["cannot resolve rpc.revert.example", "the probe failed: code -32603: EVM error OutOfGas"] {
+            assert!(!Error::Unavailable(message.to_owned()).is_deterministic(), "{message}");
         }
         assert!(!Error::Malformed("null".to_owned()).is_deterministic());
     }
