@@ -8,7 +8,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
 use super::values::{Lag, MAX_CHAIN_ID, Number, entries};
-use super::{Manifest, Trigger};
+use super::{Import, Manifest, Trigger};
 
 const MAX_SOURCE_CHAINS: usize = 8;
 
@@ -40,6 +40,10 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 impl Manifest {
+    pub(super) fn reads_chains(&self) -> bool {
+        self.imports.contains(&Import::Chain) || self.imports.contains(&Import::Chains)
+    }
+
     #[must_use]
     pub fn source_chain(&self, id: u64) -> Option<&SourceChain> {
         self.chains.iter().find(|chain| chain.id == id)

@@ -60,6 +60,8 @@ use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;
 /// Highest value of `[limits] fuel`. A node accepts less, depending on `time`.
 pub const MAX_FUEL: u64 = 10_000_000_000_000;
+/// Default and highest value of `call-gas`. It is geth's default cap.
+const MAX_CALL_GAS: u64 = 50_000_000;
 
 const DEFAULT_CALL_MS: u64 = DEFAULT_CALL_TIME.as_secs() * 1000;
 const MAX_CALL_MS: u64 = MAX_CALL_TIME.as_secs() * 1000;
@@ -423,6 +425,10 @@ const fn default_rollback() -> bool {
     true
 }
 
+const fn default_call_gas() -> u64 {
+    MAX_CALL_GAS
+}
+
 /// A parsed and checked `avs.toml`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -464,6 +470,10 @@ pub struct Manifest {
     /// By default, the node discards such a call and retries it, except in `observe`. Nodes of release 0.4 refuse this key.
     #[serde(default, rename = "handles-node-errors")]
     pub handles_node_errors: bool,
+    /// The gas limit of each contract call that the plugin makes, on every chain. Operators need an endpoint that grants this much, so
+    /// a lower limit admits more providers. Needs `chain` or `chains` in `imports`. Nodes of release 0.5 refuse this key.
+    #[serde(default = "default_call_gas", rename = "call-gas", with = "Number::<1_000_000, MAX_CALL_GAS>")]
+    pub call_gas: u64,
     #[serde(default)]
     pub limits: Limits,
     /// The interfaces that the plugin uses. The operator has to grant all of them. Calls to any other interface return access-denied.

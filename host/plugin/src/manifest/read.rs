@@ -94,6 +94,11 @@ impl Manifest {
                 );
             }
         }
+        if !manifest.reads_chains() && line_of(text, "call-gas").is_some() {
+            let fix =
+                "it has no effect without \"chain\" or \"chains\" in `imports`: add one there, or remove call-gas";
+            return refuse("call-gas", fix.to_owned());
+        }
         if let Some(key) = manifest.key_that_needs_time() {
             return refuse(key, "a call ends after 10s: raise `time` under [limits], or lower this value".to_owned());
         }

@@ -20,6 +20,7 @@ first-index = 7
 rollback = false
 agree = false
 handles-node-errors = true
+call-gas = 5_000_000
 imports = ["log", "chain", "config", "keyvalue", "http", "secrets", "chains", "state"]
 secrets = ["api-key", "other"]
 
@@ -153,6 +154,7 @@ fn defaults_are_finite() {
         [TransactionRule::default()],
         "the functions of the service manager, without value"
     );
+    assert_eq!(parsed.call_gas, 50_000_000);
     assert_eq!(parsed.reuse_calls, 0, "a fresh instance for each call");
     assert!(parsed.http.allow.is_empty(), "nowhere");
     assert_eq!((parsed.http.request_bytes, parsed.http.response_bytes), (64 * 1024, 1024 * 1024));
@@ -245,6 +247,7 @@ fn every_key_is_read() {
     };
     assert_eq!(parsed.transactions, [TransactionRule::default(), rule]);
     assert_eq!(parsed.reuse_calls, 1000);
+    assert_eq!(parsed.call_gas, 5_000_000);
     assert_eq!(parsed.batch, Some(BatchSettings { size: 8, wait: Duration::from_secs(2) }));
     let golden = Golden { index: 7, request: Bytes::from_static(&[1, 2]), digest: B256::repeat_byte(0x33) };
     assert_eq!(parsed.golden, [golden]);
@@ -289,6 +292,7 @@ fn errors_name_their_line_and_the_fix() {
         ),
         (manifest("", "[[trigger]]\ntype = \"timer\"\nname = \"a\"\nevery = \"367d\""), 9, "366d"),
         (manifest("imports = [\"http\"]", "[http]\ntimeout = \"1d\""), 7, "write a duration in quotes"),
+        (manifest("call-gas = 1_000_000", ""), 4, "(call-gas): it has no effect without \"chain\""),
         (manifest("", "[keyvalue]"), 6, "has no effect without \"keyvalue\""),
         (
             manifest("imports = [\"keyvalue\"]", "[keyvalue]\nbytes = 4096\nvalue-bytes = 4097"),
@@ -423,7 +427,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
             assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
-    assert_eq!(count, 27);
+    assert_eq!(count, 28);
 }
 
 #[test]
@@ -645,6 +649,22 @@ fn only_a_longer_time_limit_needs_approval() {
         ("3m", "180s", &[]),
         ("3m", "90s", &[]),
         ("3m", "10s", &[]),
+    ] {
+        let found: Vec<String> = parse(after).asks_beyond(&parse(before)).iter().map(ToString::to_string).collect();
+        assert_eq!(found, new, "{before} -> {after}");
+    }
+}
+
+#[test]
+fn only_more_gas_for_calls_needs_approval() {
+    let parse = |top: &str| Manifest::parse(&manifest(top, "")).unwrap();
+    let default = "imports = [\"chain\"]";
+    let lowered = "imports = [\"chain\"]\ncall-gas = 5_000_000";
+    for (before, after, new) in [
+        (lowered, default, &["call-gas = 50000000"] as &[&str]),
+        (lowered, lowered, &[]),
+        (lowered, "", &[]),
+        (default, lowered, &[]),
     ] {
         let found: Vec<String> = parse(after).asks_beyond(&parse(before)).iter().map(ToString::to_string).collect();
         assert_eq!(found, new, "{before} -> {after}");
