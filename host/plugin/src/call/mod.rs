@@ -89,6 +89,7 @@ pub(crate) struct Program {
     pub imports: BTreeSet<Import>,
     /// Ids of the manifest's source chains. A manifest has some only if it lists `chains`.
     pub source_chains: Vec<u64>,
+    pub call_gas: u64,
     /// Host memory that a step reserves. Zero without shared state.
     pub step_bytes: u64,
     pub config: Config,
@@ -217,9 +218,14 @@ impl Program {
         };
         let draft = if let AllowedImports::State(draft) = &uses { Some(draft.clone()) } else { None };
         let chain = match uses {
-            AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) => {
-                chain::Access::new(reader, bound, hint.clone(), is_listed(Import::Chain), &self.source_chains)
-            }
+            AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) => chain::Access::new(
+                reader,
+                bound,
+                hint.clone(),
+                is_listed(Import::Chain),
+                &self.source_chains,
+                self.call_gas,
+            ),
             _ => chain::Access::default(),
         };
         let http = self.http.as_ref().filter(|_| is_nondeterministic).cloned();

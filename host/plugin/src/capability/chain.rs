@@ -22,6 +22,9 @@ use crate::text::{MAX_TEXT_BYTES, clean};
 /// For all chains together.
 const MAX_READS_PER_CALL: u32 = 64;
 const MAX_CALLDATA_BYTES: usize = 128 * 1024;
+/// Gas that `call-gas` must have for each byte of calldata. A byte costs up to 40 (EIP-7623), and endpoints refuse a call that cannot
+/// pay for its calldata, which would count as their failure.
+const GAS_PER_CALLDATA_BYTE: u64 = 100;
 const MAX_RESULT_BYTES: usize = 1024 * 1024;
 /// Maximum number of `topics0` values in one log query.
 const MAX_TOPICS: usize = 64;
@@ -64,6 +67,13 @@ pub trait ChainReader: Send + Sync {
     /// Calls a contract in the state after block `at`. The request identifies the block by its hash and requires that it is
     /// canonical (EIP-1898).
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError>;
+
+    /// Like [`call`](Self::call), with exactly this gas limit. The host makes all of a plugin's calls through this method. An endpoint that
+    /// grants less gas is [`ChainReadError::Unavailable`]. The default ignores the limit.
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: BlockRef, gas: u64) -> Result<Bytes, ChainReadError> {
+        let _ = gas;
+        self.call(to, data, at).await
+    }
 
     /// Returns the logs of `address` in the blocks `from` to `to`, inclusive, of the chain that ends in `bound`. If `topics0` is not empty,
     /// returns only logs whose first topic is in that list.
@@ -197,6 +207,8 @@ pub(crate) struct Access {
     is_own_listed: bool,
     /// The source chains of the manifest. The first read of each looks up its anchor, and the outcome holds for the whole call.
     sources: BTreeMap<u64, Option<Result<BoundReader, ChainReadError>>>,
+    /// The manifest's `call-gas`.
+    call_gas: u64,
     reads: u32,
 }
 
@@ -207,10 +219,11 @@ impl Access {
         hint: ErrorHint,
         is_own_listed: bool,
         source_chains: &[u64],
+        call_gas: u64,
     ) -> Self {
         let own = BoundReader { reader, bound, runtime: Handle::try_current().ok(), hint, source: None };
         let sources = source_chains.iter().map(|id| (*id, None)).collect_tree();
-        Self { own: Some(own), is_own_listed, sources, reads: 0 }
+        Self { own: Some(own), is_own_listed, sources, call_gas, reads: 0 }
     }
 }
 
@@ -276,12 +289,14 @@ impl CallState {
     ) -> Result<Vec<u8>, wit::ChainError> {
         let chain = self.begin_chain_read(source).await?;
         let to = address(to)?;
-        if data.len() > MAX_CALLDATA_BYTES {
-            return Err(invalid(format!("calldata has {} bytes, at most {MAX_CALLDATA_BYTES}", data.len())));
+        let gas = self.chain.call_gas;
+        let max = (gas / GAS_PER_CALLDATA_BYTE).min(MAX_CALLDATA_BYTES as u64);
+        if data.len() as u64 > max {
+            return Err(invalid(format!("calldata has {} bytes, at most {max} with call-gas = {gas}", data.len())));
         }
         let reader = Arc::clone(&chain.reader);
         let at = chain.block(at).await?;
-        let result = chain.read(async move { reader.call(to, data.into(), at).await }).await?;
+        let result = chain.read(async move { reader.call_with_gas(to, data.into(), at, gas).await }).await?;
         if result.len() > MAX_RESULT_BYTES { Err(too_large(result.len())) } else { Ok(result.into()) }
     }
 

@@ -357,6 +357,7 @@ impl Host {
             limits: manifest.limits,
             imports: manifest.imports.clone(),
             source_chains: manifest.chains.iter().map(|chain| chain.id).collect(),
+            call_gas: manifest.call_gas,
             step_bytes: manifest.state.as_ref().map_or(0, |state| step_bytes(state.bytes)),
             config,
             keyvalue,

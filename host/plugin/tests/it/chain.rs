@@ -70,6 +70,17 @@ pub(crate) const UNKNOWN_BLOCK: [u8; 2] = [1, 2];
 const INVALID_ARGUMENT: [u8; 2] = [1, 3];
 
 #[tokio::test]
+async fn calldata_that_the_gas_limit_may_not_cover_is_an_invalid_argument() {
+    for (len, expected) in [(10_000, [7].as_slice()), (10_001, INVALID_ARGUMENT.as_slice())] {
+        let mut guest = caller(None, len);
+        guest.manifest = format!("call-gas = 1_000_000\n{}", guest.manifest);
+        let plugin = load(&guest).await.unwrap();
+        let responses = plugin.on_task_request(&task(), fixed(Ok(Bytes::from_static(&[7])))).await.unwrap();
+        assert_eq!(responses[0].to_vec(), expected, "{len}");
+    }
+}
+
+#[tokio::test]
 async fn reads_happen_at_the_tasks_block_or_below_it() {
     // The fixture's chain replies with the block's number and the calldata.
     assert_eq!(answer(&caller(None, 4)).await, [100, 1, 2, 3, 4]);

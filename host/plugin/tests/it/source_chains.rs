@@ -50,6 +50,37 @@ impl ChainReader for WithSources {
     }
 }
 
+/// A chain that replies to a call with its gas limit. So do its source chains.
+struct EchoGas;
+
+#[async_trait]
+impl ChainReader for EchoGas {
+    async fn call(&self, _: Address, _: Bytes, _: BlockRef) -> Result<Bytes, ChainReadError> {
+        Ok(Bytes::new())
+    }
+
+    async fn call_with_gas(&self, _: Address, _: Bytes, _: BlockRef, gas: u64) -> Result<Bytes, ChainReadError> {
+        Ok(gas.to_be_bytes().to_vec().into())
+    }
+
+    async fn logs(&self, _: Address, _: &[B256], _: u64, _: u64, _: BlockRef) -> Result<Vec<EventLog>, ChainReadError> {
+        Ok(Vec::new())
+    }
+
+    async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {
+        EchoChain.header(number, bound).await
+    }
+
+    async fn at_number(&self, number: u64, bound: BlockRef) -> Result<BlockRef, ChainReadError> {
+        EchoChain.at_number(number, bound).await
+    }
+
+    async fn source(&self, _: u64, bound: BlockRef) -> Result<(Arc<dyn ChainReader>, BlockRef), ChainReadError> {
+        let reader: Arc<dyn ChainReader> = Arc::new(Self);
+        Ok((reader, bound))
+    }
+}
+
 /// Returns guest code that calls a contract on a source chain. `None` stands for the anchor.
 fn call(chain_id: u64, at: Option<u64>) -> String {
     let (some, number) = at.map_or((0, 0), |number| (1, number));
@@ -90,6 +121,18 @@ async fn a_listed_chain_is_read_at_its_anchor_or_below_it_and_others_are_denied(
         let own = Arc::new(WithSources::default());
         assert_eq!(respond(&echo(&call(chain_id, at)), own.clone()).await.unwrap(), expected, "{chain_id} {at:?}");
         assert_eq!(own.lookups.load(Ordering::Relaxed), lookups, "{chain_id} {at:?}");
+    }
+}
+
+#[tokio::test]
+async fn calls_on_every_chain_have_the_manifests_gas_limit() {
+    for read in [own_call(None, 1), call(40, None)] {
+        let mut guest = echo(&read);
+        guest.imports.push_str(IMPORT_CALL);
+        for (key, gas) in [("", 50_000_000_u64), ("call-gas = 1_000_000", 1_000_000)] {
+            guest.manifest = manifest(&format!("imports = [\"chain\", \"chains\"]\n{key}"), CHAINS);
+            assert_eq!(respond(&guest, Arc::new(EchoGas)).await.unwrap(), gas.to_be_bytes(), "{read}");
+        }
     }
 }
 
