@@ -131,6 +131,10 @@ impl Chain for EmbeddedChain {
         Ok(self.run(move |blockchain| blockchain.call(to, data, at, None)).await??)
     }
 
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
+        Ok(self.run(move |blockchain| blockchain.call_with_gas(to, data, at, gas)).await??)
+    }
+
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
         Ok(self.run(move |blockchain| blockchain.call(READER, data, at, Some(code))).await??)
     }

@@ -36,6 +36,7 @@ struct Call {
     to: Address,
     data: Bytes,
     code: Option<Bytes>,
+    gas: u64,
 }
 
 /// The result of a transaction, before its block has a hash.
@@ -194,13 +195,21 @@ impl Blockchain {
 
     /// Calls a contract. `code` replaces the code at `to`.
     pub fn call(&mut self, to: Address, data: Bytes, at: B256, code: Option<Bytes>) -> Result<Bytes, Error> {
-        self.header_by_hash(at).ok_or(Error::UnknownBlock(at))?;
-        let call = Call { at, to, data, code };
+        self.cached_call(Call { at, to, data, code, gas: CALL_GAS })
+    }
+
+    /// Calls a contract with this gas limit.
+    pub fn call_with_gas(&mut self, to: Address, data: Bytes, at: B256, gas: u64) -> Result<Bytes, Error> {
+        self.cached_call(Call { at, to, data, code: None, gas })
+    }
+
+    fn cached_call(&mut self, call: Call) -> Result<Bytes, Error> {
+        self.header_by_hash(call.at).ok_or(Error::UnknownBlock(call.at))?;
         if let Some((_, known)) = self.call_cache.iter().find(|(known, _)| *known == call) {
             return Ok(known.clone());
         }
-        let Call { data, code, .. } = call.clone();
-        let transaction = TxEnv::builder().kind(TxKind::Call(to)).data(data).gas_limit(CALL_GAS).build_fill();
+        let Call { at, to, data, code, gas } = call.clone();
+        let transaction = TxEnv::builder().kind(TxKind::Call(to)).data(data).gas_limit(gas).build_fill();
         let output = self.simulate(at, transaction, code.map(|code| (to, Bytecode::new_raw(code))))?;
         self.call_cache.truncate(MAX_CACHED_CALLS - 1);
         self.call_cache.push_front((call, output.clone()));

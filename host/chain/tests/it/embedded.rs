@@ -51,6 +51,30 @@ async fn a_copied_contract_has_its_code_and_storage_from_its_block_on() {
     assert_eq!(chain.call(copy, Bytes::new(), header.parent).await, Ok(Bytes::new()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_has_the_gas_that_it_names() {
+    let env = Env::real();
+    let chain = EmbeddedChain::start(on_demand(), &env).unwrap();
+    chain.set_automine(true).await.unwrap();
+    let owner = wallet(1);
+    let setup = Setup { chain: &chain, env: &env, wallet: &owner, timeout: Duration::from_secs(60) };
+    // The code returns `GAS`.
+    let meter = setup.deploy(r#"{"bytecode": "0x665a5f5260205ff35f5260076019f3"}"#, &[]).await.unwrap();
+    let at = chain.head().await.unwrap().block.hash;
+    for gas in [1_000_000_u64, 50_000_000] {
+        let left = chain.call_with_gas(meter, Bytes::new(), at, gas).await.unwrap();
+        assert_eq!(U256::from_be_slice(&left), U256::from(gas - 21_002));
+
+        // Without `to`, the same code runs as init code.
+        let call = serde_json::json!({ "input": "0x5a5f5260205ff3", "gas": format!("{gas:#x}") });
+        let request =
+            serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": "eth_call", "params": [call, "latest"] });
+        let reply = chain.answer(request.to_string().as_bytes()).await;
+        let left: Bytes = serde_json::from_value(reply["result"].clone()).unwrap();
+        assert!((gas - 54_000..gas - 53_000).contains(&U256::from_be_slice(&left).to::<u64>()), "{reply}");
+    }
+}
+
 /// The contract wants 100,000 gas to be left, and uses none of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_succeeds_with_the_estimated_gas_though_it_uses_less() {
