@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use eigenshift_chain::source::SourceChain;
-use eigenshift_chain::{Chain, Header, LogFilter};
+use eigenshift_chain::{Chain, Error, Header, MAX_CALL_GAS};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
+use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 
 use super::anchor::Anchor;
@@ -93,12 +94,12 @@ impl RecordedChain {
     }
 
     /// Calls a contract on the real chain, and records the reply.
-    async fn real_call(&self, chain: &dyn Chain, mut call: Call, at: u64) -> Result<Bytes, ChainReadError> {
+    async fn real_call(&self, chain: &dyn Chain, mut call: Call, at: u64, gas: u64) -> Result<Bytes, ChainReadError> {
         let block = self.real_header(chain, at).await?.block.hash;
-        match chain.call(call.to, call.data.0.clone(), block).await {
+        match chain.call_with_gas(call.to, call.data.0.clone(), block, gas).await {
             Ok(data) => call.returns = Some(TextOrHex(data)),
-            Err(eigenshift_chain::Error::Reverted(data)) => call.reverts = Some(TextOrHex(data)),
-            Err(error) => return Err(unavailable(error)),
+            Err(Error::Reverted(data)) => call.reverts = Some(TextOrHex(data)),
+            Err(error) => return Err(read_error(error)),
         }
         let answer = answer(&call);
         self.reads.captured.add(CapturedRead::Call(call));
@@ -115,7 +116,10 @@ impl RecordedChain {
             return Ok(logs);
         }
         let LogQuery { address, topics0, from, to, .. } = query.clone();
-        let logs = chain.logs(&LogFilter { address, topics0, from, to }).await.map_err(unavailable)?;
+        let mut read = eigenshift_chain::LogQuery::new(vec![EventFilter { address, topics0 }], from, to);
+        // The task's own hash may be synthetic.
+        read.bound = Some(self.real_header(chain, self.bound.number).await?.block);
+        let logs = chain.read_logs(&read).await.map_err(read_error)?;
         self.reads.captured.add(CapturedRead::Logs(query, logs.clone()));
         Ok(logs)
     }
@@ -130,8 +134,17 @@ impl RecordedChain {
     }
 }
 
-fn unavailable(error: eigenshift_chain::Error) -> ChainReadError {
+fn unavailable(error: Error) -> ChainReadError {
     ChainReadError::Unavailable(error.to_string())
+}
+
+/// Gives the plugin the failures that it would get on a node, such as a halt.
+fn read_error(error: Error) -> ChainReadError {
+    match error {
+        Error::TooLarge { .. } | Error::InvalidInput(_) => ChainReadError::InvalidArgument(error.to_string()),
+        error if error.is_deterministic() => ChainReadError::Other(error.to_string()),
+        error => unavailable(error),
+    }
 }
 
 /// Returns the recorded outcome of a call.
@@ -140,15 +153,19 @@ fn answer(call: &Call) -> Result<Bytes, ChainReadError> {
         return Ok(returns.0.clone());
     }
     let data = call.reverts.as_ref().map(|data| data.0.clone()).unwrap_or_default();
-    let why = eigenshift_chain::Error::Reverted(data.clone()).to_string();
+    let why = Error::Reverted(data.clone()).to_string();
     Err(ChainReadError::Reverted { data, why })
 }
 
 #[async_trait]
 impl ChainReader for RecordedChain {
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError> {
+        self.call_with_gas(to, data, at, MAX_CALL_GAS).await
+    }
+
+    async fn call_with_gas(&self, to: Address, data: Bytes, at: BlockRef, gas: u64) -> Result<Bytes, ChainReadError> {
         if let Some(chain) = &self.test_chain {
-            let reply = chain.call(to, data.clone(), at).await?;
+            let reply = chain.call_with_gas(to, data.clone(), at, gas).await?;
             // An address without code returns nothing.
             if !reply.is_empty() {
                 return Ok(reply);
@@ -171,7 +188,7 @@ impl ChainReader for RecordedChain {
         let block = (at.number != self.bound.number).then_some(at.number);
         let call = Call { chain: self.id, to, data: TextOrHex(data), block, returns: None, reverts: None };
         match &self.real {
-            Some(chain) => self.real_call(chain.as_ref(), call, at.number).await,
+            Some(chain) => self.real_call(chain.as_ref(), call, at.number, gas).await,
             None => {
                 let asked = Call { returns: Some(TextOrHex::default()), ..call };
                 Err(self.miss(format!("[[task.call]]\n{}", asked.table())))
@@ -271,6 +288,9 @@ impl ChainReader for RecordedChain {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_chain::{EmbeddedChain, EmbeddedOptions};
+    use eigenshift_env::Env;
+
     use super::super::tasks::parse;
     use super::*;
 
@@ -314,6 +334,22 @@ block = 95
             assert!(matches!(chain.header(Some(90), bound).await, Err(ChainReadError::Unavailable(_))));
         }
         assert_eq!(chain.missed.take(), ["[[task.header]]\nblock = 90\ntime = 0\n"]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_call_beyond_its_gas_limit_fails_as_on_a_node() {
+        let real = EmbeddedChain::start(EmbeddedOptions::default(), &Env::real()).unwrap();
+        let at = real.head().await.unwrap().block;
+        let real: Arc<dyn Chain> = Arc::new(real);
+        // The precompile BLAKE2 F costs 1 gas for each round.
+        let blake = Address::with_last_byte(9);
+        let data = Bytes::from([1_000_000_u32.to_be_bytes().as_slice(), [0; 209].as_slice()].concat());
+        let recorded = |real| RecordedChain::new(at, 0, Arc::default(), real);
+        for chain in [recorded(Some(Arc::clone(&real))), recorded(None).with_test_chain(Arc::clone(&real))] {
+            let halted = chain.call_with_gas(blake, data.clone(), at, 1_000_000).await;
+            assert!(matches!(halted, Err(ChainReadError::Other(_))), "{halted:?}");
+            assert_eq!(chain.call_with_gas(blake, data.clone(), at, 2_000_000).await.unwrap().len(), 64);
+        }
     }
 
     #[tokio::test]
