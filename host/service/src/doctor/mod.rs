@@ -1,13 +1,14 @@
 //! Checks everything that a node needs, and suggests fixes.
 //!
-//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `sources`, `scheme`, `tables`, `batch`,
-//! `permissions`, `earnings`, `history` and `cluster` have the other checks. `finding` collects their outcomes.
+//! This module runs the checks in order, and checks the keys. `machine`, `plugin`, `hosts`, `chain`, `gas`, `sources`, `scheme`, `tables`,
+//! `batch`, `permissions`, `earnings`, `history` and `cluster` have the other checks. `finding` collects their outcomes.
 
 mod batch;
 mod chain;
 mod cluster;
 mod earnings;
 mod finding;
+mod gas;
 mod history;
 mod hosts;
 mod machine;
@@ -172,6 +173,9 @@ async fn check_avs(
     match Operator::connect(env, avs.clone(), files.keys(), node, quorums).await {
         Ok(operator) => {
             chain::check_endpoints(&operator, report).await;
+            for finding in gas::check(&operator.chain, None, &files).await {
+                report.add(&label("gas"), finding);
+            }
             let cluster_quorums = settings.map(|settings| settings.quorums.numbers.as_slice()).unwrap_or_default();
             chain::check_registration(&operator, cluster_quorums, report).await;
             let configured = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());

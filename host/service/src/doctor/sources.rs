@@ -10,8 +10,8 @@ use eigenshift_plugin::{Manifest, manifest};
 
 use super::finding::Finding::{self, Failed, Note, Passed, Warning};
 use super::finding::Report;
+use super::gas;
 use super::history::check_retention;
-use crate::config::{AvsConfig, ChainConfig};
 use crate::operator::Operator;
 use crate::run::AvsFiles;
 
@@ -23,7 +23,17 @@ pub(super) async fn check(operator: &Operator, files: &AvsFiles, deadline_ms: u6
     for configured in &avs.chains {
         let declared = declared.iter().find(|declared| declared.id == configured.id);
         let label = format!("{} chain {}", avs.id, configured.id);
-        match find_anchor(env, avs, configured, declared, time).await {
+        let source = match avs.connect(&configured.rpc, Some(configured.id), env).await {
+            Ok(source) => source,
+            Err(error) => {
+                report.add(&label, Failed(format!("{error}; check `id` and `rpc` in its [[avs.chain]]")));
+                continue;
+            }
+        };
+        for finding in gas::check(&source, Some(configured.id), files).await {
+            report.add(&format!("{label} gas"), finding);
+        }
+        match find_anchor(env, Arc::new(source), declared, time).await {
             Ok((source, anchor)) => {
                 report.add(&label, check_anchor(&*source, anchor).await);
                 for finding in check_retention(&*source, anchor, deadline_ms, "its [[avs.chain]]").await {
@@ -38,15 +48,10 @@ pub(super) async fn check(operator: &Operator, files: &AvsFiles, deadline_ms: u6
 /// `time` is the timestamp of the newest block of the AVS's chain.
 async fn find_anchor(
     env: &Env,
-    avs: &AvsConfig,
-    configured: &ChainConfig,
+    chain: Arc<dyn Chain>,
     declared: Option<&manifest::SourceChain>,
     time: u64,
 ) -> Result<(Arc<dyn Chain>, Header), Finding> {
-    let chain: Arc<dyn Chain> = match avs.connect(&configured.rpc, Some(configured.id), env).await {
-        Ok(chain) => Arc::new(chain),
-        Err(error) => return Err(Failed(format!("{error}; check `id` and `rpc` in its [[avs.chain]]"))),
-    };
     let head = chain.heads().borrow().block.number;
     let Some(declared) = declared else {
         let note = format!("the endpoint is at block {head}, but the configured plugin does not use this chain");
