@@ -1,7 +1,9 @@
 //! All attacks, in one table.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_state::Map;
 use eigenshift_types::Bundle;
 use wit_component::StringEncoding;
 
@@ -28,6 +30,8 @@ pub struct Attack {
     pub reaches: Option<&'static str>,
     /// How much the host's heap may grow during one attempt.
     pub heap_bytes: usize,
+    /// If set, the attack is a step that must empty this shared map.
+    pub map: Option<Arc<Map>>,
 }
 
 pub(super) fn attack(name: &'static str, tries: &'static str, bundle: Bundle, ends: &'static str) -> Attack {
@@ -40,6 +44,7 @@ pub(super) fn attack(name: &'static str, tries: &'static str, bundle: Bundle, en
         answers: None,
         reaches: None,
         heap_bytes: 32 << 20,
+        map: None,
     }
 }
 

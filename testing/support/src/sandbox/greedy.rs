@@ -1,6 +1,9 @@
 //! The rows of the table of attacks that go after the host's budget: one for each import, and one for each resource.
 
+use std::sync::Arc;
+
 use eigenshift_plugin::files::RELEASE_SECTION;
+use eigenshift_state::{Draft, MAX_BYTES};
 use eigenshift_types::Bundle;
 use serde_json::json;
 
@@ -167,6 +170,53 @@ fn loading() -> Vec<Attack> {
 
 pub(super) fn rows() -> Vec<Attack> {
     [imports(), resources(), loading()].into_iter().flatten().collect()
+}
+
+/// Rows that only a [`Stage`](super::stage::Stage) runs, because a node would need contracts for them.
+pub fn staged() -> Vec<Attack> {
+    let mut queue = Draft::new(Arc::default(), MAX_BYTES);
+    (0..30_000_u32).for_each(|number| queue.set(number.to_be_bytes().to_vec(), Some(vec![1])).unwrap());
+    let mut popping = Guest {
+        imports: r#"
+            (import "eigenshift:state/store@0.1.0" "scan" (func $scan (param i32 i32 i32 i32)))
+            (import "eigenshift:state/store@0.1.0" "set" (func $set (param i32 i32 i32 i32 i32 i32)))"#
+            .to_owned(),
+        manifest: manifest(
+            "imports = [\"state\"]\n[[state.events]]\naddress = \"service-manager\"",
+            "fuel = 100_000_000_000",
+        ),
+        ..Guest::default()
+    };
+    // The list of entries is at the address 8196, and its length at 8200. An entry begins with its key.
+    let pop_all = format!(
+        "(local $entry i32) (block $empty (loop $more
+           (call $scan (i32.const 0) (i32.const 0) (i32.const 1) {OUT})
+           (br_if $empty (i32.eqz (i32.load (i32.const 8200))))
+           (local.set $entry (i32.load (i32.const 8196)))
+           (call $set (i32.load (local.get $entry)) (i32.load offset=4 (local.get $entry))
+             (i32.const 0) (i32.const 0) (i32.const 0) {OUT})
+           (br $more))) {}",
+        result(&[0])
+    );
+    popping.world += "import eigenshift:state/store@0.1.0;";
+    popping.export("eigenshift:state/fold@0.1.0", &[("step", pop_all)]);
+    let read = format!(
+        "(call $call (i32.const 2112) (i32.const 20) (i32.const 0) (i32.const 0) (i32.const 0) (i64.const 0) {OUT})"
+    );
+    let reading =
+        Guest { imports: IMPORT_CALL.to_owned(), ..Guest::with("on-task-request", &(read.repeat(60) + &answer())) };
+    vec![
+        Attack {
+            map: Some(queue.commit()),
+            ..attack(
+                "emptied queue",
+                "to make each scan walk over the keys that it has removed",
+                popping.bundle(),
+                FINE,
+            )
+        },
+        attack("burst of reads", "to overdraw the rate of chain reads with calls that succeed", reading.bundle(), FINE),
+    ]
 }
 
 /// Rows whose component is a release file. Only a node reads those.

@@ -119,6 +119,7 @@ fn signature(function: &str) -> String {
         "on-leader-process-task-response" | "on-trigger" | "on-chain-event" | "submit" => {
             "(param i32) (result i32)".to_owned()
         }
+        "step" => "(param i32 i32) (result i32)".to_owned(),
         "event-filters" => "(param i32 i32 i64 i32 i32) (result i32)".to_owned(),
         "next" => "(param i32 i32 i32 i32 i32 i32 i32) (result i32)".to_owned(),
         "is-registered-operator" | "fetch-operator-url" => {
@@ -242,6 +243,9 @@ impl Guest {
         }
         if self.world.contains("eigenshift:chains/") {
             resolve.push_path(wit_folder().join("../chains-v0.1")).unwrap();
+        }
+        if self.world.contains("eigenshift:state/") {
+            resolve.push_path(wit_folder().join("../state-v0.1")).unwrap();
         }
         for package in ["config", "keyvalue", "secrets"] {
             resolve.push_path(wit_folder().join("../deps").join(package)).unwrap();

@@ -1,15 +1,17 @@
 //! A plugin host with two tenants (AVSs): an attacker and another one.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{CompileLimits, Compiler, Grants, Host, HostOptions, LoadError, Plugin, Tenant, TenantOptions};
+use eigenshift_state::{Draft, MAX_BYTES};
 use eigenshift_types::Bytes;
 
 use super::attacks::{Attack, FINE};
-use super::fixtures::{chain, options, task};
+use super::fixtures::{chain, options, service, task};
 use super::guest::Guest;
 
 /// Delay before a refused bundle is loaded again. On a real host, operators must approve each load.
@@ -37,6 +39,15 @@ impl Stage {
         Self { attacker: host.tenant_with(TenantOptions::default()), host, other }
     }
 
+    /// Returns the same stage with an attacker that has all its CPU credit, and no debt of reads.
+    pub fn with_new_attacker(&self) -> Self {
+        Self {
+            attacker: self.host.tenant_with(TenantOptions::default()),
+            host: self.host.clone(),
+            other: self.other.clone(),
+        }
+    }
+
     pub async fn load(&self, attack: &Attack) -> Result<Plugin, String> {
         let loaded = self.host.load_for(&self.attacker, attack.bundle.clone(), &Grants::all()).await;
         loaded.map_err(|error| match &error {
@@ -54,6 +65,13 @@ impl Stage {
                 Err(code) => return code,
             },
         };
+        if let Some(map) = &attack.map {
+            return match plugin.step(&service(), &[], Draft::new(Arc::clone(map), MAX_BYTES)).await {
+                Err(error) => error.code().to_owned(),
+                Ok(draft) if draft.scan(&[]).next().is_some() => "entries left".to_owned(),
+                Ok(_) => FINE.to_owned(),
+            };
+        }
         match plugin.on_task_request(&task(), chain()).await {
             Err(error) => error.code().to_owned(),
             Ok(answers) => match attack.answers {
