@@ -76,7 +76,36 @@ tests:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
               summary: "The signature of a is missing from over 90 % of the results of x"
-              description: "The other operators consistently respond first, so this one may lose rewards. Look for a slow plugin, endpoint or network."
+              description: "This operator may lose rewards. If `eigenshift status` says that it was outvoted, its responses differ: suspect the endpoint in `rpc`. Otherwise it abstains or responds late: check its log, and the speed of its plugin, endpoint and network."
+  - interval: 1m
+    input_series:
+      # a loses one step, b one other task, and c a quarter of its tasks.
+      - series: 'eigenshift_outvoted_total{avs="x",instance="a",kind="step"}'
+        values: 0x9 1x20
+      - series: 'eigenshift_own_responses_total{avs="x",instance="a",result="missed"}'
+        values: 0+20x30
+      - series: 'eigenshift_outvoted_total{avs="x",instance="b",kind="task"}'
+        values: 0x9 1x20
+      - series: 'eigenshift_own_responses_total{avs="x",instance="b",result="missed"}'
+        values: 0+20x30
+      - series: 'eigenshift_outvoted_total{avs="x",instance="c",kind="task"}'
+        values: 0+5x30
+      - series: 'eigenshift_own_responses_total{avs="x",instance="c",result="missed"}'
+        values: 0+20x30
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EigenShiftOutvoted
+      - eval_time: 20m
+        alertname: EigenShiftOutvoted
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "Responses of a differ from the results of x"
+              description: "`eigenshift status` names a task and the suspect endpoints. For a step of shared state, compare their logs with another provider's, and replace an endpoint that omits or alters events. For other tasks, also check the plugin's configuration and services."
+          - exp_labels: {avs: "x", instance: "c"}
+            exp_annotations:
+              summary: "Responses of c differ from the results of x"
+              description: "`eigenshift status` names a task and the suspect endpoints. For a step of shared state, compare their logs with another provider's, and replace an endpoint that omits or alters events. For other tasks, also check the plugin's configuration and services."
   - interval: 1m
     input_series:
       # The member has been down since this node started.

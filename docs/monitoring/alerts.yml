@@ -104,7 +104,16 @@ groups:
         for: 10m
         annotations:
           summary: "The signature of {{ $labels.instance }} is missing from over 90 % of the results of {{ $labels.avs }}"
-          description: The other operators consistently respond first, so this one may lose rewards. Look for a slow plugin, endpoint or network.
+          description: "This operator may lose rewards. If `eigenshift status` says that it was outvoted, its responses differ: suspect the endpoint in `rpc`. Otherwise it abstains or responds late: check its log, and the speed of its plugin, endpoint and network."
+      - alert: EigenShiftOutvoted
+        # Steps are deterministic. Responses to other tasks may differ by chance.
+        expr: |
+          sum by (avs, instance) (increase(eigenshift_outvoted_total{kind="step"}[1h])) > 0
+            or sum by (avs, instance) (increase(eigenshift_outvoted_total[1h]))
+              > 0.1 * sum by (avs, instance) (increase(eigenshift_own_responses_total[1h]))
+        annotations:
+          summary: "Responses of {{ $labels.instance }} differ from the results of {{ $labels.avs }}"
+          description: "`eigenshift status` names a task and the suspect endpoints. For a step of shared state, compare their logs with another provider's, and replace an endpoint that omits or alters events. For other tasks, also check the plugin's configuration and services."
       - alert: EigenShiftMemberSilent
         expr: eigenshift_member_silent_seconds > 60
         for: 1m

@@ -118,7 +118,7 @@ const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
 ];
 
 /// Events with a metric of their own: counter, metric name, help text and label.
-const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 6] = [
+const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 7] = [
     (Counter::Loss, "transaction_losses", "Transactions that cost their sender more than came back", "reason"),
     (Counter::TriggerGivenUp, "triggers_given_up", "Slots and requests that ended without a result", "kind"),
     (Counter::Reorg, "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across"),
@@ -128,6 +128,7 @@ const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 6] = [
         "Questions that ended without a result from this cluster, by reason",
         "reason",
     ),
+    (Counter::Outvoted, "outvoted", "Tasks whose result differs from the response of this operator", "kind"),
     (Counter::Task, "tasks", "Ended tasks, by outcome", "outcome"),
     (
         Counter::OwnResponse,

@@ -88,6 +88,9 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
     for endpoint in &status.endpoints {
         println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "healthy".to_owned()));
     }
+    if let Some(warning) = &status.outvoted {
+        println!("WARNING: {warning}");
+    }
     for chain in &status.source_chains {
         println!(
             "source chain {} is at block {}, and is read with a lag of {} s",

@@ -491,6 +491,9 @@ pub struct AvsStatus {
     /// The endpoints of the AVS's chain.
     #[serde(default)]
     pub endpoints: Vec<EndpointStatus>,
+    /// A warning, if a recent result differs from the response that this node has computed. It names the suspects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outvoted: Option<String>,
     /// The other chains that the active bundle reads.
     #[serde(default)]
     pub source_chains: Vec<SourceStatus>,

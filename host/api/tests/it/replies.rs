@@ -199,6 +199,7 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
                       "pending": { "count": 2, "nonce": 7, "offered_fee": "2 gwei", "base_fee": "6 gwei" } },
         "head": block(),
         "head_age_ms": 7,
+        "outvoted": "why",
         "endpoints": [{ "url": "https://rpc.example", "out": "why", "behind_seconds": 40, "refuses": { "eth_getLogs": "why" } }],
         "clock_error_ms": null,
     }));

@@ -77,6 +77,7 @@ impl AvsHandle {
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
+            .chain(self.health.outvoted.warning(self.ctx.now()))
             .chain(self.queue.unreadable_block().map(archive_advice))
             .chain(waiting.into_iter().map(|(digest, why)| format!("bundle {digest} waits: {why}")))
             .chain(self.queue.pruned_logs_warning())
@@ -208,6 +209,7 @@ impl AvsHandle {
             head_age_ms,
             signers,
             endpoints: ctx.chain.endpoints(),
+            outvoted: self.health.outvoted.warning(now),
             source_chains,
             state: shared_map,
             clock_error_ms: self.health.clocks.error(ctx.env.clock.as_ref()),

@@ -8,6 +8,7 @@
 //! - this file: the interface to the other parts of the engine.
 //! - `own`: what this node knows about its own health. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint lags, or its clock is wrong. `contacts`: which members reply, and how fast.
+//! - [`outvoted`]: whether results differ from this node's responses.
 //! - [`rules`]: whether evidence accuses the leader. [`deadline`]: when work is overdue, and for how long long calls excuse that.
 //! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: gets them replaced.
 //! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
@@ -20,6 +21,7 @@ mod heads;
 pub(crate) mod impeach;
 pub(crate) mod inbound;
 pub(crate) mod judge;
+pub(crate) mod outvoted;
 mod own;
 pub(crate) mod reach;
 pub(crate) mod rules;
@@ -46,6 +48,7 @@ pub(crate) use contacts::Contacts;
 use contacts::Latency;
 pub(crate) use heads::PeerHeads;
 use inbound::Silence;
+use outvoted::Outvoted;
 pub(crate) use own::ChainRead;
 use own::OwnHealth;
 pub(crate) use reach::reaches;
@@ -68,6 +71,7 @@ pub(crate) struct Health {
     changed: Notify,
     pub contacts: Contacts,
     pub clocks: Clocks,
+    pub outvoted: Outvoted,
     silence: watch::Sender<Option<Silence>>,
     /// Why the cluster cannot accept this node as outbound-only, although it is configured that way.
     pub outbound_only_error: Mutex<Option<String>>,
@@ -85,6 +89,7 @@ impl Health {
             changed: Notify::new(),
             contacts: Contacts::default(),
             clocks: Clocks::default(),
+            outvoted: Outvoted::default(),
             silence: watch::Sender::new(None),
             outbound_only_error: Mutex::default(),
             peer_heads,

@@ -7,6 +7,7 @@ use eigenshift_types::{Address, Outcome, TaskIndex};
 use crate::context::AvsContext;
 use crate::diagnosis::causes::Cause;
 use crate::diagnosis::findings::EndedAttempt;
+use crate::health::outvoted::Outvoted;
 use crate::status::Signers;
 use crate::tasks::submit::is_disposable;
 use crate::telemetry::answers::Answers;
@@ -168,10 +169,12 @@ impl Outcomes {
         &mut self,
         ctx: &AvsContext,
         answers: &Answers,
+        outvoted: &Outvoted,
         times: &Times,
         count_open: impl Fn(&State) -> usize,
     ) {
         let mut sample = Sample::default();
+        let mut losses = Vec::new();
         let (ended, closed, retries): (Vec<EndedTask>, Vec<Closed>, Vec<_>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
@@ -189,7 +192,10 @@ impl Outcomes {
                     })
             };
             let ended = state.ended_since(before.ends).filter(|task| !is_reported(task));
-            let ended = ended.inspect(|task| record_attempt(ctx, state, task, times, &mut sample));
+            let ended = ended.inspect(|task| {
+                record_attempt(ctx, state, task, times, &mut sample);
+                losses.extend(outvoted.loss(task, ctx.service.service_manager));
+            });
             let ended: Vec<_> = ended
                 .filter(|task| !is_delayed(ctx, state, task))
                 .filter_map(|task| EndedTask::of(state, task, own))
@@ -205,6 +211,10 @@ impl Outcomes {
             tracing::info!(tasks = ?done, "{} results certified", done.len());
         }
         ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers, is_summarized));
+        for loss in losses {
+            ctx.counters.add(Counter::Outvoted, loss.kind());
+            outvoted.warn(loss, &ctx.chain.endpoints(), ctx.now());
+        }
         // Anybody can ask an invalid question.
         let mut closings = closed.iter().map(|closed| closed.why).chain(retries.iter().map(|(_, _, why)| *why));
         sample.has_loss |= closings.any(|why| why.leaves_unanswered() && why != Closing::Rejected);

@@ -74,7 +74,8 @@ impl Runner {
             plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
-                outcomes.report_new(ctx, &submitter.answers, &self.times, &self.count_open);
+                let outvoted = &responder.audit.health.outvoted;
+                outcomes.report_new(ctx, &submitter.answers, outvoted, &self.times, &self.count_open);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },

@@ -47,6 +47,7 @@ pub enum Counter {
     NoAnswer,
     Observation,
     OperatorSet,
+    Outvoted,
     OwnResponse,
     Panic,
     Payment,
@@ -86,6 +87,7 @@ impl Counter {
         match self {
             Self::Task => OUTCOME_NAMES.into(),
             Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST]).collect(),
+            Self::Outvoted => vec!["step", "task"],
             Self::OwnResponse => vec!["in-certificate", "missed"],
             Self::TriggerGivenUp => vec!["slot", "request"],
             Self::Loss => LossReason::ALL.map(LossReason::name).into(),

@@ -129,7 +129,10 @@ impl Responder {
             self.settle_long_call(task, signed.as_ref().err());
         }
         let signed = signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error))?;
-        signed.0.iter().for_each(|response| self.audit.own_responses.add(task.id(), response));
+        for response in &signed.0 {
+            self.audit.own_responses.add(task.id(), response);
+            self.audit.health.outvoted.note_computed(task, response);
+        }
         Ok(signed)
     }
 
