@@ -211,6 +211,7 @@ impl Blockchain {
                 value(found.map(|(block, position, found)| transaction(found, position, block)))
             }
             "eth_getTransactionReceipt" => value(self.full_receipt(parameter(params, 0)?)),
+            "eth_getBlockReceipts" => value(self.block(params, 0).ok().map(|block| self.block_receipts(block))),
             "eth_getBlockByNumber" | "eth_getBlockByHash" => {
                 let full_transactions: Option<bool> = parameter(params, 1)?;
                 value(self.block(params, 0).ok().map(|block| full_block(block, full_transactions.unwrap_or(false))))
@@ -305,6 +306,10 @@ impl Blockchain {
             to: transaction.body.to.to().copied(),
             contract_address: receipt.contract,
         })
+    }
+
+    fn block_receipts(&self, block: &Block) -> Vec<rpc::TransactionReceipt> {
+        block.transactions.iter().filter_map(|transaction| self.full_receipt(transaction.hash)).collect()
     }
 
     fn eth_get_logs(&self, filter: &rpc::Filter) -> RpcResult {

@@ -97,6 +97,25 @@ async fn a_transaction_succeeds_with_the_estimated_gas_though_it_uses_less() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_blocks_bloom_receipts_and_logs_agree() {
+    let chain = EmbeddedChain::start(on_demand(), &Env::real()).unwrap();
+    let result = async |method: &str, parameter: serde_json::Value| {
+        let request = serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": [parameter] });
+        chain.answer(request.to_string().as_bytes()).await["result"].clone()
+    };
+    // Init code: `PUSH0 PUSH0 LOG0`.
+    let emit = TransactionRequest { data: vec![0x5f, 0x5f, 0xa0].into(), ..TransactionRequest::default() };
+    chain.send(&chain.prepare(&wallet(1), &emit, 0, 0).await.unwrap()).await.unwrap();
+    let hash = serde_json::json!(chain.mine_now().await.unwrap().block.hash);
+    let receipts = result("eth_getBlockReceipts", hash.clone()).await;
+    let logs = result("eth_getLogs", serde_json::json!({ "blockHash": hash })).await;
+    assert_eq!(logs[0]["transactionIndex"], "0x0");
+    assert_eq!(receipts[0]["logs"], logs);
+    assert_eq!(result("eth_getBlockByHash", hash).await["logsBloom"], receipts[0]["logsBloom"]);
+    assert!(result("eth_getBlockReceipts", serde_json::json!("0x99")).await.is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn json_rpc_errors_have_geths_codes_and_explain_reverts() {
     let chain = EmbeddedChain::start(on_demand(), &Env::real()).unwrap();
     let error = async |method: &str, parameter: serde_json::Value| {
