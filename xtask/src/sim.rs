@@ -101,6 +101,10 @@ impl Options {
         Self { scenario: Some("unsteady".to_owned()), ..Self::default() }
     }
 
+    fn faulty_endpoints() -> Self {
+        Self { scenario: Some("faulty-endpoints".to_owned()), ..Self::default() }
+    }
+
     fn range(&self) -> Range<u64> {
         self.from..self.from.saturating_add(self.seeds)
     }
@@ -332,6 +336,8 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
         Options { seeds: 3, slow: true, ..Options::ecdsa() },
         // The first two have the adversary, and the second has a map of several parts.
         Options { seeds: 3, state: true, ..Options::ecdsa() },
+        // Three seeds cover all faults. The next three repeat them behind load balancers.
+        Options { seeds: 6, ..Options::faulty_endpoints() },
         Options { seeds: 3, captured: true, ..Options::ecdsa() },
     ];
     check_runs(modes.iter().flat_map(|mode| mode.range().map(|seed| sim_command(&program, seed, mode))), false)
@@ -364,6 +370,7 @@ pub fn search(workspace: &Workspace) -> Result<Search<'_>> {
         Options::unsteady(),
         Options { state: true, ..Options::default() },
         Options { captured: true, ..Options::default() },
+        Options::faulty_endpoints(),
     ];
     let trial = move |number, _| {
         let (mode, seed) = Search::in_turn(&modes, number)?;

@@ -14,6 +14,7 @@
 //!   `unsteady`: its web service and its chain reads, when they give operators different results.
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
+//! - `providers`: JSON-RPC endpoints that give wrong replies. `reads`: the real client's reads from them, and their judge.
 //! - `captured`: a leader overwrites the other nodes' ledgers.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
@@ -52,8 +53,10 @@ mod observations;
 mod observer;
 mod outages;
 mod ports;
+mod providers;
 mod publishers;
 mod questions;
+mod reads;
 mod recorder;
 mod registry;
 mod releases;
@@ -174,6 +177,7 @@ fn options() -> Option<Options> {
     let mut has_changes = false;
     let mut has_slow_calls = false;
     let mut has_state = false;
+    let mut has_providers = false;
     let mut is_captured = false;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
@@ -200,6 +204,10 @@ fn options() -> Option<Options> {
                 if name == state::ATTACK_SCENARIO {
                     has_state = true;
                     options.adversary = true;
+                    continue;
+                }
+                if name == state::ENDPOINTS_SCENARIO {
+                    has_providers = true;
                     continue;
                 }
                 let cases = batches::CASES.iter().map(|case| case.name).chain(source_faults::NAMES);
@@ -252,6 +260,9 @@ fn options() -> Option<Options> {
         options.captured = Some((format!("--captured --scheme {scheme}"), plan));
     }
     options.state = has_state.then(|| state::Plan::draw(options.seed, scheme, options.adversary));
+    if has_providers {
+        options.state = Some(state::Plan::with_providers(options.seed, scheme));
+    }
     let max_nodes = if options.traffic { 1024 } else { 9 };
     if !(3..=max_nodes).contains(&options.nodes) {
         return None;
@@ -377,8 +388,12 @@ async fn call_slowly(options: &Options, how: &str, plan: Plan) -> String {
 async fn share_state(options: &Options, plan: state::Plan) -> String {
     let seed = options.seed;
     let scheme = if plan.scheme == Scheme::Ecdsa { "ecdsa" } else { "bls" };
-    let adversary = if options.adversary { " --adversary" } else { "" };
-    let name = format!("cargo xtask sim --seed {seed} --state{adversary} --scheme {scheme} --verbose\n  {plan:?}");
+    let how = match (plan.shape.has_providers, options.adversary) {
+        (true, _) => "--scenario faulty-endpoints",
+        (false, true) => "--state --adversary",
+        (false, false) => "--state",
+    };
+    let name = format!("cargo xtask sim --seed {seed} {how} --scheme {scheme} --verbose\n  {plan:?}");
     let cluster = start_planned(options, name, plan.cluster(), plan.scheme, plan.operators, Truth::default()).await;
     let summary = state::run(&cluster, plan, Dice::new(seed ^ 0xbad)).await;
     format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))

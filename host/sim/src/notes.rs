@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 
 use crate::callbacks::{event_filter, invalid_task, malformed, new_task, signable, transaction, trap, view};
 use crate::questions::{isAnsweredCall, key};
+use crate::reads::Reader;
 
 sol! {
     #[derive(Debug)]
@@ -53,6 +54,8 @@ const CODE: &str = include_str!("../contracts/out/Notes.json");
 /// Inside the AVS's directory, as in a real node.
 pub const DIRECTORY: &str = "/data/avs/oracle/state";
 const TIMER_INTERVAL: Duration = Duration::from_secs(3);
+/// The contract ignores what follows the checkpoint in a response, but the signatures cover it.
+const CHECKPOINT_BYTES: usize = 96;
 
 /// An event writes or erases the key that is its number modulo this.
 pub const KEYS: u64 = 23;
@@ -89,6 +92,8 @@ pub struct Shape {
     pub is_large: bool,
     /// Whether the first release has room for only a few keys.
     pub starts_small: bool,
+    /// Whether the logic reads from the endpoints of `providers`.
+    pub has_providers: bool,
 }
 
 /// What the logic of all operators shares with the run.
@@ -114,6 +119,8 @@ pub struct Host {
     pub operator: u64,
     pub contract: Address,
     pub chain: Arc<dyn Chain>,
+    /// If set, steps read through it instead of `chain`, and each response also covers a plugin's reads.
+    pub reader: Option<Reader>,
     pub disk: SimDisk,
     pub dice: Dice,
     pub store: Arc<Store>,
@@ -141,17 +148,18 @@ fn question(task: &Task) -> Result<(Question, Step), CallError> {
 
 impl Folder {
     pub fn new(host: &Arc<Host>, digest: B256, serial: u8, is_shadow: bool) -> Self {
-        let Shape { seed, is_large, starts_small } = host.shape;
+        let Shape { seed, is_large, starts_small, has_providers } = host.shape;
         let dice = Dice::new(seed ^ ((u64::from(serial) + 1) << 48));
         let ballast = if is_large { u64::from(BALLAST_KEYS) * (6 + 32 * BALLAST_WORDS as u64) } else { 0 };
         let filter = |topic| event_filter(host.contract, topic);
         let settings = Settings {
             bytes: ballast + if starts_small && serial == 0 { 300 } else { 1000 },
-            events_per_step: 4 + dice.below(9) as u32,
+            events_per_step: dice.below(9) as u32 + if has_providers { 32 } else { 4 },
             blocks_per_step: 20 + dice.below(60),
             filters: vec![filter(Written::SIGNATURE_HASH), filter(Erased::SIGNATURE_HASH)],
         };
-        let state = SharedState::new(Arc::clone(&host.store), settings, Arc::clone(&host.chain), is_shadow);
+        let chain = host.reader.as_ref().map_or(&host.chain, |reader| &reader.for_steps);
+        let state = SharedState::new(Arc::clone(&host.store), settings, Arc::clone(chain), is_shadow);
         Self { host: Arc::clone(host), digest, serial, state }
     }
 
@@ -197,7 +205,8 @@ impl Folder {
     /// The digest is that of `AvsBase`.
     fn signable(&self, task: &Task, payload: &Bytes) -> Result<Signable, CallError> {
         let (question, step) = question(task)?;
-        let root = Checkpoint::abi_decode_validate(payload).map_err(invalid_task)?.root;
+        let checkpoint = payload.get(..CHECKPOINT_BYTES).unwrap_or_default();
+        let root = Checkpoint::abi_decode_validate(checkpoint).map_err(invalid_task)?.root;
         let question = keccak256(question.abi_encode());
         let digest = keccak256((task.service.chain_id, self.host.contract, question, keccak256(payload)).abi_encode());
         if root != step.start.root {
@@ -227,7 +236,19 @@ impl Callbacks for Folder {
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
-        Ok(vec![self.state.step(task, async |events, map| self.fold(events, map)).await?])
+        let host = self.host.as_ref();
+        let folded: Mutex<Vec<EventLog>> = Mutex::default();
+        let response = self.state.step(task, async |events, map| {
+            folded.lock().extend_from_slice(events);
+            self.fold(events, map)
+        });
+        let response = response.await;
+        let Some(reader) = &host.reader else { return Ok(vec![response?]) };
+        // Both run even if one fails, so that neither hides a wrong result of the other.
+        let start = question(task)?.1.start;
+        let response = reader.judge_step(host, start, folded.into_inner(), response).await;
+        let reads = reader.read(host, task.reference_block).await?;
+        Ok(vec![[response?.to_vec(), reads.to_vec()].concat().into()])
     }
 
     async fn on_submit_task_to_leader(

@@ -65,6 +65,11 @@ fn a_captured_ledger_gets_nothing_false_signed_and_the_seed_is_deterministic() {
 }
 
 #[test]
+fn faulty_endpoints_get_no_wrong_read_signed_and_the_seed_is_deterministic() {
+    is_deterministic(&["--scenario", "faulty-endpoints", "--seed", "3"]);
+}
+
+#[test]
 fn a_captured_ledger_cannot_lower_the_threshold_of_observers() {
     passes("captured-threshold");
 }

@@ -39,6 +39,7 @@ use crate::cosigners::Cosigners;
 use crate::endpoint::Endpoint;
 use crate::notes::{self, Notebook};
 use crate::questions::{self, Digests};
+use crate::reads::{self, Reader};
 use crate::registry;
 use crate::releases::Catalogue;
 use crate::report::{fail, untested};
@@ -143,6 +144,8 @@ pub struct Cluster {
     pub operators: Vec<Operator>,
     pub neighbour: Option<Neighbour>,
     pub source: Option<Arc<Source>>,
+    /// One for each operator, if the logic reads from the endpoints of `providers`.
+    pub readers: Vec<Reader>,
     /// While set, no faults are injected into the AVS's logic, and timers create no tasks.
     pub calm: Arc<AtomicBool>,
     /// Whether the AVS's logic returns a different result on each call.
@@ -294,6 +297,10 @@ impl Cluster {
         } else {
             Address::repeat_byte(5)
         };
+        let readers = match attack.and_then(|attack| attack.state).is_some_and(|shape| shape.has_providers) {
+            true => set_up("the providers", Box::pin(reads::connect(seed, &world, &chain, &by_owner))).await,
+            false => Vec::new(),
+        };
         set_up("the operators", registry::register(&by_owner, registry, &keys)).await;
         // A task's reference block is older than the head, and the operators must be registered at that block.
         sleep(fees.block_interval * 3).await;
@@ -389,6 +396,7 @@ impl Cluster {
             operators,
             neighbour,
             source,
+            readers,
             calm: Arc::new(AtomicBool::new(true)),
             nondeterministic: Arc::default(),
             noisy: Arc::default(),

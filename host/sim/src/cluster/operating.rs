@@ -87,6 +87,7 @@ impl Cluster {
                     operator: operator.number,
                     contract: self.service.service_manager,
                     chain: Arc::clone(&chain),
+                    reader: self.readers.get(operator.number as usize - 1).cloned(),
                     disk: operator.disk(),
                     dice: self.dice.clone(),
                     store: notes::store(env),

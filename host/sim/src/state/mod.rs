@@ -4,8 +4,9 @@
 //! copy of the map survives, and no reorg passes finality.
 //!
 //! # Layout
-//! - this file: what a seed selects, and the run. `judge`: the verdict.
+//! - this file: what a seed selects, and the run. `judge`: the verdict. `endpoints`: the run of `faulty-endpoints`.
 
+mod endpoints;
 mod judge;
 
 use std::path::Path;
@@ -30,6 +31,7 @@ use crate::notes::{
     Asked, BROKEN_RELEASE, DIRECTORY, HEAVY, MAX_HEAVY_EVENTS, Shape, StateAdvanced, advanceCall, decode, file_of,
     noteCall, resetStateCall,
 };
+use crate::providers;
 use crate::questions::Style;
 use crate::report::{self, fail, untested};
 use crate::storm::{self, check_memory, isolate_for, publish};
@@ -37,6 +39,8 @@ use judge::Judge;
 
 /// Like `--state`, with an adversary in every seed.
 pub const ATTACK_SCENARIO: &str = "state-attacked";
+/// The logic reads through the real JSON-RPC client, from the endpoints of `providers`. There are no other faults.
+pub const ENDPOINTS_SCENARIO: &str = "faulty-endpoints";
 
 /// Covers a suspension.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -72,7 +76,7 @@ enum Change {
 pub struct Plan {
     pub operators: u64,
     pub scheme: Scheme,
-    shape: Shape,
+    pub shape: Shape,
     is_attacked: bool,
     changes: [Change; 3],
 }
@@ -87,10 +91,15 @@ impl Plan {
         Self {
             operators: if dice.once_in(4) { 5 } else { 4 },
             scheme: scheme.unwrap_or(if seed % 17 == 16 { Scheme::default() } else { Scheme::Ecdsa }),
-            shape: Shape { seed, is_large: seed % 11 == 1, starts_small: dice.once_in(4) },
+            shape: Shape { seed, is_large: seed % 11 == 1, starts_small: dice.once_in(4), has_providers: false },
             is_attacked: is_attacked || seed % 5 < 2,
             changes,
         }
+    }
+
+    pub fn with_providers(seed: u64, scheme: Option<Scheme>) -> Self {
+        let shape = Shape { seed, is_large: false, starts_small: false, has_providers: true };
+        Self { operators: providers::OPERATORS, shape, is_attacked: false, ..Self::draw(seed, scheme, false) }
     }
 
     /// A fifth operator is a learner.
@@ -144,6 +153,9 @@ impl Run<'_> {
     /// Returns how long the checkpoint took to include all events after the faults.
     async fn play(&self) -> Duration {
         let Self { cluster, dice, judge, .. } = self;
+        if let Some(reader) = cluster.readers.first() {
+            return self.play_faulty_endpoints(&reader.providers).await;
+        }
         cluster.endpoints().filter(|_| dice.once_in(3)).for_each(|endpoint| endpoint.limit_logs(3));
         let changing = async {
             for change in self.plan.changes {
@@ -182,13 +194,7 @@ impl Run<'_> {
         report::note(format_args!("the faults have stopped"));
         let start = Instant::now();
         self.emit(0, 2).await;
-        let head = self.cluster.head().number;
-        until("the checkpoint reaches all events", CATCH_UP_TIMEOUT, || {
-            let replay = judge.replay.lock();
-            let is_behind = replay.unread_block <= head || replay.backlog() > 0;
-            is_behind.then(|| format!("{} wait; {:?}", replay.backlog(), cluster.problem()))
-        })
-        .await;
+        self.until_caught_up().await;
         let took = start.elapsed();
         cluster.until_all_run(RECOVERY_TIMEOUT).await;
         until("every member gets the map", DOWNLOAD_TIMEOUT, || judge.lacks_map()).await;
@@ -198,6 +204,16 @@ impl Run<'_> {
             fail("the current file stays", format_args!("{lack}"));
         }
         took
+    }
+
+    async fn until_caught_up(&self) {
+        let head = self.cluster.head().number;
+        until("the checkpoint reaches all events", CATCH_UP_TIMEOUT, || {
+            let replay = self.judge.replay.lock();
+            let is_behind = replay.unread_block <= head || replay.backlog() > 0;
+            is_behind.then(|| format!("{} wait; {:?}", replay.backlog(), self.cluster.problem()))
+        })
+        .await;
     }
 
     fn victim(&self) -> &Operator {
