@@ -23,8 +23,11 @@ pub enum SetError {
 #[derive(Clone)]
 pub struct Draft {
     base: Arc<Map>,
-    /// `None` removes a key of the base. So the size of both maps bounds that of the changes.
-    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// New and replaced entries.
+    changes: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The numbers of the base's removed and replaced entries, as ranges from start to exclusive end. Ranges never touch, so a scan
+    /// skips at most one for each entry that it returns. No fuel would pay for skipping them one by one.
+    hidden: BTreeMap<usize, usize>,
     /// The size of the resulting file.
     bytes: usize,
     keys: usize,
@@ -37,12 +40,19 @@ impl Draft {
     pub fn new(base: Arc<Map>, max_bytes: u64) -> Self {
         let bytes = base.file().len();
         let keys = base.key_count();
-        Self { base, changes: BTreeMap::new(), bytes, keys, max_bytes: max_bytes.min(MAX_BYTES) }
+        Self {
+            base,
+            changes: BTreeMap::new(),
+            hidden: BTreeMap::new(),
+            bytes,
+            keys,
+            max_bytes: max_bytes.min(MAX_BYTES),
+        }
     }
 
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.changes.get(key).map_or_else(|| self.base.get(key), Option::as_deref)
+        self.changes.get(key).map(Vec::as_slice).or_else(|| self.find_unchanged(key).map(|(_, value)| value))
     }
 
     /// Without a value, removes the key.
@@ -52,6 +62,9 @@ impl Draft {
         }
         let size = |value: Option<&[u8]>| value.map_or(0, |value| entry_bytes((&key, value)));
         let old = self.get(&key);
+        if old == value.as_deref() {
+            return Ok(());
+        }
         let bytes = self.bytes - size(old) + size(value.as_deref());
         let keys = self.keys - usize::from(old.is_some()) + usize::from(value.is_some());
         if keys > MAX_KEYS || (bytes > self.bytes && bytes as u64 > self.max_bytes) {
@@ -59,10 +72,13 @@ impl Draft {
         }
         self.bytes = bytes;
         self.keys = keys;
-        if value.as_deref() == self.base.get(&key) {
-            self.changes.remove(&key);
-        } else {
+        if let Some((number, _)) = self.find_unchanged(&key) {
+            self.hide(number);
+        }
+        if let Some(value) = value {
             self.changes.insert(key, value);
+        } else {
+            self.changes.remove(&key);
         }
         Ok(())
     }
@@ -75,7 +91,7 @@ impl Draft {
     /// Returns the changed map. Rebuilds the tree, so it must not run on an async thread.
     #[must_use]
     pub fn commit(self) -> Arc<Map> {
-        if self.changes.is_empty() {
+        if self.changes.is_empty() && self.hidden.is_empty() {
             return self.base;
         }
         let hashed = self.merged(&[]).map(|((key, value), number)| {
@@ -84,24 +100,32 @@ impl Draft {
         Arc::new(Map::of(hashed, self.bytes))
     }
 
+    fn find_unchanged(&self, key: &[u8]) -> Option<(usize, &[u8])> {
+        self.base.find(key).filter(|(number, _)| self.skip_hidden(*number) == *number)
+    }
+
+    /// Returns the first number from this one on that is not hidden.
+    fn skip_hidden(&self, number: usize) -> usize {
+        self.hidden.range(..=number).next_back().map_or(number, |(_, end)| number.max(*end))
+    }
+
+    fn hide(&mut self, number: usize) {
+        let end = self.hidden.remove(&(number + 1)).unwrap_or(number + 1);
+        let touching = self.hidden.range(..number).next_back().filter(|(_, end)| **end == number);
+        let start = touching.map_or(number, |(start, _)| *start);
+        self.hidden.insert(start, end);
+    }
+
     /// Like [`Draft::scan`]. An unchanged entry comes with its number in the base.
     fn merged<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = (Entry<'a>, Option<usize>)> + use<'a> {
-        let mut base = self.base.entries_from(start).peekable();
+        let first = self.skip_hidden(self.base.position(start));
+        let numbers = std::iter::successors(Some(first), move |number| Some(self.skip_hidden(*number + 1)));
+        let mut base = numbers.map_while(move |number| Some((self.base.entry(number)?, Some(number)))).peekable();
         let mut changes = self.changes.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).peekable();
         std::iter::from_fn(move || {
-            loop {
-                let changed = changes.peek().map(|(key, _)| key.as_slice());
-                if let Some((number, entry)) =
-                    base.next_if(|(_, (key, _))| changed.is_none_or(|changed| *key < changed))
-                {
-                    return Some((entry, Some(number)));
-                }
-                let (key, value) = changes.next()?;
-                base.next_if(|(_, (replaced, _))| replaced == key);
-                if let Some(value) = value {
-                    return Some(((key.as_slice(), value.as_slice()), None));
-                }
-            }
+            let changed = changes.peek().map(|(key, _)| key.as_slice());
+            let unchanged = base.next_if(|((key, _), _)| changed.is_none_or(|changed| *key < changed));
+            unchanged.or_else(|| changes.next().map(|(key, value)| ((key.as_slice(), value.as_slice()), None)))
         })
     }
 }

@@ -129,16 +129,21 @@ impl Map {
         self.find(key).map(|(number, value)| (value, self.tree.proof(number)))
     }
 
-    fn find(&self, key: &[u8]) -> Option<(usize, &[u8])> {
-        let (number, (found, value)) = self.entries_from(key).next()?;
+    /// Returns the number of a key's entry, and its value.
+    pub(crate) fn find(&self, key: &[u8]) -> Option<(usize, &[u8])> {
+        let number = self.position(key);
+        let (found, value) = self.entry(number)?;
         (found == key).then_some((number, value))
     }
 
-    /// The entries whose keys are at least `start`, each with its number.
-    pub(crate) fn entries_from<'a>(&'a self, start: &[u8]) -> impl Iterator<Item = (usize, Entry<'a>)> + use<'a> {
-        let entry = |offset: &u32| entry_at(&self.file, *offset as usize);
-        let first = self.offsets.partition_point(|offset| entry(offset).is_some_and(|(key, _)| key < start));
-        self.offsets.iter().enumerate().skip(first).filter_map(move |(number, offset)| Some((number, entry(offset)?)))
+    /// The number of entries whose keys are less than `start`.
+    pub(crate) fn position(&self, start: &[u8]) -> usize {
+        self.offsets
+            .partition_point(|offset| entry_at(&self.file, *offset as usize).is_some_and(|(key, _)| key < start))
+    }
+
+    pub(crate) fn entry(&self, number: usize) -> Option<Entry<'_>> {
+        entry_at(&self.file, *self.offsets.get(number)? as usize)
     }
 
     pub(crate) fn leaf(&self, number: usize) -> Option<B256> {

@@ -80,7 +80,41 @@ fn keys_and_values_have_limits() {
     assert_eq!(accepted.count() + 1, MAX_KEYS);
 }
 
+/// If a scan walked over removed keys, this would take five billion steps.
+#[test]
+fn a_queue_is_emptied_from_its_front_without_walking_over_removed_keys() {
+    const KEYS: u32 = 100_000;
+    let mut draft = Draft::new(map_of((0..KEYS).map(|key| (key.to_be_bytes().to_vec(), vec![]))), MAX_BYTES);
+    for expected in 0..KEYS {
+        let first = draft.scan(&[]).next().unwrap().0.to_vec();
+        assert_eq!(first, expected.to_be_bytes());
+        draft.set(first, None).unwrap();
+    }
+    assert_eq!(draft.commit().root(), B256::ZERO);
+}
+
 proptest! {
+    #[test]
+    fn a_draft_equals_its_model_in_whatever_order_keys_are_removed_and_restored(
+        changes in prop::collection::vec((0..12_u8, prop::option::of(0..2_u8)), 0..40),
+    ) {
+        let mut model: BTreeMap<_, _> = (1..11_u8).map(|key| (vec![key], vec![0_u8])).collect();
+        let mut draft = Draft::new(map_of(model.clone()), MAX_BYTES);
+        for (key, value) in changes {
+            match value {
+                Some(value) => model.insert(vec![key], vec![value]),
+                None => model.remove(&vec![key]),
+            };
+            draft.set(vec![key], value.map(|value| vec![value])).unwrap();
+            for start in (0..12_u8).map(|key| vec![key]) {
+                prop_assert_eq!(draft.get(&start), model.get(&start).map(Vec::as_slice));
+                let expected = model.range(start.clone()..).map(|(key, value)| (&key[..], &value[..]));
+                prop_assert!(draft.scan(&start).eq(expected));
+            }
+        }
+        prop_assert_eq!(draft.commit().root(), map_of(model).root());
+    }
+
     #[test]
     fn a_map_equals_its_model_wherever_the_steps_end(
         changes in prop::collection::vec(
