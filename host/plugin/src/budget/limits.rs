@@ -11,8 +11,8 @@ const ASSUMED_MACHINE_BYTES: u64 = 4 << 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HostBudget {
-    /// For running calls with their HTTP bodies, kept instances, compiled code and the compiler. The default is three quarters of the
-    /// cgroup's limit, or of the machine's memory.
+    /// For running calls with their HTTP bodies, events, shared maps, kept instances, compiled code and the compiler. The default is
+    /// three quarters of the cgroup's limit, or of the machine's memory.
     pub memory_bytes: u64,
     /// Beyond this rate, an AVS's next calls wait.
     pub chain_reads_per_second: u64,

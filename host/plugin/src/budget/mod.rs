@@ -12,11 +12,13 @@ mod shares;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Clock;
 use eigenshift_types::logic::BudgetUse;
+use futures::future::{Either, select};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -48,6 +50,8 @@ struct State {
     shares: Shares,
     /// One queue for each tenant and class that has waiting calls. The first one is served next.
     waiting: VecDeque<VecDeque<(Claim, oneshot::Sender<Lease>)>>,
+    /// Waiting compilers, each with the bytes that it needs. They are served before calls.
+    compilers: VecDeque<(TenantId, u64, oneshot::Sender<Lease>)>,
     chain_reads: SharedRate,
     log_bytes: SharedRate,
 }
@@ -69,6 +73,7 @@ impl Budget {
             limits,
             shares: Shares::new(limits.memory_bytes, short, long),
             waiting: VecDeque::new(),
+            compilers: VecDeque::new(),
             chain_reads: SharedRate::default(),
             log_bytes: SharedRate::default(),
         };
@@ -96,9 +101,15 @@ impl Budget {
         Lease { budget: Arc::clone(self), held }
     }
 
-    /// Starts waiting calls, round-robin, until none fits.
+    /// Starts waiting compilers, and then waiting calls, round-robin, until none fits.
     fn serve(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut granted = Vec::new();
+        state.compilers.retain(|(_, _, sender)| !sender.is_closed());
+        while state.compilers.front().is_some_and(|(_, bytes, _)| *bytes <= state.shares.free())
+            && let Some((avs, bytes, sender)) = state.compilers.pop_front()
+        {
+            granted.push((sender, self.lease(&mut state, Held::Compiler(avs, bytes))));
+        }
         state.waiting.retain_mut(|queue| {
             while queue.front().is_some_and(|(_, sender)| sender.is_closed()) {
                 queue.pop_front();
@@ -247,10 +258,35 @@ impl Account {
         self.budget.lease(&mut self.budget.state.lock(), Held::Cache(self.id, bytes))
     }
 
-    /// Reserves up to `bytes` for a compiler, and returns how many that are.
-    pub(crate) fn reserve_for_compiler(&self, bytes: u64) -> (Lease, u64) {
+    /// Charges memory that cannot be evicted. Never waits.
+    pub(crate) fn hold(&self, bytes: u64) -> Lease {
+        self.budget.lease(&mut self.budget.state.lock(), Held::Data(self.id, bytes))
+    }
+
+    /// Reserves up to `wanted` bytes for a compiler, and returns how many that are. If its share is not free within `max_wait`, it
+    /// gets three quarters of what is.
+    pub(crate) async fn reserve_for_compiler(&self, wanted: u64, max_wait: Duration) -> (Lease, u64) {
+        let (sender, receiver) = oneshot::channel();
+        let (_promise, share) = {
+            let mut state = self.budget.state.lock();
+            let share = wanted.min(state.shares.max_for_compiler());
+            let promise = self.budget.lease(&mut state, Held::Promise(self.id, share));
+            state.compilers.push_back((self.id, share, sender));
+            self.budget.serve(state);
+            (promise, share)
+        };
+        let timeout = pin!(async {
+            if !max_wait.is_zero() {
+                tracing::info!(bytes = share, "the compiler waits until running calls have freed its memory");
+                self.budget.clock.sleep(max_wait).await;
+            }
+        });
+        if let Either::Left((Ok(lease), _)) = select(receiver, timeout).await {
+            return (lease, share);
+        }
+        // Declared after the promise, so it is unlocked before that is dropped.
         let mut state = self.budget.state.lock();
-        let bytes = bytes.min(state.shares.spare_for_compiler());
+        let bytes = share.min(state.shares.free() / 4 * 3);
         (self.budget.lease(&mut state, Held::Compiler(self.id, bytes)), bytes)
     }
 

@@ -8,7 +8,11 @@
 //! - An AVS with neighbours borrows at most half of the memory.
 //! - One short and one long call always fit, however small the budget is.
 //!
-//! Kept instances and the code of idle versions use what is left, and keep no call waiting.
+//! Shared maps and events count like running calls. Kept instances and the code of idle versions use what is left, and keep no call
+//! waiting.
+//!
+//! A compiler gets up to three quarters of the memory. While it waits for them, calls cannot take them, except a tenant's first long
+//! call, which could otherwise wait for minutes. Short calls give way only once the long calls leave enough.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +61,11 @@ impl Claim {
 pub(super) enum Held {
     Call(Claim),
     Compiler(TenantId, u64),
+    /// What a compiler waits for.
+    Promise(TenantId, u64),
     Cache(TenantId, u64),
+    /// Maps and events.
+    Data(TenantId, u64),
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -71,9 +79,11 @@ struct Calls {
 struct Memory {
     calls: u64,
     compiler: u64,
+    promised: u64,
     cached: u64,
-    /// The part of `cached` that is the code of running calls.
+    /// The part of `cached` that cannot be evicted: the code of running calls, and `data`.
     pinned: u64,
+    data: u64,
 }
 
 /// One resource, as a call sees it.
@@ -159,7 +169,9 @@ impl Shares {
     fn change(&mut self, held: &Held, apply: fn(&mut u64, u64)) {
         let (avs, part) = match *held {
             Held::Compiler(avs, compiler) => (avs, Memory { compiler, ..Memory::default() }),
+            Held::Promise(avs, promised) => (avs, Memory { promised, ..Memory::default() }),
             Held::Cache(avs, cached) => (avs, Memory { cached, ..Memory::default() }),
+            Held::Data(avs, data) => (avs, Memory { cached: data, pinned: data, data, ..Memory::default() }),
             Held::Call(claim) => {
                 update(&mut self.calls, (claim.class, claim.tenant), |calls| {
                     apply(&mut calls.slots, 1);
@@ -177,8 +189,10 @@ impl Shares {
         let change = |sum: &mut Memory| {
             apply(&mut sum.calls, part.calls);
             apply(&mut sum.compiler, part.compiler);
+            apply(&mut sum.promised, part.promised);
             apply(&mut sum.cached, part.cached);
             apply(&mut sum.pinned, part.pinned);
+            apply(&mut sum.data, part.data);
         };
         change(&mut self.all);
         update(&mut self.by_avs, avs, change);
@@ -205,13 +219,29 @@ impl Shares {
         self.of_tenant(claim.class, claim.tenant).slots
     }
 
-    /// Returns the slots of the call's class first, and then the kinds of memory.
-    fn resources(&self, claim: &Claim) -> [Resource; 4] {
-        let class = || self.calls.iter().filter(|((class, _), _)| *class == claim.class).map(|(_, calls)| calls);
-        let own = self.of_tenant(claim.class, claim.tenant);
+    fn of_class(&self, class: Class) -> impl Iterator<Item = &Calls> {
+        self.calls.iter().filter(move |((other, _), _)| *other == class).map(|(_, calls)| calls)
+    }
+
+    /// Returns what running and waiting compilers leave to a call.
+    fn memory_for(&self, class: Class, is_first: bool) -> u64 {
         let memory = self.memory.saturating_sub(self.all.compiler);
+        let rest = memory.saturating_sub(self.all.promised);
+        let gives_way = match class {
+            Class::Short => self.of_class(Class::Long).map(|calls| calls.bytes).sum::<u64>() + self.all.pinned <= rest,
+            Class::Long => !is_first,
+        };
+        if gives_way { rest } else { memory }
+    }
+
+    /// Returns the slots of the call's class first, and then the kinds of memory.
+    fn resources(&self, claim: &Claim, is_first: bool) -> [Resource; 4] {
+        let class = || self.of_class(claim.class);
+        let own = self.of_tenant(claim.class, claim.tenant);
+        let memory = self.memory_for(claim.class, is_first);
         let (ceilings, class_memory, parts) = match claim.class {
             Class::Short => (self.short, memory, 1),
+            Class::Long if is_first => (self.long, self.memory / 2, 1),
             Class::Long => (self.long, memory / 2, class().count() as u64 + u64::from(own.slots == 0)),
         };
         let of_class = |field: fn(&Calls) -> u64, total, max_own, per_call| Resource {
@@ -248,19 +278,22 @@ impl Shares {
     }
 
     pub(super) fn fits(&self, claim: &Claim) -> bool {
-        let is_alone = self.calls.keys().all(|(class, _)| *class != claim.class);
+        let is_alone = self.of_class(claim.class).next().is_none();
+        let last_quarter = self.memory.saturating_sub(self.all.compiler + self.all.data) / 4;
         // A long call that fits into the last quarter need not exceed the budget, because short calls end soon.
-        let cannot_wait = claim.class == Class::Short || claim.bytes() + claim.code_bytes > self.memory / 4;
-        (is_alone && cannot_wait) || self.resources(claim).iter().all(|resource| self.suffices(resource, claim))
+        let cannot_wait = claim.class == Class::Short || claim.bytes() + claim.code_bytes > last_quarter;
+        let is_first = self.running(claim) == 0;
+        (is_alone && cannot_wait)
+            || self.resources(claim, is_first).iter().all(|resource| self.suffices(resource, claim))
     }
 
     pub(super) fn has_slot(&self, claim: &Claim) -> bool {
-        let [slots, ..] = self.resources(claim);
+        let [slots, ..] = self.resources(claim, false);
         self.suffices(&slots, claim)
     }
 
     pub(super) fn capacity(&self, claim: &Claim) -> u64 {
-        let further = self.resources(claim).iter().map(Resource::further_calls).min();
+        let further = self.resources(claim, false).iter().map(Resource::further_calls).min();
         (self.running(claim) + further.unwrap_or(0)).max(1)
     }
 
@@ -269,8 +302,13 @@ impl Shares {
         (short.slots + long.slots, short.guest_bytes + long.guest_bytes)
     }
 
-    pub(super) const fn spare_for_compiler(&self) -> u64 {
-        self.memory.saturating_sub(self.all.calls + self.all.pinned + self.all.compiler) / 4 * 3
+    pub(super) const fn max_for_compiler(&self) -> u64 {
+        self.memory.saturating_sub(self.all.data) / 4 * 3
+    }
+
+    /// The memory that is unused, or that eviction can free.
+    pub(super) const fn free(&self) -> u64 {
+        self.memory.saturating_sub(self.all.calls + self.all.pinned + self.all.compiler)
     }
 
     pub(super) fn memory_of(&self, avs: TenantId) -> u64 {

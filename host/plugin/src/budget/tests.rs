@@ -2,6 +2,7 @@
 
 use eigenshift_env::Env;
 use eigenshift_types::B256;
+use futures::FutureExt;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -40,6 +41,12 @@ fn has_started(call: &Call) -> bool {
 fn take_all(account: &Account, claim: Claim) -> Vec<Call> {
     std::iter::repeat_with(|| account.admit(claim)).take_while(has_started).collect()
 }
+
+fn compiler_at_once(account: &Account, bytes: u64) -> (Lease, u64) {
+    account.reserve_for_compiler(bytes, Duration::ZERO).now_or_never().unwrap()
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 #[test]
 fn an_avs_borrows_what_is_unused_but_leaves_enough_for_others() {
@@ -113,10 +120,72 @@ fn calls_pay_for_their_code_once_and_give_way_to_a_compiler_but_not_to_caches() 
     let with_code = Claim { code_bytes: 100, ..claim(&account, Short, 10) };
     let held = take_all(&account, with_code);
     assert_eq!((held.len(), account.is_overdrawn()), (50, true));
-    assert_eq!(account.reserve_for_compiler(400).1, 150);
+    assert_eq!(compiler_at_once(&account, 400).1, 150);
     drop(held);
-    let _compiler = account.reserve_for_compiler(400);
+    let _compiler = compiler_at_once(&account, 400);
     assert_eq!(take_all(&account, with_code).len(), 20);
+}
+
+#[test]
+fn maps_and_events_keep_further_calls_waiting_but_never_the_first() {
+    let [account] = accounts(100, 800);
+    let map = account.hold(400);
+    assert_eq!(take_all(&account, claim(&account, Short, 10)).len(), 20);
+    assert_eq!(compiler_at_once(&account, 800).1, 300);
+    let events = account.hold(4000);
+    let calls = [Short, Short, Long, Long].map(|class| call(&account, class, 10));
+    assert_eq!(calls.each_ref().map(has_started), [true, false, true, false]);
+    drop((map, events));
+    assert!(calls.iter().all(has_started));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_calls_does_not_starve_the_compiler() {
+    for class in [Short, Long] {
+        let [hog, other] = accounts(100, 800);
+        let mut running = take_all(&hog, claim(&hog, class, 100));
+        let backlog = call(&hog, class, 100);
+        let mut compiler = pin!(other.reserve_for_compiler(800, HOUR));
+        while running.len() > 2 {
+            assert!(compiler.as_mut().now_or_never().is_none());
+            running.pop();
+            assert!(!has_started(&backlog));
+        }
+        assert_eq!(compiler.now_or_never().unwrap().1, 600);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compiler_that_waits_for_long_calls_delays_only_further_long_calls_and_not_for_ever() {
+    let [hog, other] = accounts(100, 800);
+    let _running = [100, 150].map(|bytes| call(&hog, Long, bytes));
+    let mut compiler = pin!(hog.reserve_for_compiler(800, HOUR));
+    assert!(compiler.as_mut().now_or_never().is_none());
+    let further = call(&hog, Long, 10);
+    assert!(!has_started(&further) && has_started(&call(&other, Long, 100)));
+    assert_eq!(take_all(&other, claim(&other, Short, 10)).len(), 35);
+    assert_eq!(compiler.await.1, 411, "three quarters of what is free");
+    assert!(has_started(&further));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compiler_that_stops_waiting_holds_nothing_back() {
+    let [account] = accounts(100, 800);
+    let _running = call(&account, Short, 300);
+    let mut compiler = Box::pin(account.reserve_for_compiler(600, HOUR));
+    assert!(compiler.as_mut().now_or_never().is_none());
+    let further = call(&account, Short, 100);
+    assert!(!has_started(&further));
+    drop(compiler);
+    assert!(has_started(&further));
+}
+
+#[test]
+fn a_running_compiler_does_not_starve_first_long_calls() {
+    let [deploying, slow, second] = accounts(100, 1536);
+    let _compiler = compiler_at_once(&deploying, 1000);
+    let calls = [(&slow, 269), (&slow, 10), (&second, 200)].map(|(account, bytes)| call(account, Long, bytes));
+    assert_eq!(calls.each_ref().map(has_started), [true, false, true]);
 }
 
 #[test]

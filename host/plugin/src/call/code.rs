@@ -93,7 +93,8 @@ impl Code {
             return Ok(linked);
         }
         let source = self.source.get().ok_or_else(|| LoadError::Internal("the code has no source".to_owned()))?;
-        let memory = resources.versions.memory_for_compiler(&self.account);
+        // The caller holds its lease, so the compiler might wait for the very call that waits for it.
+        let memory = resources.versions.memory_for_compiler(&self.account, Duration::ZERO);
         let (component, _) = Box::pin(resources.components.load(self.digest, source, memory)).await?;
         self.link(resources, component)
     }
@@ -150,13 +151,16 @@ impl Versions {
         }
     }
 
-    pub(crate) fn memory_for_compiler(self: &Arc<Self>, account: &Arc<Account>) -> MemoryForCompiler {
+    pub(crate) fn memory_for_compiler(
+        self: &Arc<Self>,
+        account: &Arc<Account>,
+        max_wait: Duration,
+    ) -> MemoryForCompiler {
         let versions = Arc::clone(self);
-        let account = Arc::clone(account);
-        Box::new(move |bytes| {
-            let reserved = account.reserve_for_compiler(bytes);
-            versions.reclaim(&account);
-            reserved
-        })
+        MemoryForCompiler {
+            account: Arc::clone(account),
+            max_wait,
+            reclaim: Arc::new(move |account: &Account| versions.reclaim(account)),
+        }
     }
 }

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use eigenshift_env::Pool;
-use eigenshift_types::{B256, CollectTree, sha256};
+use eigenshift_types::{B256, Bytes, CollectTree, sha256};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wasmtime::component::Component;
 
 use super::{CompileLimits, ComponentLoader, ComponentSource, MemoryForCompiler, Origin};
@@ -16,6 +16,11 @@ use crate::error::LoadError;
 
 /// Maximum number of jobs queued for a compile thread.
 const MAX_QUEUED_JOBS: usize = 32;
+
+/// The memory of a first attempt: this much, and the factor times the component's size. Reserving the whole limit would slow down the
+/// calls of all AVSs during each compilation.
+const USUAL_BASE_BYTES: u64 = 192 * 1024 * 1024;
+const USUAL_FACTOR: u64 = 64;
 
 /// A component that is in use or being loaded. The first load holds the lock, so that a second load waits for it. The reference is `Weak`,
 /// so the component stays in memory only while a plugin uses it.
@@ -93,21 +98,42 @@ impl Components {
             tracing::info!(component = %digest, "waiting for the compiler, which is busy with another plugin");
         }
         let permit = Arc::clone(&self.compilers).acquire_owned().await;
-        let permit = permit.map_err(|closed| LoadError::Internal(closed.to_string()))?;
-        let loader = Arc::clone(&self.loader);
+        let permit = Arc::new(permit.map_err(|closed| LoadError::Internal(closed.to_string()))?);
         let source = Arc::clone(source);
+        let bytes = self.run(move || Ok(source().filter(|bytes| sha256(bytes) == digest))).await?;
+        let bytes =
+            bytes.ok_or_else(|| LoadError::Internal("the component's file is missing or damaged".to_owned()))?;
+        tracing::info!(component = %digest, bytes = bytes.len(), "compiling the plugin; a large one can take minutes");
+        let usual = USUAL_BASE_BYTES + USUAL_FACTOR * bytes.len() as u64;
+        let mut compiled = self.compile(digest, bytes.clone(), usual, memory.clone(), Arc::clone(&permit)).await;
+        if matches!(compiled, Err(LoadError::CompilerLacksMemory { free_mib }) if free_mib == usual >> 20) {
+            compiled = self.compile(digest, bytes, u64::MAX, memory, permit).await;
+        }
+        Ok((compiled?, Origin::Compiled))
+    }
+
+    /// Waits for up to `wanted` bytes of memory, and makes one attempt with them.
+    async fn compile(
+        &self,
+        digest: B256,
+        bytes: Bytes,
+        wanted: u64,
+        memory: MemoryForCompiler,
+        permit: Arc<OwnedSemaphorePermit>,
+    ) -> Result<Component, LoadError> {
+        let max_memory = self.loader.limits.lock().memory_bytes;
+        let (lease, reserved) = memory.account.reserve_for_compiler(wanted.min(max_memory), memory.max_wait).await;
+        let loader = Arc::clone(&self.loader);
         let in_use = self.in_use();
         let cancel = CancelOnDrop::default();
         let cancelled = Arc::clone(&cancel.0);
         let compiling = self.run(move || {
-            // A cancelled compilation keeps its permit until it has ended.
-            let _permit = permit;
-            let bytes = source().filter(|bytes| sha256(bytes) == digest);
-            let bytes =
-                bytes.ok_or_else(|| LoadError::Internal("the component's file is missing or damaged".to_owned()))?;
-            loader.compile(digest, &bytes, &in_use, &cancelled, &memory)
+            // A cancelled compilation keeps both until it has ended. The lease also covers this process's copies of the code.
+            let _held = (permit, lease);
+            (memory.reclaim)(&memory.account);
+            loader.compile(digest, &bytes, &in_use, &cancelled, reserved)
         });
-        Ok((compiling.await?, Origin::Compiled))
+        compiling.await
     }
 
     /// Returns the components that a loaded plugin uses or that are being loaded.

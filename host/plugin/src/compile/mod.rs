@@ -37,7 +37,7 @@ use parking_lot::Mutex;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-use crate::budget::Lease;
+use crate::budget::Account;
 use crate::error::LoadError;
 use crate::text::{clean, engine_error};
 
@@ -67,15 +67,17 @@ const SIGKILL: i32 = 9;
 const UNUSED_ADDRESS_BYTES: u64 = 16 * 1024 * 1024;
 const MIN_HEAP_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The memory of a first attempt: this much, and the factor times the component's size. Reserving the whole limit would slow down the
-/// calls of all AVSs during each compilation.
-const USUAL_BASE_BYTES: u64 = 192 * 1024 * 1024;
-const USUAL_FACTOR: u64 = 64;
-
 /// Reads a component's bytes. They are needed only if its code is neither in memory nor in the cache.
 pub(crate) type ComponentSource = Arc<dyn Fn() -> Option<Bytes> + Send + Sync>;
-/// Reserves up to this many bytes of the budget, and returns how many that are.
-pub(crate) type MemoryForCompiler = Box<dyn Fn(u64) -> (Lease, u64) + Send + Sync>;
+
+/// Where a compiler gets its memory.
+#[derive(Clone)]
+pub(crate) struct MemoryForCompiler {
+    pub account: Arc<Account>,
+    pub max_wait: Duration,
+    /// Evicts what the reserved memory displaces. Blocks.
+    pub reclaim: Arc<dyn Fn(&Account) + Send + Sync>,
+}
 
 /// Returns the address space of a child that may allocate `heap` bytes.
 fn address_space(heap: u64, program_bytes: u64, component_bytes: u64) -> Result<u64, LoadError> {
@@ -177,33 +179,23 @@ impl ComponentLoader {
         self.cache.as_ref()?.load(&self.engine, digest)
     }
 
-    /// Compiles a component, and caches it. Components that are `in_use` are not evicted.
+    /// Compiles a component within `reserved` bytes of memory, and caches it. Components that are `in_use` are not evicted.
     fn compile(
         &self,
         digest: B256,
         bytes: &[u8],
         in_use: &BTreeSet<B256>,
         cancelled: &Arc<AtomicBool>,
-        memory: &MemoryForCompiler,
+        reserved: u64,
     ) -> Result<Component, LoadError> {
-        tracing::info!(component = %digest, bytes = bytes.len(), "compiling the plugin; a large one can take minutes");
         let failed = |error: wasmtime::Error| LoadError::Compile(engine_error(&error));
-        let max_memory = self.limits.lock().memory_bytes;
-        let usual = USUAL_BASE_BYTES + USUAL_FACTOR * bytes.len() as u64;
-        let attempt = |wanted: u64| {
-            let (lease, reserved) = memory(wanted.min(max_memory));
-            let Compiler::Child { program, args } = &self.compiler else {
-                return Ok((self.engine.precompile_component(bytes).map_err(failed)?, lease));
-            };
+        let code = if let Compiler::Child { program, args } = &self.compiler {
             let compile = |cores| self.compile_in_child(program, args, bytes, cancelled, cores, reserved);
             let code = compile(Cores::Idle)?.map_or_else(|| compile(Cores::Shared), |code| Ok(Some(code)))?;
-            Ok((code.ok_or_else(|| LoadError::CompilerUnusable("it found no idle core".into()))?, lease))
+            code.ok_or_else(|| LoadError::CompilerUnusable("it found no idle core".into()))?
+        } else {
+            self.engine.precompile_component(bytes).map_err(failed)?
         };
-        // The lease also covers this process's copies of the code.
-        let (code, _lease) = match attempt(usual) {
-            Err(LoadError::CompilerLacksMemory { free_mib }) if free_mib == usual >> 20 => attempt(max_memory),
-            outcome => outcome,
-        }?;
         #[allow(unsafe_code, reason = "machine code cannot be checked, but its origin can")]
         // SAFETY: `deserialize` needs unchanged bytes from `Component::serialize` or `Engine::precompile_component`.
         // These come from this process, or they carry a tag under a key that was created for this one compilation and

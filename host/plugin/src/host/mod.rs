@@ -12,10 +12,11 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use eigenshift_env::memory::memory_limit;
 use eigenshift_env::{Env, Pool};
-use eigenshift_types::logic::BudgetUse;
+use eigenshift_types::logic::{BudgetUse, MAX_CALL_TIME};
 use eigenshift_types::{Bundle, Bytes, sha256};
 use wasmtime::component::Linker;
 
@@ -46,6 +47,8 @@ pub use options::HostOptions;
 
 /// Maximum number of instances kept between calls for one AVS.
 const MAX_KEPT_PER_TENANT: usize = 4;
+/// How long a compiler waits for its memory: until every call that was running has ended.
+const COMPILER_MEMORY_TIMEOUT: Duration = MAX_CALL_TIME;
 
 /// What the node provides for one AVS. By default it provides nothing, and the host refuses a bundle that needs a store or a secret.
 #[derive(Clone, Debug, Default)]
@@ -88,10 +91,11 @@ impl Tenant {
         self.account.usage()
     }
 
-    /// Counts memory that the node holds for the AVS towards its budget, until the returned value is dropped.
+    /// Counts memory that the node holds for the AVS towards its budget, until the returned value is dropped. Never waits, but
+    /// further calls do.
     #[must_use]
     pub fn charge_memory(&self, bytes: u64) -> Box<dyn Send + Sync> {
-        Box::new(self.account.cache(bytes))
+        Box::new(self.account.hold(bytes))
     }
 
     /// Sets the operator's limits. Those on memory, rates, concurrent calls and daily requests also apply to loaded plugins.
@@ -293,7 +297,7 @@ impl Host {
         let (_, digest) = resources.components.run(move || Ok((inspect(&bytes)?, sha256(&bytes)))).await?;
         let source: ComponentSource = Arc::new(move || Some(component.clone()));
         let tenant = self.tenant_with(TenantOptions::default());
-        let memory = resources.versions.memory_for_compiler(&tenant.account);
+        let memory = resources.versions.memory_for_compiler(&tenant.account, COMPILER_MEMORY_TIMEOUT);
         resources.components.load(digest, &source, memory).await.map(drop)
     }
 
@@ -318,7 +322,7 @@ impl Host {
         report.check_fold(&manifest)?;
         let bytes = bundle.component().clone();
         let source: ComponentSource = Arc::new(move || Some(bytes.clone()));
-        let memory = resources.versions.memory_for_compiler(&tenant.account);
+        let memory = resources.versions.memory_for_compiler(&tenant.account, COMPILER_MEMORY_TIMEOUT);
         let (component, origin) = resources.components.load(digest, &source, memory).await?;
         let code = Arc::new(Code {
             account: Arc::clone(&tenant.account),
