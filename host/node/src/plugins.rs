@@ -1,5 +1,6 @@
 //! The plugins of an AVS: their bundles (manifest and component) on disk, and the callbacks that are compiled from them.
 
+mod payer;
 mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -317,6 +318,7 @@ impl BundleFiles {
         let http_count = node.directory(&service.avs).join(HTTP_COUNT_FILE);
         tenant.persist_http_count(http_count, node.plugins.keyvalue_pool.clone());
         let source_chains = for_plugin(source_chains);
+        payer::charge_to(&tenant, &chain, &source_chains);
         let charged = tenant.clone();
         let meter: Meter = Box::new(move |bytes| charged.charge_memory(bytes));
         let state_directory = node.directory(&service.avs).join(STATE);
@@ -443,6 +445,7 @@ impl BundleFiles {
     pub fn provide(&self, grants: Grants, options: TenantOptions, source_chains: SourceChains) {
         let source_chains = for_plugin(source_chains);
         let mut provision = self.provision.write();
+        payer::charge_to(&provision.tenant, &self.chain, &source_chains);
         *provision =
             Provision { tenant: provision.tenant.with_options(options), grants, source_chains, is_shadow: false };
     }

@@ -70,7 +70,7 @@ mod sandbox;
 mod text;
 mod usage;
 
-pub use budget::{HostBudget, TenantLimits};
+pub use budget::{BudgetHandle, HostBudget, TenantLimits};
 pub use capability::Grants;
 pub use capability::chain::{BlockHeader, ChainReadError, ChainReader};
 pub use capability::http::{Answers, HttpPolicy, Roots, RootsError};
@@ -82,4 +82,4 @@ pub use error::{GoldenError, HostError, LoadError};
 pub use host::{Host, HostOptions, Tenant, TenantOptions};
 pub use locations::Sources;
 pub use manifest::{Import, Limits, Manifest, ManifestError};
-pub use plugin::Plugin;
+pub use plugin::{Plugin, StepPermit};

@@ -183,7 +183,8 @@ impl Callbacks for WasmCallbacks {
         let Some(map) = &self.shared_map else {
             return self.plugin.on_task_request(task, Arc::clone(&self.reader)).await;
         };
-        Ok(vec![map.step(task, async |events, draft| self.plugin.step(&self.service, events, draft).await).await?])
+        let permit = self.plugin.admit_step().await?;
+        Ok(vec![map.step(task, async |events, draft| permit.step(&self.service, events, draft).await).await?])
     }
 
     async fn on_submit_task_to_leader(

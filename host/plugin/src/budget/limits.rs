@@ -14,7 +14,7 @@ pub struct HostBudget {
     /// For running calls with their HTTP bodies, events, shared maps, kept instances, compiled code and the compiler. The default is
     /// three quarters of the cgroup's limit, or of the machine's memory.
     pub memory_bytes: u64,
-    /// Beyond this rate, an AVS's next calls wait.
+    /// For requests to chains. Beyond this rate, an AVS's next responses, observations and steps wait.
     pub chain_reads_per_second: u64,
     /// Beyond this rate, an AVS's lines are dropped.
     pub log_bytes_per_second: u64,

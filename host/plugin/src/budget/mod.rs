@@ -4,10 +4,12 @@
 //! - `limits`: what the operator sets.
 //! - `shares`: the rules for call slots and memory.
 //! - `rate`: the rates of chain reads and log bytes.
+//! - `requests`: which requests to chains are charged, and who waits for them.
 //! - this module: an AVS's [`Account`], and the [`Lease`]s that it takes.
 
 mod limits;
 mod rate;
+mod requests;
 mod shares;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,6 +26,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 pub use self::limits::{HostBudget, TenantLimits};
 use self::rate::SharedRate;
+pub use self::requests::BudgetHandle;
+pub(crate) use self::requests::Working;
 pub(crate) use self::shares::{Ceilings, Claim, Class};
 use self::shares::{Held, Shares};
 use crate::sandbox::tenant::TenantId;
@@ -53,6 +57,8 @@ struct State {
     /// Waiting compilers, each with the bytes that it needs. They are served before calls.
     compilers: VecDeque<(TenantId, u64, oneshot::Sender<Lease>)>,
     chain_reads: SharedRate,
+    /// The requests of callbacks that never wait. It only tells when to report them.
+    callback_reads: SharedRate,
     log_bytes: SharedRate,
 }
 
@@ -75,6 +81,7 @@ impl Budget {
             waiting: VecDeque::new(),
             compilers: VecDeque::new(),
             chain_reads: SharedRate::default(),
+            callback_reads: SharedRate::default(),
             log_bytes: SharedRate::default(),
         };
         Arc::new(Self { clock, state: Mutex::new(state) })
@@ -170,6 +177,7 @@ impl Drop for Lease {
 pub(crate) struct Account {
     pub id: TenantId,
     budget: Arc<Budget>,
+    /// Whoever needs both locks takes this one before the budget's.
     own: Mutex<AccountState>,
 }
 
@@ -181,6 +189,10 @@ struct AccountState {
     /// For `max_concurrent_calls`.
     permits: Option<Arc<Semaphore>>,
     reached: BTreeMap<&'static str, Reached>,
+    /// Each piece of running work holds a clone.
+    working: Working,
+    /// See [`BudgetHandle::set_chains_charge`].
+    chains_charge: bool,
 }
 
 #[derive(Default)]
@@ -297,17 +309,6 @@ impl Account {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.budget.state.lock().shares.memory_of(self.id)
-    }
-
-    /// Returns how long a call that may read a chain has to wait. Running calls never wait: they could all time out together.
-    pub(crate) fn chain_delay(&self) -> Duration {
-        self.budget.state.lock().chain_reads.delay(self.id, self.budget.clock.monotonic())
-    }
-
-    pub(crate) fn charge_chain_read(&self) {
-        let own = self.limits().max_chain_reads_per_second;
-        let state = &mut *self.budget.state.lock();
-        state.chain_reads.charge(self.id, 1, own, state.limits.chain_reads_per_second, self.budget.clock.monotonic());
     }
 
     /// Charges a log line. Returns false if it must be dropped.

@@ -10,9 +10,13 @@ use super::Class::{Long, Short};
 use super::*;
 
 fn accounts<const N: usize>(slots: u64, memory_bytes: u64) -> [Arc<Account>; N] {
+    accounts_on(Env::real().clock, slots, memory_bytes)
+}
+
+fn accounts_on<const N: usize>(clock: Arc<dyn Clock>, slots: u64, memory_bytes: u64) -> [Arc<Account>; N] {
     let ceilings = Ceilings { slots, slots_per_tenant: slots, guest_bytes: u64::MAX, guest_bytes_per_tenant: u64::MAX };
     let limits = HostBudget { memory_bytes, ..HostBudget::for_machine(None) };
-    let budget = Budget::new(Env::real().clock, limits, ceilings, ceilings);
+    let budget = Budget::new(clock, limits, ceilings, ceilings);
     std::array::from_fn(|id| budget.open_account(TenantId(id as u64)))
 }
 
@@ -195,6 +199,92 @@ fn a_call_grows_only_within_its_share() {
     let _second = call(&account, Short, 100);
     assert_eq!([201, 200].map(|bytes| first.try_grow(bytes)), [false, true]);
     assert_eq!(account.memory_bytes(), 400);
+}
+
+#[derive(Default)]
+struct ManualClock(Mutex<Duration>);
+
+impl Clock for ManualClock {
+    fn unix_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        *self.0.lock()
+    }
+}
+
+/// Returns an AVS that may send 20 requests a second, and a function that advances its clock by 100 ms.
+fn limited_account() -> (Arc<Account>, impl Fn()) {
+    let clock = Arc::new(ManualClock::default());
+    let [account] = accounts_on(Arc::clone(&clock) as Arc<dyn Clock>, 8, 800);
+    account.set_limits(TenantLimits { max_chain_reads_per_second: Some(20), ..TenantLimits::default() });
+    (account, move || *clock.0.lock() += Duration::from_millis(100))
+}
+
+#[test]
+fn a_backlog_of_costly_work_keeps_to_the_rate() {
+    let (account, tick) = limited_account();
+    let mut requests = 0;
+    for round in 0..1000_usize {
+        // One call finds the bucket full, and then 30 are always waiting. Each sends 100 requests.
+        let waiting = if round == 0 { 1 } else { 30 };
+        let running: Vec<_> = (0..waiting).filter_map(|_| account.start_work()).collect();
+        account.charge_requests(100 * running.len() as u64, true);
+        requests += 100 * running.len();
+        tick();
+    }
+    assert_eq!(requests, 20 * 100 + 100);
+}
+
+#[test]
+fn requests_that_never_wait_leave_half_of_the_rate_to_work() {
+    for is_plugin in [false, true] {
+        let (account, tick) = limited_account();
+        let mut requests = 0;
+        for _ in 0..1000 {
+            account.charge_requests(1000, is_plugin);
+            while let Some(_working) = account.start_work() {
+                account.charge_requests(1, true);
+                requests += 1;
+            }
+            tick();
+        }
+        assert!((1000..1100).contains(&requests), "{requests} in 100 seconds");
+    }
+}
+
+#[test]
+fn the_nodes_requests_never_delay_a_plugin_that_reads_nothing() {
+    let (account, tick) = limited_account();
+    let _running = account.start_work().unwrap();
+    for _ in 0..1000 {
+        account.charge_requests(1000, false);
+        assert!(account.start_work().is_some());
+        tick();
+    }
+    account.charge_chain_read();
+    assert!(account.usage().limits_reached.is_empty());
+}
+
+#[test]
+fn callbacks_that_never_wait_are_reported_beyond_the_rate() {
+    let (account, _) = limited_account();
+    (0..100).for_each(|_| account.charge_chain_read());
+    assert!(account.usage().limits_reached.is_empty());
+    account.charge_chain_read();
+    assert_eq!(account.usage().limits_reached, [CHAIN_READS]);
+}
+
+#[test]
+fn a_read_is_charged_only_if_its_chain_charges_no_requests() {
+    let (account, _) = limited_account();
+    let _running = account.start_work().unwrap();
+    for chains_charge in [true, false] {
+        BudgetHandle(Arc::downgrade(&account)).set_chains_charge(chains_charge);
+        (0..200).for_each(|_| account.charge_chain_read());
+        assert_eq!(account.chain_delay().is_zero(), chains_charge);
+    }
 }
 
 proptest! {

@@ -2,15 +2,18 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use eigenshift_types::logic::CallError;
 use futures::future::{Either, select};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AllowedImports, Program};
-use crate::budget::{CALLS, CHAIN_READS, Claim, Class};
+use crate::budget::{CALLS, CHAIN_READS, Claim, Class, Working};
 use crate::capability::gate::{Gate, HOST_BYTES, MANY_HANDLES_BYTES};
+
+/// What a call holds besides its gate.
+type Permits = (Option<OwnedSemaphorePermit>, Option<Working>);
 
 impl Program {
     fn claim(&self, is_work: bool, has_many_handles: bool) -> Claim {
@@ -39,9 +42,8 @@ impl Program {
         bounds.into_iter().flatten().fold(account.capacity(&claim), usize::min).max(1)
     }
 
-    async fn wait_for_chain_reads(&self, uses: &AllowedImports) {
-        while matches!(uses, AllowedImports::Chain(..) | AllowedImports::All(..))
-            && let delay = self.code.account.chain_delay()
+    async fn wait_for_chain_reads(&self) {
+        while let delay = self.code.account.chain_delay()
             && !delay.is_zero()
         {
             self.code.account.report(CHAIN_READS);
@@ -49,25 +51,50 @@ impl Program {
         }
     }
 
-    /// Waits until the budget allows a call. The gate and the permit must outlive the call's instance.
-    pub(super) async fn admit(&self, uses: &AllowedImports) -> Result<(Gate, Option<OwnedSemaphorePermit>), CallError> {
+    /// Waits until the AVS's rate allows a step to read its events.
+    pub(crate) async fn admit_step(&self) -> Result<Working, CallError> {
+        let admitting = async {
+            loop {
+                if let Some(working) = self.code.account.start_work() {
+                    return working;
+                }
+                self.wait_for_chain_reads().await;
+            }
+        };
+        self.resources.env.timeout(self.resources.slot_wait, admitting).await.ok_or(CallError::Busy)
+    }
+
+    /// Waits until the budget allows a call. The gate and the permits must outlive the call's instance.
+    pub(super) async fn admit(&self, uses: &AllowedImports) -> Result<(Gate, Permits), CallError> {
         let account = &self.code.account;
         let is_work = uses.is_work();
+        // A step has waited before it read its events.
+        let waits_for_reads = matches!(uses, AllowedImports::All(..));
         let has_many_handles = self.needs_many_handles.load(Ordering::Relaxed);
         let claim = self.claim(is_work, has_many_handles);
         let permits = account.permits().filter(|_| is_work);
+        let is_in_debt = AtomicBool::new(false);
         let admitting = pin!(async {
-            self.wait_for_chain_reads(uses).await;
-            let permit = match &permits {
-                Some(permits) => Some(Arc::clone(permits).acquire_owned().await.ok()?),
-                None => None,
+            let (lease, held) = loop {
+                if waits_for_reads {
+                    is_in_debt.store(true, Ordering::Relaxed);
+                    self.wait_for_chain_reads().await;
+                    is_in_debt.store(false, Ordering::Relaxed);
+                }
+                let permit = match &permits {
+                    Some(permits) => Some(Arc::clone(permits).acquire_owned().await.ok()?),
+                    None => None,
+                };
+                let lease = match account.admit(claim) {
+                    Ok(lease) => lease,
+                    Err(waiting) => waiting.await.ok()?,
+                };
+                let working = if waits_for_reads { account.start_work() } else { None };
+                // If the calls ahead have used up the rate, this one returns its slot, which a submission may need.
+                if working.is_some() || !waits_for_reads {
+                    break (lease, (permit, working));
+                }
             };
-            let lease = match account.admit(claim) {
-                Ok(lease) => lease,
-                Err(waiting) => waiting.await.ok()?,
-            };
-            // The calls ahead of this one may have used up the rate.
-            self.wait_for_chain_reads(uses).await;
             let gate = Gate {
                 account: Arc::clone(account),
                 epoch: self.resources.threads.epoch(),
@@ -76,7 +103,7 @@ impl Program {
                 has_many_handles: has_many_handles.into(),
                 needs_many_handles: Arc::clone(&self.needs_many_handles),
             };
-            Some((gate, permit))
+            Some((gate, held))
         });
         // The block creates the timer only if the call has to wait.
         let timeout = pin!(async {
@@ -85,7 +112,7 @@ impl Program {
         if let Either::Left((admitted, _)) = select(admitting, timeout).await {
             return admitted.ok_or_else(|| CallError::Internal("the host is shutting down".to_owned()));
         }
-        if account.chain_delay().is_zero() {
+        if !is_in_debt.load(Ordering::Relaxed) {
             let lacks_permit = permits.as_ref().is_some_and(|permits| permits.available_permits() == 0);
             account.report(if lacks_permit { CALLS } else { account.shortage(&claim) });
         }

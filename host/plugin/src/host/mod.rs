@@ -20,7 +20,7 @@ use eigenshift_types::logic::{BudgetUse, MAX_CALL_TIME};
 use eigenshift_types::{Bundle, Bytes, sha256};
 use wasmtime::component::Linker;
 
-use crate::budget::{Account, Budget, Ceilings, HostBudget, TenantLimits};
+use crate::budget::{Account, Budget, BudgetHandle, Ceilings, HostBudget, TenantLimits};
 use crate::call::code::{Code, image_bytes};
 use crate::call::reuse::{KeepLimits, KeptInstances};
 use crate::call::{CallResources, Program};
@@ -96,6 +96,12 @@ impl Tenant {
     #[must_use]
     pub fn charge_memory(&self, bytes: u64) -> Box<dyn Send + Sync> {
         Box::new(self.account.hold(bytes))
+    }
+
+    /// Returns the handle through which the AVS's chains charge its budget.
+    #[must_use]
+    pub fn budget_handle(&self) -> BudgetHandle {
+        BudgetHandle(Arc::downgrade(&self.account))
     }
 
     /// Sets the operator's limits. Those on memory, rates, concurrent calls and daily requests also apply to loaded plugins.

@@ -2,9 +2,11 @@
 //!
 //! - `convert`: converts between the host's types and those of the WIT package.
 //! - `bounds`: checks the sizes and shapes of what plugins return.
+//! - `step`: the budget of a step of shared state.
 
 mod bounds;
 mod convert;
+mod step;
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use eigenshift_types::logic::{
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 use futures::FutureExt;
+pub use step::StepPermit;
 use wasmtime::Store;
 use wasmtime::component::Instance;
 
@@ -36,6 +39,7 @@ use crate::capability::bindings::exports::eigenshift::avs::{
     task_source as wit_source, task_submission as wit_submission,
 };
 use crate::capability::chain::{ChainReader, from_block, from_log};
+use crate::capability::gate::Gate;
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::CallContext;
 use crate::capability::{CallState, ErrorFormatter, ErrorHint};
@@ -330,16 +334,20 @@ impl Plugin {
         responses.into_iter().map(|response| payload("a response", response)).collect()
     }
 
-    /// Applies the events of a step to the shared map. Deterministic across nodes. The guest learns nothing about the task, so
-    /// that its changes cannot depend on where steps end.
-    #[eigenshift_env::boxed]
-    pub async fn step(&self, service: &Service, events: &[EventLog], draft: Draft) -> Result<Draft, CallError> {
+    /// Like [`Plugin::step`]. The call's lease lasts as long as the returned gate.
+    async fn fold(
+        &self,
+        service: &Service,
+        events: &[EventLog],
+        draft: Draft,
+    ) -> Result<(Draft, Arc<Gate>), CallError> {
         let argument: Arc<[_]> = events.iter().map(from_log).collect();
         let callback = callback("step", Some(service), None, AllowedImports::State(draft));
         let formatter = self.formatter(&callback);
         let (folded, draft) = invoke!(self, fold, callback, |guest, store| async {
             let folded = guest.call_step(&mut *store, &argument).await?;
-            wasmtime::Result::<_>::Ok((folded, store.data_mut().draft.take()))
+            let gate = store.data().gate.clone();
+            wasmtime::Result::<_>::Ok((folded, store.data_mut().draft.take().zip(gate)))
         })
         .await?;
         folded.map_err(|error| task_error(error, &formatter))?;

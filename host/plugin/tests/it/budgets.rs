@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Host, HostOptions, Plugin, Tenant, TenantLimits, TenantOptions};
+use eigenshift_testing::components;
 use eigenshift_testing::sandbox::attacks::answer;
-use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, host, load, options, peer, task, until};
+use eigenshift_testing::sandbox::fixtures::{BLOCK, DeadlineClock, chain, host, load, options, peer, task, until};
 use eigenshift_testing::sandbox::greedy::{GROW, LARGE, OUT, POST, SLEEP, with_all_imports};
 use eigenshift_testing::sandbox::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, result};
-use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, ProcessError};
+use eigenshift_types::{Bundle, Bytes};
 
 const MIB: u64 = 1 << 20;
 
@@ -81,6 +82,28 @@ async fn exhausted_rates_delay_later_calls_and_drop_lines_but_change_no_result()
     assert_eq!([&greedy, &neighbour].map(|plugin| plugin.totals().log_lines), [1, 64]);
     assert_eq!(limited.budget_use().limits_reached, ["max-chain-reads-per-second", "max-log-bytes-per-second"]);
     assert!(neighbour.budget_use().limits_reached.is_empty());
+}
+
+#[tokio::test]
+async fn a_debt_of_requests_delays_responses_and_steps_but_no_submission() {
+    let host = Host::new(HostOptions { slot_wait: Duration::from_millis(50), ..options() }, &Env::real()).unwrap();
+    let limited = tenant(&host, |limits| limits.max_chain_reads_per_second = Some(1));
+    let bundle = Bundle::new(
+        std::fs::read(components().join("squares-avs.wasm")).unwrap(),
+        std::fs::read_to_string(components().join("squares-avs.avs.toml")).unwrap(),
+    );
+    let plugin = host.load_for(&limited, bundle, &Grants::all()).await.unwrap();
+    let step = plugin.admit_step().await.unwrap();
+    limited.budget_handle().charge_requests(100_000, true);
+    drop(step);
+    assert_eq!(ask(plugin.clone()).await, Err(CallError::Busy));
+    assert_eq!(plugin.admit_step().await.err(), Some(CallError::Busy));
+    // Both fail, because the task is no question of the contract. It only matters that they run.
+    let calls = plugin.totals().calls;
+    let _ = plugin.is_answered(&task(), BLOCK, chain()).await;
+    let _ = plugin.submit(&task(), &[], false, BLOCK, chain()).await;
+    assert_eq!(plugin.totals().calls, calls + 2);
+    assert_eq!(limited.budget_use().limits_reached, ["max-chain-reads-per-second"]);
 }
 
 #[tokio::test]

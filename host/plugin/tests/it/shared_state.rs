@@ -5,7 +5,7 @@ use std::sync::Arc;
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest, Plugin};
 use eigenshift_state::{Draft, MAX_BYTES};
 use eigenshift_testing::components;
-use eigenshift_testing::sandbox::fixtures::{BLOCK, host, service};
+use eigenshift_testing::sandbox::fixtures::{BLOCK, host, service, until};
 use eigenshift_testing::sandbox::guest::manifest;
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, Bundle, Bytes, EventLog, U256, keccak256};
@@ -78,6 +78,18 @@ async fn a_full_map_fails_the_whole_step_and_a_higher_limit_applies_the_same_eve
     assert!(matches!(step(1024).await, Err(CallError::Guest(why)) if why.contains("raise `bytes` under [state]")));
     let map = step(2048).await.unwrap().commit();
     assert!((1..=20).all(|account| map.get(word(account).as_slice()) == Some(word(5).as_slice())));
+}
+
+#[tokio::test]
+async fn a_steps_memory_stays_reserved_for_its_commit() {
+    let plugin = load("shared-scores", "shared-scores", &Grants::all()).await.unwrap();
+    let idle = plugin.budget_use().memory_bytes;
+    let permit = plugin.admit_step().await.unwrap();
+    let draft = permit.step(&service(), &[award(1)], Draft::new(Arc::default(), MAX_BYTES)).await.unwrap();
+    assert_eq!(draft.commit().key_count(), 1);
+    assert!(plugin.budget_use().memory_bytes > idle + 2 * plugin.manifest().state.as_ref().unwrap().bytes);
+    drop(permit);
+    until("the lease has ended", || plugin.usage().calls_running == 0).await;
 }
 
 /// A step cannot be smaller than one event, so the limit on host calls would stop the state for ever.
