@@ -8,8 +8,8 @@ use eigenshift_types::Bundle;
 use wit_component::StringEncoding;
 
 use super::guest::{
-    ANSWER, Guest, IMPORT_CALL, IMPORT_CONFIG_GET, IMPORT_HEADER, IMPORT_KEYVALUE, IMPORT_LOG, IMPORT_LOGS,
-    IMPORT_SECRETS, KEYVALUE, SCRATCH, SECRETS, beside, bomb, manifest, result, wit_text,
+    ANSWER, Guest, IMPORT_CALL, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, IMPORT_LOG, IMPORT_LOGS, IMPORT_SECRETS, KEYVALUE,
+    SCRATCH, SECRETS, beside, bomb, manifest, result, wit_text,
 };
 
 /// The attack's call succeeds.
@@ -220,9 +220,9 @@ fn memory() -> Vec<Attack> {
 fn imports() -> Vec<Attack> {
     let emit = "(call $emit (i32.const 2) (i32.const 1024) (i32.const 5))";
     let emit_one = format!("(call $emit (i32.const 2) (i32.const {ANSWER}) (i32.const 1))");
-    let header = "(call $header (i32.const 0) (i64.const 0) (i32.const 8192))";
     let large = "(i32.const 131072) (i32.const 48000000)";
     let here = "(i32.const 2112) (i32.const 20)";
+    let read = format!("(call $call {here} (i32.const 0) (i32.const 0) (i32.const 0) (i64.const 0) (i32.const 8192))");
     let utf16 = || {
         let mut guest = asked(&format!("(i32.store16 (i32.const {ANSWER}) (i32.const 0xd800)) {emit_one} unreachable"));
         guest.body("describe", &result(&[1024, 0, 1024, 0, 1024, 0]));
@@ -250,7 +250,7 @@ fn imports() -> Vec<Attack> {
             ..attack(
                 "flood of reads",
                 "to keep the endpoint busy",
-                importing(IMPORT_HEADER, &forever(header)),
+                importing(IMPORT_CALL, &forever(&read)),
                 "plugin-host-calls",
             )
         },
