@@ -140,11 +140,13 @@ pub struct NodeConfig {
     /// Default: `3221225472`.
     /// Example: `compile-memory-bytes = 6442450944`
     pub compile_memory_bytes: Option<u64>,
-    /// Memory for the plugins of all AVSs: calls, HTTP bodies, kept instances, compiled code and the compiler. At least 64 MiB.
+    /// Memory for the plugins of all AVSs: calls, HTTP bodies, events, shared maps, kept instances, compiled code and the compiler. At
+    /// least 64 MiB.
     /// Default: three quarters of the cgroup's limit, or of the machine's memory.
     /// Example: `max-memory-bytes = 6442450944`
     pub max_memory_bytes: Option<u64>,
-    /// Rate of the chain reads of all plugins, which busy AVSs share equally. Set it below your RPC provider's limit.
+    /// Rate of the JSON-RPC requests for all AVSs, which busy AVSs share equally. Submissions and scans for questions may exceed it, so
+    /// set it below your RPC provider's limit.
     /// Default: `500`.
     /// Example: `max-chain-reads-per-second = 20`
     pub max_chain_reads_per_second: Option<NonZeroU64>,
@@ -375,7 +377,7 @@ pub struct AvsConfig {
     /// Default: half of the node's; all of it if the node has no other AVS.
     /// Example: `max-memory-bytes = 536870912`
     pub max_memory_bytes: Option<u64>,
-    /// Rate of the plugin's chain reads, instead of a share of the node's. Beyond it, calls wait.
+    /// Rate of the JSON-RPC requests for this AVS, instead of a share of the node's. Beyond it, responses, observations and steps wait.
     /// Default: none; the AVS gets its share of the node.
     /// Example: `max-chain-reads-per-second = 10`
     pub max_chain_reads_per_second: Option<NonZeroU64>,
