@@ -9,6 +9,12 @@ services:
     tmpfs: [/tmp]
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
+    # By default, Docker keeps the whole log, usually on the disk that also holds the data volume.
+    logging:
+      driver: json-file
+      options:
+        max-size: 50m
+        max-file: "5"
     healthcheck:
       test: ["CMD", "/usr/bin/eigenshift", "ready"]
       interval: 30s

@@ -47,6 +47,11 @@ pub trait Disk: Send + Sync {
         Ok(None)
     }
 
+    /// Returns the size of the disk that holds the path, in bytes. `None` if it is unknown.
+    fn capacity(&self, _path: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Returns the paths in a directory, sorted. A missing directory is empty.
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>>;
 
@@ -65,6 +70,62 @@ pub(crate) const TEMPORARY: &str = "tmp";
 pub fn remove_temporary(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let is_temporary = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == TEMPORARY);
     disk.list(directory)?.iter().filter(is_temporary).try_for_each(|path| disk.remove(path))
+}
+
+/// The free space that [`check_space`] protects: this much, or an eighth of a smaller disk.
+const MAX_RESERVE_BYTES: u64 = 256 << 20;
+
+/// Why a node does not write to a disk that is nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SpaceError {
+    /// The write would use the disk space that the node reserves for the Raft log and the signing guards.
+    #[error("the disk has {free_mib} MiB free, and this write needs {needed_mib} with the reserve: free up disk space")]
+    Reserve { free_mib: u64, needed_mib: u64 },
+}
+
+impl SpaceError {
+    /// Returns the stable, machine-readable name of the error.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Reserve { .. } => "disk-reserve",
+        }
+    }
+}
+
+impl From<SpaceError> for io::Error {
+    fn from(error: SpaceError) -> Self {
+        Self::new(io::ErrorKind::StorageFull, format!("{}: {error}", error.code()))
+    }
+}
+
+/// Fails unless `bytes` more in `directory` leave the reserve free. Every writer whose data can grow must call this first.
+///
+/// The reserve is for what all AVSs need: the Raft log, the snapshots that shorten it, the signing guards, and the node's small records.
+pub fn check_space(disk: &dyn Disk, directory: &Path, bytes: u64) -> Result<(), SpaceError> {
+    // A disk that reports no figures must stay usable. If it is failing, the write reports that.
+    let Ok(Some(free)) = disk.free(directory) else { return Ok(()) };
+    if free >= MAX_RESERVE_BYTES.saturating_add(bytes) {
+        return Ok(());
+    }
+    let capacity = disk.capacity(directory).ok().flatten().unwrap_or(u64::MAX);
+    let needed = MAX_RESERVE_BYTES.min(capacity / 8).saturating_add(bytes);
+    // Some network file systems report zero for both.
+    if free >= needed || capacity == 0 {
+        return Ok(());
+    }
+    Err(SpaceError::Reserve { free_mib: free >> 20, needed_mib: needed.div_ceil(1 << 20) })
+}
+
+/// [`Disk::write_atomic`] after [`check_space`]. A file that does not grow can always be replaced, so that a node can restart on a disk
+/// that is nearly full.
+pub fn write_if_space(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let len = bytes.len() as u64;
+    if disk.usage(path)?.is_none_or(|old| old.len < len) {
+        check_space(disk, path.parent().unwrap_or(path), len)?;
+    }
+    disk.write_atomic(path, bytes)
 }
 
 /// Whether an error means that a file is corrupt. Other errors, such as a full disk or missing permissions, may be transient.

@@ -20,6 +20,7 @@
 //! # Guarantees
 //! - [`disk::Disk::write_atomic`] returns after the bytes and the directory entry are durable. After a crash, the path
 //!   holds the whole old file or the whole new one.
+//! - A writer that passes [`disk::check_space`] leaves a reserve of disk space to the Raft log and the signing guards.
 //! - A [`threads::Pool`] has a fixed number of threads and a bounded queue. If the queue is full, the calling tasks
 //!   wait; the runtime's threads do not.
 //! - [`Processes::run`] kills the program on timeout. When the program ends, all processes in its group are killed too.

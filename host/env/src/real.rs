@@ -256,6 +256,11 @@ impl Disk for FileSystem {
         Ok(Some(disk.f_bavail.saturating_mul(disk.f_frsize)))
     }
 
+    fn capacity(&self, path: &Path) -> io::Result<Option<u64>> {
+        let disk = rustix::fs::statvfs(path)?;
+        Ok(Some(disk.f_blocks.saturating_mul(disk.f_frsize)))
+    }
+
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let Some(entries) = if_found(fs::read_dir(path))? else { return Ok(Vec::new()) };
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;

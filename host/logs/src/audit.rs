@@ -16,6 +16,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use eigenshift_api::Logs;
+use eigenshift_env::Disk;
+use eigenshift_env::disk::check_space;
+use eigenshift_env::real::FileSystem;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
@@ -42,6 +45,8 @@ pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
 /// Appends records to the newest file of the audit trail.
 pub(crate) struct Trail {
     folder: PathBuf,
+    /// Reports the folder's free space.
+    disk: Box<dyn Disk>,
     max_file_bytes: u64,
     /// Knows the node's AVSs. Other names may come from a request, and get no files.
     logs: Logs,
@@ -87,7 +92,14 @@ fn total_len(files: &VecDeque<StoredFile>) -> u64 {
 
 impl Trail {
     pub(crate) fn new(folder: PathBuf, logs: Logs) -> Self {
-        Self { folder, max_file_bytes: MAX_FILE_BYTES, logs, newest: Mutex::default(), losses: Mutex::default() }
+        Self {
+            folder,
+            disk: Box::new(FileSystem),
+            max_file_bytes: MAX_FILE_BYTES,
+            logs,
+            newest: Mutex::default(),
+            losses: Mutex::default(),
+        }
     }
 
     /// Returns the files by suffix, oldest first.
@@ -135,6 +147,7 @@ impl Trail {
     }
 
     fn append(&self, avs: Option<&str>, line: &str) -> io::Result<()> {
+        check_space(&*self.disk, &self.folder, line.len() as u64)?;
         let suffix =
             avs.filter(|avs| self.logs.keeps(avs)).map_or_else(|| "jsonl".to_owned(), |avs| format!("{avs}.jsonl"));
         let mut newest = self.newest.lock();
@@ -187,6 +200,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Trail {
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_env::sim::SimDisk;
+
     use super::*;
 
     #[test]
@@ -217,6 +232,18 @@ mod tests {
         trail().append(None, "next\n").unwrap();
         let files = &trail().files().unwrap()["jsonl"];
         assert_eq!(fs::read_to_string(&files[0].path).unwrap(), "whole\nto\nnext\n");
+    }
+
+    #[test]
+    fn a_record_does_not_use_the_disks_reserve() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = SimDisk::default();
+        let trail = Trail { disk: Box::new(disk.clone()), ..Trail::new(folder.path().to_owned(), Logs::default()) };
+        disk.set_capacity(Some(8));
+        assert_eq!(trail.append(None, "refused\n").unwrap_err().kind(), io::ErrorKind::StorageFull);
+        disk.set_capacity(None);
+        trail.append(None, "written\n").unwrap();
+        assert_eq!(fs::read_to_string(&trail.files().unwrap()["jsonl"][0].path).unwrap(), "written\n");
     }
 
     #[test]

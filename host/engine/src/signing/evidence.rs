@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 pub use eigenshift_aggregation::Evidence;
 use eigenshift_env::Env;
+use eigenshift_env::disk::write_if_space;
 use parking_lot::Mutex;
 
 /// More evidence against one operator would prove nothing new, and would crowd out evidence against others.
@@ -69,7 +70,7 @@ impl EvidenceStore {
         let bytes = serde_json::to_vec_pretty(&stored.list)
             .map_err(|source| EvidenceError::Content { path: self.path.clone(), source })?;
         // Keep the lock while writing: a concurrent call would overwrite the file with an older list.
-        let written = self.env.disk.write_atomic(&self.path, &bytes);
+        let written = write_if_space(&*self.env.disk, &self.path, &bytes);
         written.map_err(|source| EvidenceError::Disk { path: self.path.clone(), source })?;
         stored.is_written = true;
         Ok(true)

@@ -94,6 +94,7 @@ struct State {
     removed: Vec<(PathBuf, File)>,
     locks: BTreeSet<PathBuf>,
     fault: Option<DiskFault>,
+    capacity: Option<u64>,
     /// Number of mutating operations so far.
     operations: u64,
     bytes_read: u64,
@@ -138,6 +139,11 @@ impl SimDisk {
     pub fn set_fault(&self, fault: Option<DiskFault>) {
         self.world.note(("disk", self.machine, fault));
         self.state.lock().fault = fault;
+    }
+
+    /// Sets the size from which the disk computes its free space. By default it has none. Only [`DiskFault::Full`] fails writes.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.state.lock().capacity = bytes;
     }
 
     /// Schedules a power cut at one of the next `operations` mutating operations. That operation has no effect.
@@ -193,7 +199,7 @@ impl SimDisk {
                 files.entry(path.clone()).or_insert_with(|| file.after_crash(dice));
             }
         }
-        let state = State { files, fault: old.fault, ..State::default() };
+        let state = State { files, fault: old.fault, capacity: old.capacity, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), ..Self::new(&self.world, self.machine) }
     }
 
@@ -230,7 +236,7 @@ impl SimDisk {
         old.is_off = true;
         let files = std::mem::take(&mut old.files);
         let removed = std::mem::take(&mut old.removed);
-        let state = State { files, removed, fault: old.fault, ..State::default() };
+        let state = State { files, removed, fault: old.fault, capacity: old.capacity, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), ..Self::new(&self.world, self.machine) }
     }
 
@@ -381,6 +387,14 @@ impl Disk for SimDisk {
             let usage = |file: &File| Usage { len: file.visible.len() as u64, used_ms: file.used_ms };
             Ok(state.files.get(path).map(usage))
         })
+    }
+
+    fn free(&self, path: &Path) -> io::Result<Option<u64>> {
+        Ok(self.capacity(path)?.map(|capacity| capacity.saturating_sub(self.bytes())))
+    }
+
+    fn capacity(&self, _path: &Path) -> io::Result<Option<u64>> {
+        Ok(self.state.lock().capacity)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use eigenshift_env::disk::{check_space, write_if_space};
 use eigenshift_env::sim::{SimDisk, World};
 use eigenshift_env::{Disk, Env, real};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -118,6 +119,32 @@ fn a_file_that_cannot_be_written_leaves_nothing_behind() {
     disk.create_dir_all(&path).unwrap();
     disk.write_atomic(&path, b"bytes").unwrap_err();
     assert_eq!(disk.list(dir.path()).unwrap(), [path]);
+}
+
+#[test]
+fn the_reserve_is_256_mib_or_an_eighth_of_a_small_disk() {
+    let disk = SimDisk::default();
+    let fits = |bytes| check_space(&disk, Path::new("/data"), bytes).is_ok();
+    assert!(fits(u64::MAX), "a disk without a limit");
+    for (capacity, reserve) in [(100 << 30, 256 << 20), (64 << 20, 8 << 20)] {
+        disk.set_capacity(Some(capacity));
+        assert_eq!([capacity - reserve, capacity - reserve + 1].map(fits), [true, false], "{capacity}");
+    }
+}
+
+#[test]
+fn within_the_reserve_a_file_can_be_replaced_but_cannot_grow() {
+    let disk = SimDisk::default();
+    let write = |name: &str, len| write_if_space(&disk, &Path::new("/data").join(name), &vec![0; len]);
+    disk.set_capacity(Some(800));
+    write("old", 700).unwrap();
+    for error in [write("new", 1).unwrap_err(), write("old", 701).unwrap_err()] {
+        assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+        assert!(error.to_string().starts_with("disk-reserve: "), "{error}");
+    }
+    write("old", 700).unwrap();
+    disk.remove(Path::new("/data/old")).unwrap();
+    write("new", 1).unwrap();
 }
 
 #[test]

@@ -12,6 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use eigenshift_env::disk::write_if_space;
 use eigenshift_env::{Clock, Disk, Env};
 use eigenshift_types::{B256, CollectTree};
 use hmac::{Hmac, Mac};
@@ -181,7 +182,7 @@ impl Cache {
             tracing::warn!(path = %path.display(), "the compiled code does not fit into the cache");
             return;
         }
-        match self.disk.write_atomic(&path, &file) {
+        match write_if_space(&*self.disk, &path, &file) {
             Ok(()) => self.touch(&path),
             Err(error) => tracing::warn!(path = %path.display(), "cannot cache compiled code: {error}"),
         }
@@ -339,6 +340,17 @@ mod tests {
         assert_eq!([1, 2, 3, 4].map(|number| has(&cache, number)), [false, false, true, true]);
         cache.store(component(5), &[0; 400], &none);
         assert!(!has(&cache, 5), "larger than the whole cache");
+    }
+
+    #[test]
+    fn code_that_would_use_the_disks_reserve_is_not_stored() {
+        let disk = sim::SimDisk::default();
+        disk.set_capacity(Some(1000));
+        let cache = open(&Env { disk: Arc::new(disk), ..env() }, THREE);
+        for number in [1, 2] {
+            cache.store(component(number), &[0; 420], &BTreeSet::new());
+        }
+        assert_eq!([1, 2].map(|number| has(&cache, number)), [true, false]);
     }
 
     #[test]

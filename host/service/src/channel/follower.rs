@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use eigenshift_engine::status::{ChannelError, ChannelRelease, ChannelStatus};
 use eigenshift_engine::{AvsHandle, Publication};
+use eigenshift_env::Disk;
+use eigenshift_env::disk::check_space;
 use eigenshift_node::Phase;
 use eigenshift_release::{Release, ReleaseError, Revision, Source, SourceError};
 use eigenshift_types::Bytes;
@@ -34,8 +36,9 @@ struct Stored {
 
 impl Stored {
     /// Blocks.
-    fn write(release: Release, trusted: Trusted, folder: &Path) -> io::Result<Self> {
+    fn write(release: Release, trusted: Trusted, disk: &dyn Disk, folder: &Path) -> io::Result<Self> {
         let bytes = release.bundle.to_bytes();
+        check_space(disk, folder, bytes.len() as u64)?;
         let mut file = tempfile::tempfile_in(folder)?;
         file.write_all(&bytes)?;
         Ok(Self { trusted, publication: release.publication, file, length: bytes.len() })
@@ -155,7 +158,8 @@ impl Follower {
         let release = match checked {
             Ok((release, trusted)) => {
                 let folder = self.shared.data_dir.clone();
-                Ok(Arc::new(self.on_pool(move || Stored::write(release, trusted, &folder)).await?))
+                let disk = Arc::clone(&self.shared.env.disk);
+                Ok(Arc::new(self.on_pool(move || Stored::write(release, trusted, &*disk, &folder)).await?))
             }
             Err(error) => Err(FollowError::from(error).to_status()),
         };

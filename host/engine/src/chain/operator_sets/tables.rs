@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use eigenshift_chain::registry::table::Table;
+use eigenshift_env::disk::write_if_space;
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, OperatorSet};
 
@@ -50,7 +51,7 @@ fn read(env: &Env, directory: &Path, root: B256) -> Option<OperatorSet> {
 
 fn write(env: &Env, directory: &Path, time: u32, root: B256, set: &OperatorSet) -> io::Result<()> {
     env.disk.create_dir_all(directory)?;
-    env.disk.write_atomic(&directory.join(format!("{time:010}-{root}.json")), &serde_json::to_vec(set)?)?;
+    write_if_space(&*env.disk, &directory.join(format!("{time:010}-{root}.json")), &serde_json::to_vec(set)?)?;
     env.disk.list(directory)?.iter().rev().skip(MAX_TABLES).try_for_each(|path| env.disk.remove(path))
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use eigenshift_env::disk::write_if_space;
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, Bytes, CollectTree, frame};
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,7 @@ impl ResultStore {
             let mut obsolete = files.iter().filter(|path| digest_of(path).is_none_or(|digest| !kept.contains(&digest)));
             obsolete.try_for_each(|path| env.disk.remove(path))?;
             changed.iter().try_for_each(|(digest, result)| {
-                env.disk.write_atomic(&directory.join(digest.to_string()), &frame::encode(VERSION, result))
+                write_if_space(&*env.disk, &directory.join(digest.to_string()), &frame::encode(VERSION, result))
             })
         };
         self.pool.run(write).await.map_err(io::Error::other)?

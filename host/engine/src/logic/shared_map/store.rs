@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use eigenshift_env::disk::{is_corruption, remove_temporary};
+use eigenshift_env::disk::{is_corruption, remove_temporary, write_if_space};
 use eigenshift_env::{Env, Pool};
 use eigenshift_state::{Draft, FileError, MAX_BYTES, Map};
 use eigenshift_types::{B256, Bytes};
@@ -15,8 +15,6 @@ use super::MapError;
 
 /// The files may take this many times the map's maximum size. Two finality periods of Ethereum have 30 steps at most.
 const MAX_FULL_VERSIONS: u64 = 64;
-/// Left to the Raft log and the signing guards, which all AVSs need.
-const RESERVED_DISK_BYTES: u64 = 256 << 20;
 
 /// Charges bytes of memory to the AVS, until the returned value is dropped.
 pub type Meter = Box<dyn Fn(u64) -> Box<dyn Send + Sync> + Send + Sync>;
@@ -185,13 +183,9 @@ impl Store {
             return Ok(());
         }
         disk.create_dir_all(&self.directory)?;
-        let needed = RESERVED_DISK_BYTES + map.file().len() as u64;
-        if let Some(free) = disk.free(&self.directory)?.filter(|free| *free < needed) {
-            return Err(MapError::DiskFull(free));
-        }
         let copies = || files.iter().filter(|file| file.root == root);
         let block = copies().map(|file| file.block).fold(block, u64::max);
-        disk.write_atomic(&self.directory.join(format!("{block}-{root:x}")), map.file())?;
+        write_if_space(&**disk, &self.directory.join(format!("{block}-{root:x}")), map.file())?;
         Ok(copies().filter(|file| file.block < block).try_for_each(|file| disk.remove(&file.path))?)
     }
 }

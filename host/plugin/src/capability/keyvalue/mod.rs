@@ -11,6 +11,7 @@ mod quota;
 mod store;
 pub(super) mod wit;
 
+use eigenshift_env::disk::SpaceError;
 use eigenshift_types::frame;
 
 pub use quota::Usage;
@@ -57,12 +58,15 @@ pub enum KeyValueError {
     /// The result of `increment` is outside the range of a 64-bit integer. The value did not change.
     #[error("the sum does not fit into 64 bits: the value did not change")]
     Overflow,
+    /// The disk is nearly full. Reads, deletions and writes that do not enlarge an entry still work.
+    #[error(transparent)]
+    Space(#[from] SpaceError),
 }
 
 impl KeyValueError {
     /// Whether this node is at fault, and not what the plugin has asked for.
     const fn is_storage_failure(&self) -> bool {
-        matches!(self, Self::Open(_) | Self::Storage(_) | Self::Corrupt(_) | Self::Closed)
+        matches!(self, Self::Open(_) | Self::Storage(_) | Self::Corrupt(_) | Self::Closed | Self::Space(_))
     }
 
     /// Returns the stable, machine-readable name of the error.
@@ -80,6 +84,7 @@ impl KeyValueError {
             Self::Keys { .. } => "keyvalue-quota-keys",
             Self::NoNumber => "keyvalue-no-number",
             Self::Overflow => "keyvalue-overflow",
+            Self::Space(error) => error.code(),
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::ops::Bound;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use eigenshift_env::{Env, Pool, database};
+use eigenshift_env::disk::{SpaceError, check_space};
+use eigenshift_env::{Disk, Env, Pool, database};
 use eigenshift_types::{Bytes, frame};
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -68,11 +69,24 @@ fn usage(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Usag
     }
 }
 
+/// Where a store's file is.
+struct Folder {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+}
+
+impl Folder {
+    fn check_space(&self, bytes: u64) -> Result<(), SpaceError> {
+        check_space(&*self.disk, &self.path, bytes)
+    }
+}
+
 /// Reads a key, lets `decide` choose what to write, and writes it, all in one transaction.
 fn transact<T>(
     database: &Database,
     key: &str,
     quota: &Keyvalue,
+    folder: &Folder,
     decide: impl FnOnce(Option<&StoredValue>) -> Result<(T, Write), KeyValueError>,
 ) -> Result<T, KeyValueError> {
     let write = database.begin_write().map_err(storage)?;
@@ -100,6 +114,9 @@ fn transact<T>(
             after: value.as_ref().map(Vec::len),
         };
         let after = usage(&totals)?.after(change, quota)?;
+        if change.after > change.before {
+            folder.check_space((change.key + change.after.unwrap_or(0)) as u64)?;
+        }
         match value {
             Some(value) => {
                 let stored = StoredValue { version: after.version, value: value.into() };
@@ -119,6 +136,7 @@ fn transact<T>(
 #[derive(Clone)]
 pub struct KeyValueStore {
     database: database::Shared,
+    folder: Arc<Folder>,
     pool: Pool,
     /// `writer` and `reader` each allow one operation at a time. So a busy AVS takes at most two threads of the pool.
     writer: Arc<Semaphore>,
@@ -126,7 +144,7 @@ pub struct KeyValueStore {
     writable: bool,
 }
 
-eigenshift_env::thread_safe!(KeyValueStore: database, pool, writer, reader, writable);
+eigenshift_env::thread_safe!(KeyValueStore: database, folder, pool, writer, reader, writable);
 
 impl fmt::Debug for KeyValueStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -145,7 +163,8 @@ impl KeyValueStore {
         usage(&write.open_table(USAGE).map_err(storage)?)?;
         database::commit_durably(write).map_err(storage)?;
         let single_permit = || Arc::new(Semaphore::new(1));
-        Ok(Self { database, pool, writer: single_permit(), reader: single_permit(), writable: true })
+        let folder = Arc::new(Folder { disk: Arc::clone(&env.disk), path: path.parent().unwrap_or(path).to_owned() });
+        Ok(Self { database, folder, pool, writer: single_permit(), reader: single_permit(), writable: true })
     }
 
     /// Returns a private copy of the store. Its file is unlinked at once, so the data disappears when the last clone is dropped. `path`
@@ -153,16 +172,19 @@ impl KeyValueStore {
     /// [`KeyValueError::ReadOnly`].
     #[eigenshift_env::boxed]
     pub async fn copy(&self, env: &Env, path: &Path) -> Result<Self, KeyValueError> {
-        if self.usage().await?.bytes > MAX_COPY_BYTES {
+        let bytes = self.usage().await?.bytes;
+        if bytes > MAX_COPY_BYTES {
             return Ok(Self { writable: false, ..self.clone() });
         }
         let env = env.clone();
         let path = path.to_owned();
         let pool = self.pool.clone();
         let original = self.database.clone();
+        let folder = Arc::clone(&self.folder);
         let work = move || {
             // A crash may have left an earlier copy behind.
             env.disk.remove(&path).map_err(storage)?;
+            folder.check_space(bytes)?;
             let copy = Self::open(&env, &path, pool, COPY_CACHE_BYTES)?;
             env.disk.remove(&path).map_err(storage)?;
             let read = original.get().ok_or(KeyValueError::Closed)?.begin_read().map_err(storage)?;
@@ -232,7 +254,8 @@ impl KeyValueStore {
             return Err(KeyValueError::ReadOnly);
         }
         check_key(&key)?;
-        self.run(&self.writer, move |database| transact(database, &key, &quota, decide)).await
+        let folder = Arc::clone(&self.folder);
+        self.run(&self.writer, move |database| transact(database, &key, &quota, &folder, decide)).await
     }
 
     #[eigenshift_env::boxed]

@@ -1,5 +1,9 @@
 //! `wasi:keyvalue` from inside the sandbox: which callbacks reach the store, and its limits.
 
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_env::sim::SimDisk;
 use eigenshift_env::{Env, Pool};
 use eigenshift_plugin::{Grants, Host, Import, KeyValueStore, LoadError, Plugin, Tenant, TenantOptions};
 use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, host, peer, service, task};
@@ -302,6 +306,19 @@ async fn a_swap_with_an_old_handle_fails_and_returns_a_new_handle() {
     let plugin = load(&guest(&body), &host, &tenant).await.unwrap();
     let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
     assert!(error.to_string().contains("handle"), "{error}");
+}
+
+#[tokio::test]
+async fn a_plugin_does_not_see_that_the_disk_is_nearly_full() {
+    let disk = SimDisk::default();
+    disk.set_capacity(Some(1));
+    let env = Env { disk: Arc::new(disk), ..Env::real() };
+    let store = KeyValueStore::open(&env, Path::new("/kv"), Pool::inline(), 1024 * 1024).unwrap();
+    let host = host();
+    let guest = guest(&format!("{} {} {}", opened(), set(FIRST), result(&[0, SCRATCH, 0])));
+    let plugin = load(&guest, &host, &tenant(&host, &store)).await.unwrap();
+    let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("disk-reserve"), "{error}");
 }
 
 #[tokio::test]

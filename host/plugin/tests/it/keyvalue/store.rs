@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use eigenshift_env::Env;
-use eigenshift_env::sim::World;
+use eigenshift_env::sim::{Machine, World};
 use eigenshift_plugin::capability::keyvalue::{KeyValueError, KeyValueStore, MAX_KEY_BYTES, Swap};
 use eigenshift_plugin::manifest::Keyvalue;
 use proptest::prelude::*;
@@ -40,6 +40,24 @@ async fn values_and_versions_survive_a_restart() {
     store.close();
     assert!(matches!(store.get(key("a")).await, Err(KeyValueError::Closed)));
     assert!(matches!(store.set(key("a"), vec![], QUOTA).await, Err(KeyValueError::Closed)));
+}
+
+#[tokio::test]
+async fn within_the_disks_reserve_only_writes_that_enlarge_the_store_fail() {
+    let machine = Machine::new(&World::default(), 1);
+    let env = machine.env();
+    let pool = env.threads.pool("kv", 1, 1).unwrap();
+    let store = KeyValueStore::open(&env, std::path::Path::new("/kv"), pool, 1024 * 1024).unwrap();
+    store.set(key("a"), b"one".to_vec(), QUOTA).await.unwrap();
+    machine.disk.set_capacity(Some(1));
+    for name in ["a", "b"] {
+        assert_eq!(store.set(key(name), b"longer".to_vec(), QUOTA).await.unwrap_err().code(), "disk-reserve");
+    }
+    assert_eq!(store.copy(&env, std::path::Path::new("/copy")).await.unwrap_err().code(), "disk-reserve");
+    store.set(key("a"), b"two".to_vec(), QUOTA).await.unwrap();
+    store.delete(key("a"), QUOTA).await.unwrap();
+    machine.disk.set_capacity(None);
+    store.set(key("b"), b"longer".to_vec(), QUOTA).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use eigenshift_env::sim::SimDisk;
 use futures::executor::block_on;
 
 use super::*;
@@ -87,4 +88,18 @@ fn at_the_disk_limit_steps_wait_for_old_versions_to_go_and_only_two_are_in_memor
     block_on(store.remove_before(2, [B256::ZERO; 2])).unwrap();
     commit(&store, 64, 66).unwrap();
     assert_eq!(charged.load(Ordering::Relaxed), 2 * current.memory_bytes());
+}
+
+#[test]
+fn a_version_that_would_use_the_disks_reserve_waits_until_an_old_one_is_removed() {
+    let disk = SimDisk::default();
+    disk.set_capacity(Some(2 * MAX));
+    let env = Env { disk: Arc::new(disk), ..Env::real() };
+    let meter: Meter = Box::new(|_| Box::new(()));
+    let store = Store::new(env, Pool::inline(), "/state".into(), meter);
+    commit(&store, 1, 1).unwrap();
+    let error = commit(&store, 2, 2).unwrap_err().to_string();
+    assert!(error.contains("disk-reserve"), "{error}");
+    block_on(store.remove_before(2, [B256::ZERO; 2])).unwrap();
+    commit(&store, 2, 2).unwrap();
 }
