@@ -530,7 +530,7 @@ impl BundleFiles {
         let bytes = bundle.to_bytes();
         self.blocking(move |env, directory| {
             env.disk.create_dir_all(directory)?;
-            env.disk.write_atomic(&bundle_path(directory, digest), &bytes)
+            eigenshift_env::disk::write_if_space(&*env.disk, &bundle_path(directory, digest), &bytes)
         })
         .await
     }

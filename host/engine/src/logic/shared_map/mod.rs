@@ -26,8 +26,6 @@ pub(crate) enum MapError {
     Disk(#[from] std::io::Error),
     #[error("the versions of the shared map take {0} bytes; old ones are deleted when the chain finalizes blocks")]
     TooManyVersions(u64),
-    #[error("the disk has only {0} bytes free, too few for the shared map; free some space")]
-    DiskFull(u64),
     #[error(transparent)]
     Chain(#[from] eigenshift_chain::Error),
     #[error(transparent)]
