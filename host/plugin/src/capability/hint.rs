@@ -56,6 +56,16 @@ impl ErrorHint {
         self.0.lock().local_failure.clone().filter(|_| !error.is_transient()).unwrap_or(error)
     }
 
+    /// Records that the call has exceeded a quota of which it did not have the whole.
+    pub(crate) fn fail_on_inherited_quota(&self, quota: &str) {
+        self.fail_locally(CallError::Internal(format!("a reused instance had used part of the call's {quota}")));
+    }
+
+    pub(crate) fn has_failed_locally(&self) -> bool {
+        let notes = self.0.lock();
+        notes.abort.is_some() || notes.local_failure.is_some()
+    }
+
     /// Why the host has ended the call, if it has.
     pub(crate) fn aborted(&self) -> Option<CallError> {
         self.0.lock().abort.clone()

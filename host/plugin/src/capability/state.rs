@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use eigenshift_state::Draft;
-use wasmtime::component::ResourceTable;
+use wasmtime::component::{Resource, ResourceTable};
 
 use super::gate::Gate;
 use super::log::Log;
@@ -42,11 +42,11 @@ pub(crate) struct CallSetup {
 }
 
 impl CallSetup {
-    /// Prepares the retry of a failed attempt. Key-value operations and HTTP requests count across both attempts. Fuel,
-    /// host calls and chain reads are reset, because the result must match that of operators that needed only one
-    /// attempt.
+    /// Prepares the retry of a failed attempt. Key-value operations and HTTP requests count across both attempts, so
+    /// running out of them is then this node's failure. Fuel, host calls and chain reads are reset, because the result
+    /// must match that of operators that needed only one attempt.
     pub(crate) fn for_retry(mut self, failed: &CallState) -> Self {
-        self.keyvalue = failed.keyvalue.clone();
+        self.keyvalue = failed.keyvalue.for_retry();
         if let (Some((_, Some(http))), Some(wasi)) = (&mut self.wasi, &failed.wasi) {
             http.sent = wasi.hooks.sent();
         }
@@ -93,7 +93,7 @@ impl CallState {
     pub(crate) fn start_next_call(&mut self, setup: CallSetup) {
         let mut next = Self::new(setup);
         next.memory = self.memory.clone();
-        next.memory.refused = false;
+        next.memory.is_reused = true;
         next.table = std::mem::take(&mut self.table);
         next.wasi = match (self.wasi.take(), next.wasi.take()) {
             (Some(mut own), Some(new)) => {
@@ -106,14 +106,27 @@ impl CallState {
     }
 
     /// Ends a call whose instance may be reused, and revokes all its capabilities. Returns false if the instance must
-    /// not be reused, because an HTTP response may still arrive.
+    /// not be reused, because an HTTP response may still arrive, or because the guest may remember a refused growth or a
+    /// failure of this node.
     pub(crate) fn end(&mut self) -> bool {
+        if self.memory.refused || self.log.hint.has_failed_locally() {
+            return false;
+        }
         self.gate = None;
         self.chain = chain::Access::default();
         self.config = config::Access::default();
         self.keyvalue = keyvalue::Access::default();
         self.secrets = secrets::Access::default();
         self.wasi.as_mut().is_none_or(|wasi| wasi.end())
+    }
+
+    /// Returns `None` if the guest holds too many handles.
+    pub(super) fn push_handle<T: Send + 'static>(&mut self, resource: T) -> Option<Resource<T>> {
+        let handle = self.table.push(resource).ok();
+        if handle.is_none() && self.memory.is_reused {
+            self.log.hint.fail_on_inherited_quota("handles");
+        }
+        handle
     }
 
     pub(crate) fn handle_bytes(&mut self) -> u64 {

@@ -25,29 +25,35 @@ pub(crate) struct MemoryLimiter {
     pub used: usize,
     /// Whether a growth was refused. A trap after that is reported as exceeding the memory limit.
     pub refused: bool,
+    /// Whether the instance has served an earlier call.
+    pub is_reused: bool,
 }
 
 impl MemoryLimiter {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit, used: 0, refused: false }
+        Self { limit, used: 0, refused: false, is_reused: false }
     }
 
-    fn grow(&mut self, added: usize, fits_its_own_maximum: bool) -> bool {
+    /// In a reused instance, a refusal depends on earlier calls. So it traps, and the call is retried in a fresh instance.
+    fn refuse(&mut self) -> wasmtime::Result<()> {
+        self.refused = true;
+        if self.is_reused { Err(wasmtime::format_err!("a reused instance has no memory left")) } else { Ok(()) }
+    }
+
+    fn grow(&mut self, added: usize, fits_its_own_maximum: bool) -> wasmtime::Result<bool> {
         let sum = self.used.saturating_add(added);
         if sum > self.limit || !fits_its_own_maximum {
-            self.refused = true;
-            return false;
+            return self.refuse().map(|()| false);
         }
         self.used = sum;
-        true
+        Ok(true)
     }
 
     /// Handles a failed growth. Either the machine is out of memory, or the growth exceeds the maximum in the memory's
     /// type. The second case is deterministic, so the guest may continue. wasmtime reports it as a plain string error.
     fn handle_failed_growth(&mut self, error: &wasmtime::Error) -> wasmtime::Result<()> {
         if error.is::<&'static str>() || error.is::<String>() {
-            self.refused = true;
-            return Ok(());
+            return self.refuse();
         }
         tracing::error!("no memory for a plugin: {error:#}");
         Err(OutOfMemory.into())
@@ -56,7 +62,7 @@ impl MemoryLimiter {
 
 impl ResourceLimiter for MemoryLimiter {
     fn memory_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
-        Ok(self.grow(desired.saturating_sub(current), maximum.is_none_or(|maximum| desired <= maximum)))
+        self.grow(desired.saturating_sub(current), maximum.is_none_or(|maximum| desired <= maximum))
     }
 
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
@@ -65,7 +71,7 @@ impl ResourceLimiter for MemoryLimiter {
 
     fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
         let added = desired.saturating_sub(current).saturating_mul(ELEMENT_BYTES);
-        Ok(self.grow(added, maximum.is_none_or(|maximum| desired <= maximum)))
+        self.grow(added, maximum.is_none_or(|maximum| desired <= maximum))
     }
 
     fn table_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {

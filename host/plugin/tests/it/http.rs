@@ -194,7 +194,7 @@ async fn requests_of_a_call_are_limited() {
 }
 
 #[tokio::test]
-async fn requests_count_over_both_attempts_of_a_call() {
+async fn requests_count_over_both_attempts_of_a_call_and_an_inherited_limit_is_the_nodes_failure() {
     let net = Echo::default();
     let mut guest = asking("api.example.org");
     let body = guest.bodies["eigenshift:avs/task-lifecycle@0.1.0#on-task-request"].clone();
@@ -213,8 +213,10 @@ async fn requests_count_over_both_attempts_of_a_call() {
     let plugin = load(&guest, &net, HttpPolicy::default()).await.unwrap();
     plugin.on_task_request(&task(), chain()).await.unwrap();
     let second = Task { index: 8, ..task() };
-    assert_eq!(plugin.on_task_request(&second, chain()).await.unwrap()[0], *LIMIT);
+    let error = plugin.on_task_request(&second, chain()).await.unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("`http.requests-per-call`"), "{error}");
     assert_eq!(plugin.totals().http_requests, 1);
+    assert_eq!(plugin.on_task_request(&second, chain()).await.unwrap()[0], *b"answer".as_slice());
 }
 
 #[tokio::test]

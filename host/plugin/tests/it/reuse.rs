@@ -75,6 +75,19 @@ async fn a_call_that_fails_in_a_kept_instance_runs_again_in_a_fresh_one() {
 }
 
 #[tokio::test]
+async fn a_guest_sees_a_refused_growth_only_in_a_fresh_instance_which_is_then_dropped() {
+    // The limit is 64 pages. After a refusal, the guest responds with 100 more.
+    for (pages, answers) in [(25, [1, 2, 1, 2]), (70, [101; 4])] {
+        let after = format!(
+            "(if (i32.lt_s (memory.grow (i32.const {pages})) (i32.const 0))
+             (then (global.set $asked (i32.add (global.get $asked) (i32.const 100)))))"
+        );
+        let plugin = load(&counting(&after, "memory-bytes = 4_194_304", 100)).await.unwrap();
+        assert_eq!(asked(&plugin, 4).await, answers, "{pages} pages");
+    }
+}
+
+#[tokio::test]
 async fn a_call_that_fails_in_a_fresh_instance_fails_and_the_instance_is_dropped() {
     let plugin = load(&counting("unreachable", "", 100)).await.unwrap();
     for _ in 0..3 {

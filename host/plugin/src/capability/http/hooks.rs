@@ -101,6 +101,8 @@ impl Access {
         if self.is_operator_policy(denied) {
             // The engine reads the diagnosis from this tag.
             self.hint.fail_locally(CallError::Internal(format!("missing-configuration: {code}: {why}")));
+        } else if matches!(denied, Denied::TooMany(_)) && self.sent > 0 {
+            self.hint.fail_on_inherited_quota("`http.requests-per-call`");
         }
     }
 }

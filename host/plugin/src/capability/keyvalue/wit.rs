@@ -34,11 +34,17 @@ pub(crate) struct Access {
     open: Option<(KeyValueStore, Keyvalue)>,
     /// Number of store operations that the call has made so far.
     operations: u32,
+    /// Whether some of these belong to an earlier attempt of the call.
+    has_inherited: bool,
 }
 
 impl Access {
     pub(crate) fn new(store: KeyValueStore, quota: Keyvalue) -> Self {
-        Self { open: Some((store, quota)), operations: 0 }
+        Self { open: Some((store, quota)), operations: 0, has_inherited: false }
+    }
+
+    pub(crate) fn for_retry(&self) -> Self {
+        Self { has_inherited: self.operations > 0, ..self.clone() }
     }
 }
 
@@ -58,6 +64,9 @@ impl CallState {
             return Err(wit::Error::AccessDenied);
         };
         if self.keyvalue.operations >= quota.operations_per_call {
+            if self.keyvalue.has_inherited {
+                self.log.hint.fail_on_inherited_quota("`keyvalue.operations-per-call`");
+            }
             let max = quota.operations_per_call;
             return Err(wit::Error::Other(format!(
                 "keyvalue-quota-operations: keyvalue.operations-per-call in avs.toml allows {max} operations"
@@ -69,7 +78,7 @@ impl CallState {
     }
 
     fn new_handle<T: Send + 'static>(&mut self, resource: T) -> Result<Resource<T>, wit::Error> {
-        self.table.push(resource).map_err(|_| {
+        self.push_handle(resource).ok_or_else(|| {
             wit::Error::Other("keyvalue-quota-handles: this call holds too many handles: drop some".to_owned())
         })
     }

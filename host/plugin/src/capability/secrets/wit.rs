@@ -57,7 +57,7 @@ impl wit::Host for CallState {
             }
         };
         let full = || wit::SecretError::Other("secrets-quota: this call holds too many handles: drop some".to_owned());
-        Ok(found.and_then(|secret| self.table.push(secret).map_err(|_| full())))
+        Ok(found.and_then(|secret| self.push_handle(secret).ok_or_else(full)))
     }
 }
 

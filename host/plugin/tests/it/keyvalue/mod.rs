@@ -322,7 +322,7 @@ async fn a_plugin_does_not_see_that_the_disk_is_nearly_full() {
 }
 
 #[tokio::test]
-async fn operations_count_over_both_attempts_of_a_call() {
+async fn operations_count_over_both_attempts_of_a_call_and_an_inherited_limit_is_the_nodes_failure() {
     let dir = tempfile::tempdir().unwrap();
     let host = host();
     let store = open(&dir, "kv");
@@ -339,8 +339,8 @@ async fn operations_count_over_both_attempts_of_a_call() {
     let limits = "[keyvalue]\noperations-per-call = 3\n[runtime]\nreuse-calls = 100";
     guest.manifest = manifest("imports = [\"keyvalue\"]", limits);
     let plugin = load(&guest, &host, &tenant(&host, &store)).await.unwrap();
-    for operations in [2, 5] {
-        plugin.on_task_request(&task(), chain()).await.unwrap();
+    for (operations, failure) in [(2, None), (5, Some("host-internal")), (7, None)] {
+        assert_eq!(plugin.on_task_request(&task(), chain()).await.err().map(|error| error.code()), failure);
         assert_eq!(plugin.totals().keyvalue_operations, operations);
     }
 }
