@@ -56,10 +56,17 @@ fn system_lookup(host: String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>
     async move { Ok(tokio::net::lookup_host((host, 0_u16)).await?.collect()) }.boxed()
 }
 
-/// Whether `getaddrinfo` failed with `EAI_AGAIN`. The standard library keeps only the text, of glibc or of musl.
-fn is_outage(error: &io::Error) -> bool {
-    let text = error.to_string();
-    text.contains("Temporary failure") || text.contains("Try again")
+/// Returns the kind that [`Net::resolve`](crate::Net::resolve) has for an error of `getaddrinfo`. Except for `EAI_SYSTEM`, the standard
+/// library keeps only the text, of glibc or of musl.
+fn classify(error: &io::Error) -> io::ErrorKind {
+    let text = error.to_string().to_lowercase();
+    if ["temporary failure", "try again", "non-recoverable"].iter().any(|part| text.contains(part)) {
+        io::ErrorKind::TimedOut
+    } else if error.raw_os_error().is_some() || text.contains("memory") {
+        io::ErrorKind::Other
+    } else {
+        io::ErrorKind::NotFound
+    }
 }
 
 impl Resolver {
@@ -106,14 +113,15 @@ impl Resolver {
         entry.refresh.clone()
     }
 
-    async fn look_up(self, host: String) -> io::Result<Vec<SocketAddr>> {
+    pub async fn look_up(self, host: String) -> io::Result<Vec<SocketAddr>> {
         let outcome = (self.lookup)(host.clone()).await;
+        let outcome = outcome.map_err(|error| io::Error::new(classify(&error), format!("DNS: {error}")));
         match &outcome {
             Ok(addresses) => self.remember(host, addresses.clone()),
-            Err(error) if is_outage(error) => {}
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {}
             Err(_) => drop(self.names.lock().remove(&host)),
         }
-        outcome.map_err(|error| io::Error::new(error.kind(), format!("DNS: {error}")))
+        outcome
     }
 
     fn remember(&self, host: String, addresses: Vec<SocketAddr>) {
@@ -172,6 +180,19 @@ mod tests {
             }
             sleep(age).await;
             assert_eq!(resolver.resolve("rpc.test", 1).await.unwrap_err().to_string(), format!("DNS: {failure}"));
+        }
+    }
+
+    #[test]
+    fn only_a_reply_about_the_name_counts_as_not_found() {
+        for (error, kind) in [
+            (io::Error::other("Name or service not known"), io::ErrorKind::NotFound),
+            (io::Error::other("No address associated with hostname"), io::ErrorKind::NotFound),
+            (io::Error::other(OUTAGE), io::ErrorKind::TimedOut),
+            (io::Error::other("Memory allocation failure"), io::ErrorKind::Other),
+            (io::Error::from(rustix::io::Errno::MFILE), io::ErrorKind::Other),
+        ] {
+            assert_eq!(classify(&error), kind, "{error}");
         }
     }
 

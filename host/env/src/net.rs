@@ -19,7 +19,15 @@ pub trait Net: Send + Sync {
     ///
     /// A caller that checks addresses resolves the name once and then passes the checked address to [`Net::dial`]: a
     /// second lookup could return another address.
+    ///
+    /// Fails with `NotFound` if DNS replies that the name has no address, and with `TimedOut` if DNS does not reply, or replies with a
+    /// failure of its own. Any other error is this machine's.
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
+
+    /// Like [`Net::resolve`], but never falls back to earlier addresses, so it shows whether DNS works.
+    fn resolve_fresh(&self, host: &str) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        self.resolve(host, 0)
+    }
 
     /// Whether the address belongs to this machine. Sends nothing.
     fn is_own(&self, address: IpAddr) -> bool;

@@ -356,6 +356,10 @@ impl Net for Tcp {
         async move { CHECKED_NAMES.resolve(&host, port).await }.boxed()
     }
 
+    fn resolve_fresh(&self, host: &str) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+        Resolver::clone(&CHECKED_NAMES).look_up(host.to_owned()).boxed()
+    }
+
     fn is_own(&self, address: IpAddr) -> bool {
         let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         // The kernel chooses the destination address as the source address only if the destination is this machine. Connecting a UDP socket

@@ -15,6 +15,7 @@ use hyper::client::conn::http1;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zeroize::Zeroizing;
 
 use super::HttpError;
@@ -88,7 +89,8 @@ impl Proxy {
         self.authorization.as_ref()
     }
 
-    pub(crate) async fn connect(&self, net: &dyn Net) -> Result<Box<dyn Stream>, HttpError> {
+    /// Connects to the proxy itself.
+    pub async fn connect(&self, net: &dyn Net) -> Result<Box<dyn Stream>, HttpError> {
         net.connect(&self.authority).await.map_err(|error| self.failure(error))
     }
 
@@ -97,7 +99,8 @@ impl Proxy {
     }
 
     /// Returns the error for a status with which the proxy refuses a request.
-    pub(crate) fn refusal(&self, status: StatusCode) -> HttpError {
+    #[must_use]
+    pub fn refusal(&self, status: StatusCode) -> HttpError {
         match status {
             StatusCode::PROXY_AUTHENTICATION_REQUIRED => HttpError::ProxyCredentials(self.to_string()),
             StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED => HttpError::ProxyForbids(self.to_string()),
@@ -107,19 +110,36 @@ impl Proxy {
 
     /// Opens a tunnel to `target`, which is `host:port`.
     pub async fn tunnel(&self, net: &dyn Net, clock: &dyn Clock, target: &str) -> Result<Box<dyn Stream>, HttpError> {
+        let stream = self.connect(net).await?;
+        tokio::select! {
+            biased;
+            reply = self.request_tunnel(stream, target) => reply?.map_err(|status| self.refusal(status)),
+            () = clock.sleep(TUNNEL_TIMEOUT) => {
+                Err(self.failure(format_args!("it did not reply to CONNECT within {} s", TUNNEL_TIMEOUT.as_secs())))
+            }
+        }
+    }
+
+    /// Sends `CONNECT` over a connection to the proxy. Returns the tunnel, or the status of a refusal. The caller sets the timeout.
+    pub async fn request_tunnel(
+        &self,
+        stream: Box<dyn Stream>,
+        target: &str,
+    ) -> Result<Result<Box<dyn Stream>, StatusCode>, HttpError> {
         let mut request = Request::connect(target).header(HOST, target);
         if let Some(authorization) = &self.authorization {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(|error| self.failure(error))?;
-        let stream = TokioIo::new(self.connect(net).await?);
+        let stream = TokioIo::new(stream);
         let (mut sender, connection) = http1::handshake(stream).await.map_err(|error| self.failure(error))?;
         let upgrading = async {
             let response = sender.send_request(request).await.map_err(|error| self.failure(error))?;
             if !response.status().is_success() {
-                return Err(self.refusal(response.status()));
+                return Ok(Err(response.status()));
             }
-            hyper::upgrade::on(response).await.map_err(|error| self.failure(error))
+            let upgraded = hyper::upgrade::on(response).await.map_err(|error| self.failure(error))?;
+            Ok::<_, HttpError>(Ok(Box::new(TokioIo::new(upgraded)) as Box<dyn Stream>))
         };
         let driving = async {
             // `upgrading` reports the connection's errors.
@@ -128,12 +148,20 @@ impl Proxy {
         };
         tokio::select! {
             biased;
-            upgraded = upgrading => Ok(Box::new(TokioIo::new(upgraded?))),
+            reply = upgrading => reply,
             never = driving => never,
-            () = clock.sleep(TUNNEL_TIMEOUT) => {
-                Err(self.failure(format_args!("it did not reply to CONNECT within {} s", TUNNEL_TIMEOUT.as_secs())))
-            }
         }
+    }
+
+    /// Whether the proxy replies, with any status, to a request that it must not forward (RFC 9110, section 7.6.2). The caller sets the
+    /// timeout.
+    pub async fn is_responsive(&self, net: &dyn Net) -> bool {
+        let Ok(mut stream) = self.connect(net).await else { return false };
+        let request = format!("OPTIONS * HTTP/1.1\r\nhost: {self}\r\nmax-forwards: 0\r\nconnection: close\r\n\r\n");
+        let mut reply = [0_u8; 5];
+        stream.write_all(request.as_bytes()).await.is_ok()
+            && stream.read_exact(&mut reply).await.is_ok()
+            && reply == *b"HTTP/"
     }
 }
 

@@ -12,6 +12,7 @@
 //! - `redirect`: which request follows a redirect.
 //! - `request`: the default headers and the length of a request.
 //! - `send`: one request and its response.
+//! - `reach`: lookups and connections, and whether a failure is this node's or the service's.
 //! - `budget`: the operator's daily limit.
 //! - `gzip`: decompresses a response.
 //! - `wire`: counts and limits the bytes of a request and its response.
@@ -21,6 +22,7 @@
 mod budget;
 mod gzip;
 mod hooks;
+mod reach;
 mod redirect;
 mod request;
 mod send;
@@ -29,6 +31,7 @@ mod tests;
 mod tls;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,12 +41,14 @@ use eigenshift_env::{Clock, Env, Net};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::MAX_CALL_TIME;
 use http::{Request, Response};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::egress::{Denied, Host, Policy, Rule, Target, decide};
 use crate::manifest::Http;
 use budget::DailyBudget;
 pub(crate) use hooks::{Access, Hooks};
+use reach::Lookup;
 pub use tls::{Roots, RootsError};
 
 /// Replaces the network for a plugin's requests, in tests that replay recorded responses. All checks and limits still
@@ -136,6 +141,8 @@ pub(crate) struct Client {
     /// Each running DNS lookup holds one permit. The system resolver cannot be cancelled, so a lookup that hangs keeps
     /// its permit until it returns. Otherwise a plugin could block every resolver thread.
     lookups: Arc<Semaphore>,
+    /// Keyed by the name, and by whether the lookup is a probe. A lookup removes its entry when it ends.
+    running_lookups: Arc<Mutex<BTreeMap<(String, bool), Lookup>>>,
 }
 
 impl fmt::Debug for Client {
@@ -158,6 +165,7 @@ impl Client {
             long_slots: Arc::new(Semaphore::new(LONG_CONCURRENCY as usize)),
             budget: Arc::new(DailyBudget::new(env)),
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+            running_lookups: Arc::default(),
         }
     }
 

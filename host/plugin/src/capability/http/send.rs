@@ -1,13 +1,12 @@
 //! Send one request: resolve the name once, check the addresses, dial one of them, and return the response.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use eigenshift_env::Stream;
-use eigenshift_env::dial::race;
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::CallError;
 use futures::future::{BoxFuture, Either, select, try_join};
@@ -17,10 +16,12 @@ use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
 use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiBody};
 
+use super::reach::{LocalFailure, Suspect};
 use super::redirect::{Hop, Redirect};
 use super::request::complete;
 use super::tls::server_name;
@@ -36,8 +37,6 @@ const MAX_REQUEST_HEADERS: usize = 64;
 const MAX_REQUEST_HEADER_BYTES: usize = 32 * 1024;
 const MAX_RESPONSE_HEADERS: usize = 100;
 const MAX_RESPONSE_HEAD_BYTES: usize = 64 * 1024;
-/// Maximum number of addresses checked per DNS lookup. The rest are ignored.
-const MAX_RESOLVED_ADDRESSES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {
@@ -157,11 +156,11 @@ impl Client {
         let permits = [acquire(&exchange.call.slots).await?, acquire(&self.slots).await?];
         let abort = Arc::new(AbortSignal::default());
         let deadline = self.clock.sleep(exchange.limits.timeout);
-        let work = pin!(self.send_in_slot(exchange, Arc::clone(&abort)));
-        match select(work, deadline).await {
-            Either::Right(_) => Err(Error::HttpResponseTimeout.into()),
-            Either::Left((outcome, deadline)) => {
-                let StreamingResponse { response, connection } = outcome?;
+        let limits = Arc::clone(&exchange.limits);
+        let hint = exchange.call.hint.clone();
+        let suspect = Mutex::new(Suspect::Service);
+        let error = match select(pin!(self.send_in_slot(exchange, Arc::clone(&abort), &suspect)), deadline).await {
+            Either::Left((Ok(StreamingResponse { response, connection }), deadline)) => {
                 let connection = async move {
                     let _permits = permits;
                     if let Either::Right(_) = select(connection, deadline).await {
@@ -169,18 +168,30 @@ impl Client {
                     }
                     Ok(())
                 };
-                Ok(StreamingResponse { response, connection: connection.boxed() })
+                return Ok(StreamingResponse { response, connection: connection.boxed() });
             }
+            Either::Left((Err(SendError::Error(error)), _)) => error,
+            Either::Left((Err(denied), _)) => return Err(denied),
+            Either::Right(_) => Error::HttpResponseTimeout,
+        };
+        if let Some(failure) = self.blame(suspect.into_inner(), &limits).await {
+            hint.fail_locally(CallError::Internal(format!("{}: {failure}", failure.code())));
         }
+        Err(error.into())
     }
 
     /// Sends the request, and follows its redirects.
-    async fn send_in_slot(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
+    async fn send_in_slot(
+        &self,
+        exchange: Exchange,
+        abort: Arc<AbortSignal>,
+        suspect: &Mutex<Suspect>,
+    ) -> Result<StreamingResponse, SendError> {
         let Exchange { target, request, options, limits, call, redactor } = exchange;
         let (request, body) = complete(request, &limits, &abort, &*self.clock).await?;
         let mut hop = Hop::first(target, &request, body);
-        self.charge(&call).await;
-        let mut reply = self.exchange(&hop.target, request, &options, &limits, &abort).await?;
+        self.charge(&call, suspect).await;
+        let mut reply = self.exchange(&hop.target, request, &options, &limits, &abort, suspect).await?;
         let mut followed = 0;
         loop {
             let Some(redirect) = Redirect::of(&reply.response).filter(|_| limits.redirects > 0) else {
@@ -196,8 +207,8 @@ impl Client {
             call.count(&limits).map_err(SendError::Redirect)?;
             let target =
                 self.decide(&limits, hop.method.as_str(), &hop.uri.to_string()).map_err(SendError::Redirect)?;
-            self.charge(&call).await;
-            reply = match self.exchange(&target, hop.request(), &options, &limits, &abort).await {
+            self.charge(&call, suspect).await;
+            reply = match self.exchange(&target, hop.request(), &options, &limits, &abort, suspect).await {
                 Err(SendError::Denied(denied)) => return Err(SendError::Redirect(denied)),
                 outcome => outcome?,
             };
@@ -206,12 +217,14 @@ impl Client {
 
     /// Counts a request towards the daily limit. If that fails, aborts the call and never returns. A guest that saw an
     /// error could respond with a fallback, store one for later, or reject the question.
-    async fn charge(&self, call: &CallRequests) {
+    async fn charge(&self, call: &CallRequests, suspect: &Mutex<Suspect>) {
+        *suspect.lock() = Suspect::Node(LocalFailure::Count);
         if let Err(error) = self.budget.charge().await {
             call.totals.http_refused.fetch_add(1, Ordering::Relaxed);
             call.hint.abort(CallError::Internal(error.to_string()));
             std::future::pending::<()>().await;
         }
+        *suspect.lock() = Suspect::Service;
     }
 
     /// Gets the response to one request, from the recordings or the network.
@@ -222,9 +235,10 @@ impl Client {
         options: &RequestOptions,
         limits: &Http,
         abort: &Arc<AbortSignal>,
+        suspect: &Mutex<Suspect>,
     ) -> Result<StreamingResponse, SendError> {
         let Some(recordings) = &self.policy.answers else {
-            return self.send_over_network(target, request, options, limits, abort).await;
+            return self.send_over_network(target, request, options, limits, abort, suspect).await;
         };
         let buffered_request = buffer_request(target, request, limits, abort).await?;
         if let Some(response) = recordings.answer(&buffered_request) {
@@ -235,7 +249,7 @@ impl Client {
         }
         let request = buffered_request.clone().map(|body| in_memory(body.0));
         let StreamingResponse { response, connection } =
-            self.send_over_network(target, request, options, limits, abort).await?;
+            self.send_over_network(target, request, options, limits, abort, suspect).await?;
         let (head, body) = response.into_parts();
         // The body arrives only while the connection is polled. After an error in the body, the connection may never end.
         let (body, ()) = try_join(body.collect(), connection).await?;
@@ -252,9 +266,10 @@ impl Client {
         options: &RequestOptions,
         limits: &Http,
         abort: &Arc<AbortSignal>,
+        suspect: &Mutex<Suspect>,
     ) -> Result<StreamingResponse, SendError> {
         let method = request.method().clone();
-        let connect_future = self.connect(target, limits, abort);
+        let connect_future = self.connect(target, limits, abort, suspect);
         let stream = self.with_timeout(options.connect_timeout, Error::ConnectionTimeout, connect_future).await?;
         let response_future =
             send_on_connection(stream, to_origin_form(target, request)?, limits, abort).map_err(SendError::from);
@@ -284,20 +299,6 @@ impl Client {
         }
     }
 
-    async fn resolve(&self, name: &str, port: u16) -> Result<Vec<IpAddr>, Error> {
-        let permit = acquire(&self.lookups).await?;
-        let lookup = self.net.resolve(name, port);
-        // Run the lookup in its own task, so that it continues and keeps its permit if the request times out.
-        let lookup = tokio::spawn(async move {
-            let _permit = permit;
-            lookup.await
-        });
-        match lookup.await {
-            Ok(Ok(found)) => Ok(found.into_iter().map(|address| address.ip()).take(MAX_RESOLVED_ADDRESSES).collect()),
-            _ => Err(Error::DnsError { rcode: None, info_code: None }),
-        }
-    }
-
     /// Returns this node's addresses: the addresses of its public URLs, plus those of the target's addresses that belong to this
     /// machine. Both are needed: behind NAT, the public address is not assigned to the machine, and the machine may have addresses that its
     /// public URLs do not mention.
@@ -310,31 +311,10 @@ impl Client {
         for host in &self.policy.own_hosts {
             match host {
                 Host::Address(address) => own.push(*address),
-                Host::Name(name) => own.extend(self.resolve(name, target.port).await.unwrap_or_default()),
+                Host::Name(name) => own.extend(self.start_lookup(name, false).await.await.unwrap_or_default()),
             }
         }
         own
-    }
-
-    /// Connects to one of the checked addresses. A proxy is given the IP address too, not the host name, because the proxy might
-    /// resolve the name to a blocked address.
-    async fn dial(&self, target: &Target, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
-        let url = Uri::try_from(target.url("/")).map_err(|_| Error::HttpRequestUriInvalid)?;
-        let net = self.net.as_ref();
-        let clock = self.clock.as_ref();
-        let connected = match self.policy.proxies.of(&url) {
-            Some(proxy) => {
-                let tunnel = |address: SocketAddr| async move {
-                    proxy.tunnel(net, clock, &address.to_string()).await.map_err(std::io::Error::other)
-                };
-                race(clock, addresses, tunnel).await
-            }
-            None => race(clock, addresses, |address| net.dial(address)).await,
-        };
-        connected.map_err(|error| {
-            tracing::debug!(%target, "the plugin's request failed: {error}");
-            Error::ConnectionRefused
-        })
     }
 
     /// Resolves the host, checks the addresses and connects to one of them.
@@ -343,14 +323,17 @@ impl Client {
         target: &Target,
         limits: &Http,
         abort: &Arc<AbortSignal>,
+        suspect: &Mutex<Suspect>,
     ) -> Result<Box<dyn Stream>, SendError> {
         let resolved = match &target.host {
             Host::Address(_) => Vec::new(),
-            Host::Name(name) => self.resolve(name, target.port).await?,
+            Host::Name(name) => self.resolve(name, suspect).await?,
         };
+        // The next lookups are of this node's own names.
+        *suspect.lock() = Suspect::Node(LocalFailure::Resolver);
         let own = self.own_addresses(target, &resolved).await;
         let addresses = Policy { own, ..self.policy.addresses.clone() };
-        let stream = self.dial(target, filter(target, &resolved, &addresses)?).await?;
+        let stream = self.dial(target, filter(target, &resolved, &addresses)?, suspect).await?;
         let metered = MeteredStream::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(abort));
         if target.scheme == Scheme::Http {
             return Ok(Box::new(metered));

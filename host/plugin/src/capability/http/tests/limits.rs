@@ -146,8 +146,9 @@ async fn the_timeout_covers_everything_up_to_the_last_byte() {
 async fn hanging_look_ups_are_limited_even_after_their_requests_timed_out() {
     let net = Recorder { lookup_time: Duration::from_secs(3600), ..Recorder::new(replying(HELLO).0) };
     let client = client(&net, HttpPolicy::default());
-    for _ in 0..20 {
-        let error = fetch(&client, limits(), plain()).await;
+    for number in 0..20 {
+        let limits = Http { allow: rules(&["http://*.example.org"]), ..limits() };
+        let error = fetch(&client, limits, get(&format!("http://host{number}.example.org/"))).await;
         assert!(matches!(error, Err(Error::HttpResponseTimeout)), "{error:?}");
     }
     assert_eq!(net.looked_up.lock().len(), 4);

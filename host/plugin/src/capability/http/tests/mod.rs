@@ -1,6 +1,7 @@
 //! A plugin must not reach blocked addresses. The tests replace the network with a [`Recorder`]: it records what the
 //! client dials, and replies from memory. So no test opens a real connection, even when the tested check is broken.
 //! The exception are tests that use [`loopback`]: they name only servers that they have started themselves.
+mod blame;
 mod gzip;
 mod limits;
 mod loopback;
