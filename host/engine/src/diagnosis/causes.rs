@@ -132,7 +132,7 @@ causes! {
     Endpoint = "endpoint", Operators, "a chain endpoint fails or lags",
         "check the endpoints with `eigenshift doctor`, or add another to `rpc`";
     Overloaded = "overloaded", Operators, "nodes lack the capacity or the quota to run the plugin",
-        "check the machine's load and disk, `http-timeout`, `max-concurrent-calls` and `max-http-requests-per-day`";
+        "check the machine's load, disk and DNS, `http-proxy`, `http-timeout`, `max-concurrent-calls` and `max-http-requests-per-day`";
     TaskRefused = "task-refused", Operators, "operators cannot verify or sign the task",
         "read the node's log for the task, and run `eigenshift doctor`";
     OperatorsDown = "operators-down", Operators, "too many operators are down",
