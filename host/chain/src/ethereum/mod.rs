@@ -514,8 +514,10 @@ impl Chain for EthereumChain {
     }
 
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
+        let transport = self.transport.for_plugin();
         Some(Arc::new(Self {
-            provider: RootProvider::new(RpcClient::new(self.transport.for_plugin(), false)),
+            provider: RootProvider::new(RpcClient::new(transport.clone(), false)),
+            transport,
             spans: Arc::new(Spans::new(self.connection.options.max_log_range)),
             is_plugin: true,
             ..self.clone()

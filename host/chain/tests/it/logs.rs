@@ -264,7 +264,7 @@ async fn the_requests_of_a_steps_check_follow_the_events_and_not_the_blocks() {
         read(&chain, Reader::Plugin, from, HEAD).await.unwrap();
         server.methods.lock().clear();
         assert_eq!(read(&chain, Reader::Step, from, HEAD).await, Ok(server.positions()));
-        server.methods.lock().len() - server.count("eth_getLogs")
+        server.methods.lock().iter().filter(|method| *method != "eth_getLogs").count()
     };
     // Without events, only the check that the bound is canonical remains.
     assert_eq!([requests(&[], 9_990).await, requests(&[], 1).await], [1, 1]);
