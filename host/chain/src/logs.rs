@@ -12,7 +12,7 @@ use crate::{Error, LogFilter};
 const CONCURRENT_FILTERS: usize = 4;
 /// What an event counts besides its topics and data.
 const EVENT_BYTES: usize = 128;
-/// The limit for a single block, which no caller can split. A block of 60 million gas holds a third of it.
+/// The limit for a single block, which a scan or a step can neither split nor skip. A block of 60 million gas holds a third of it.
 const MAX_BLOCK_BYTES: usize = 64 << 20;
 
 /// What [`Chain::read_logs`](crate::Chain::read_logs) reads.
@@ -25,7 +25,7 @@ pub struct LogQuery {
     /// Last block, inclusive.
     pub to: u64,
     /// With more, the read fails with [`Error::TooLarge`]. An event counts its topics, its data and 128 bytes. A single block
-    /// may have 64 MiB.
+    /// may have 64 MiB, unless the read has a `bound` and is not permanent.
     pub max_bytes: usize,
     /// A block at or after `to`, for a result that is signed without being read again. The events are then those of this block's
     /// ancestors, and the last 64 of them are checked against their headers.
@@ -49,7 +49,8 @@ impl LogQuery {
     }
 
     pub(crate) const fn empty_set(&self) -> LogSet {
-        LogSet::new(if self.from < self.to { self.max_bytes } else { MAX_BLOCK_BYTES })
+        let must_pass = self.from == self.to && (self.bound.is_none() || self.is_permanent);
+        LogSet::new(if must_pass { MAX_BLOCK_BYTES } else { self.max_bytes })
     }
 
     /// Reads each filter with `read`, and merges the results.

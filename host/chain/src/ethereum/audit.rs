@@ -10,7 +10,8 @@ use std::num::NonZeroUsize;
 use alloy::eips::BlockId;
 use alloy::providers::Provider;
 use alloy::rpc::types::Log as RpcLog;
-use alloy_primitives::{B256, Bloom};
+use alloy_primitives::{B256, Bloom, Keccak256};
+use alloy_sol_types::SolValue;
 use eigenshift_types::{BlockRef, CollectTree, EventLog};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -19,14 +20,16 @@ use serde::Deserialize;
 
 use super::EthereumChain;
 use super::convert::{self, request_error};
-use super::logs::Fetched;
-use super::replies::{GET_LOGS, is_request_at_fault};
+use super::logs::{Fetched, MIN_CAP};
+use super::replies::{BLOCK_RECEIPTS, GET_LOGS, is_request_at_fault};
 use super::scans::Query;
+use crate::logs::LogSet;
 use crate::{Error, Header, LogQuery};
 
 const RECENT_BLOCKS: u64 = 64;
-const CONCURRENT_HEADERS: u64 = 8;
-const CONCURRENT_RECEIPTS: usize = 8;
+const CONCURRENT_REQUESTS: usize = 8;
+/// How many blocks' receipts an AVS's scans, or its plugin, read at once. Anybody can make those 64 MiB.
+pub(super) const CONCURRENT_BLOCKS: usize = 2;
 const MAX_CONFIRMED: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 const MAX_OMITTED: usize = 1024;
 
@@ -35,10 +38,17 @@ pub(super) type Recent = BTreeMap<u64, (BlockRef, Bloom)>;
 
 /// What earlier audits of a connection have found.
 pub(super) struct Findings {
-    /// The number of events in a block, by its hash, the filter's digest, and whether receipts have shown it.
-    confirmed: LruCache<(B256, B256, bool), usize>,
+    /// By the block's hash and the filter's digest.
+    confirmed: LruCache<(B256, B256), Confirmed>,
     /// Blocks in which an endpoint has omitted events. They are checked however old they become.
     omitted: BTreeSet<u64>,
+}
+
+/// The events of a block, as a second read has shown them.
+#[derive(Clone, Copy)]
+struct Confirmed {
+    digest: B256,
+    is_from_receipts: bool,
 }
 
 impl Default for Findings {
@@ -52,6 +62,29 @@ struct ReceiptLogs {
     logs: Vec<RpcLog>,
 }
 
+/// The matching logs of the receipts so far, and the bloom filter of all their logs.
+#[derive(Default)]
+struct Selection {
+    logs: Vec<RpcLog>,
+    bloom: Bloom,
+}
+
+impl Selection {
+    fn add(&mut self, filter: &Query, block: BlockRef, receipt: ReceiptLogs) -> Result<(), Error> {
+        for log in receipt.logs {
+            // A transaction's receipt follows it into another block.
+            if log.block_hash != Some(block.hash) {
+                return Err(Error::UnknownBlock(block.hash));
+            }
+            self.bloom.accrue_log(&log.inner);
+            if filter.selects(log.address(), log.topic0()) {
+                self.logs.push(log);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl EthereumChain {
     /// Follows parent hashes, so the blocks are the bound's ancestors whichever fork an endpoint is on. Polls have cached most.
     pub(super) async fn recent_blocks(&self, bound: BlockRef, query: &LogQuery) -> Result<Recent, Error> {
@@ -60,7 +93,7 @@ impl EthereumChain {
         let mut hash = bound.hash;
         for number in (first..=bound.number).rev().take_while(|_| first <= query.to) {
             if number < bound.number && self.connection.headers.find(hash).is_none() {
-                let next = (first..=number).rev().take(CONCURRENT_HEADERS as usize);
+                let next = (first..=number).rev().take(CONCURRENT_REQUESTS);
                 join_all(next.map(|number| self.fetch_header(BlockId::number(number)))).await;
             }
             let (header, bloom) = self.header_with_bloom(hash).await?;
@@ -108,12 +141,10 @@ impl EthereumChain {
             self.connection.findings.lock().omitted.range(filter.from..=filter.to).copied().collect_tree();
         let with_events = fetched.logs.iter().map(|log| log.block.number).filter(|_| query.is_permanent);
         let numbers: BTreeSet<u64> = with_events.chain(omitted.clone()).chain(recent.keys().copied()).collect_tree();
-        let find = |number| async move {
-            if let Some(known) = recent.get(&number) { Ok(*known) } else { self.old_block(number).await }
-        };
-        let mut blocks = stream::iter(numbers).map(find).buffered(CONCURRENT_HEADERS as usize);
-        while let Some((block, bloom)) = blocks.try_next().await? {
-            let number = block.number;
+        let omitted = &omitted;
+        let check = |number| async move {
+            let (block, bloom) =
+                if let Some(known) = recent.get(&number) { *known } else { self.old_block(number).await? };
             let served: Vec<&EventLog> = fetched.logs.of_block(number).collect();
             let is_suspect = (recent.contains_key(&number) || omitted.contains(&number))
                 && if served.is_empty() { filter.may_match(&bloom) } else { query.is_permanent };
@@ -127,12 +158,12 @@ impl EthereumChain {
                 }
                 format!("omitted or altered an event of block {number}")
             } else {
-                continue;
+                return Ok(());
             };
             let endpoint = fetched.served_by.range(..=number).next_back().map_or(0, |(_, endpoint)| *endpoint);
-            return Err(self.blame(endpoint, query, why).await);
-        }
-        Ok(())
+            Err(self.blame(endpoint, query, why).await)
+        };
+        stream::iter(numbers).map(check).buffered(CONCURRENT_REQUESTS).try_collect().await
     }
 
     /// Whether a block has exactly these events. A server that lacks the block refuses its hash, but cuts a range short.
@@ -143,39 +174,56 @@ impl EthereumChain {
         served: &[&EventLog],
         prefers_receipts: bool,
     ) -> Result<bool, Error> {
-        let key = (block.hash, filter.digest(), prefers_receipts);
-        if served.is_empty() && self.connection.findings.lock().confirmed.get(&key) == Some(&0) {
+        let served_digest = digest(served.iter().copied());
+        let known = self.connection.findings.lock().confirmed.get(&(block.hash, filter.digest())).copied();
+        if known.is_some_and(|known| known.digest == served_digest && (known.is_from_receipts || !prefers_receipts)) {
             return Ok(true);
         }
-        let receipts = if prefers_receipts { self.block_receipts(block).await? } else { None };
-        let logs = match receipts {
-            Some(receipts) => self.select(filter, block, receipts).await?,
-            None => {
-                let request = [filter.events().at_block_hash(block.hash)];
-                match self.transport.request(GET_LOGS, request).await.1 {
-                    Err(error) if is_request_at_fault(&error) => self.read_receipts(filter, block).await?,
-                    reply => convert::logs(reply.map_err(request_error)?, filter).map_err(invalid)?,
-                }
-            }
+        let from_receipts = match served.len() {
+            // A reply by hash may be cut too.
+            MIN_CAP.. => Some(self.read_receipts(filter, block).await?),
+            _ if prefers_receipts => match self.block_receipts(filter, block).await? {
+                Ok(logs) => Some(logs),
+                Err(error @ Error::Unavailable(_)) => return Err(error),
+                Err(_) => None,
+            },
+            _ => None,
         };
-        self.connection.findings.lock().confirmed.put(key, logs.len());
-        Ok(logs.iter().eq(served.iter().copied()))
+        let logs = match from_receipts {
+            Some(logs) => logs,
+            None => match self.transport.request(GET_LOGS, [filter.events().at_block_hash(block.hash)]).await {
+                (_, Err(error)) if is_request_at_fault(&error) => self.read_receipts(filter, block).await?,
+                (endpoint, reply) => {
+                    let logs = convert::logs(reply.map_err(request_error)?, filter);
+                    let logs = logs.map_err(|why| self.transport.failover().distrust(endpoint, why))?;
+                    self.note_confirmed(filter, block, &logs, false);
+                    logs
+                }
+            },
+        };
+        Ok(digest(&logs) == served_digest)
     }
 
-    /// Returns all events of a block whose reply may have been cut after `count`, or none if those are known to be all.
+    fn note_confirmed(&self, filter: &Query, block: BlockRef, logs: &[EventLog], is_from_receipts: bool) {
+        // A reply by hash that has events may have been cut.
+        if is_from_receipts || logs.is_empty() {
+            let confirmed = Confirmed { digest: digest(logs), is_from_receipts };
+            self.connection.findings.lock().confirmed.put((block.hash, filter.digest()), confirmed);
+        }
+    }
+
+    /// Returns all events of a block whose reply may have been cut, or none if the `known` ones are all.
     pub(super) async fn complete_block(
         &self,
         filter: &Query,
         block: BlockRef,
-        count: usize,
+        known: &LogSet,
     ) -> Result<Vec<EventLog>, Error> {
-        let key = (block.hash, filter.digest(), true);
-        if self.connection.findings.lock().confirmed.get(&key) == Some(&count) {
+        let confirmed = self.connection.findings.lock().confirmed.get(&(block.hash, filter.digest())).copied();
+        if confirmed.is_some_and(|confirmed| confirmed.digest == digest(known.of_block(block.number))) {
             return Ok(Vec::new());
         }
-        let logs = self.read_receipts(filter, block).await?;
-        self.connection.findings.lock().confirmed.put(key, logs.len());
-        Ok(logs)
+        self.read_receipts(filter, block).await
     }
 
     /// Reads a single block from its receipts, if it may have been refused for the number of its events.
@@ -189,53 +237,66 @@ impl EthereumChain {
         }
     }
 
-    /// `None` if the endpoints refuse the method, or its reply is too large.
-    async fn block_receipts(&self, block: BlockRef) -> Result<Option<Vec<ReceiptLogs>>, Error> {
-        match self.transport.request("eth_getBlockReceipts", [block.hash]).await.1 {
-            Err(error) if is_request_at_fault(&error) => Ok(None),
-            reply => reply.map_err(request_error),
-        }
+    /// The inner error is the endpoints' refusal of `eth_getBlockReceipts`. It is [`Error::Unavailable`] if a retry may succeed.
+    async fn block_receipts(&self, filter: &Query, block: BlockRef) -> Result<Result<Vec<EventLog>, Error>, Error> {
+        let _permit = self.receipt_reads.acquire().await;
+        let (endpoint, reply) =
+            self.transport.request::<_, Option<Vec<ReceiptLogs>>>(BLOCK_RECEIPTS, [block.hash]).await;
+        let receipts = match reply {
+            Ok(None) => return Ok(Err(Error::Unavailable(format!("it lacks the receipts of block {}", block.number)))),
+            Err(error) if is_request_at_fault(&error) => return Ok(Err(request_error(error))),
+            reply => reply.map_err(request_error)?,
+        };
+        let mut selection = Selection::default();
+        receipts.into_iter().flatten().try_for_each(|receipt| selection.add(filter, block, receipt))?;
+        self.finish(filter, block, selection, endpoint).await.map(Ok)
     }
 
     async fn read_receipts(&self, filter: &Query, block: BlockRef) -> Result<Vec<EventLog>, Error> {
-        if let Some(receipts) = self.block_receipts(block).await? {
-            return self.select(filter, block, receipts).await;
+        if let Ok(logs) = self.block_receipts(filter, block).await? {
+            return Ok(logs);
         }
+        let _permit = self.receipt_reads.acquire().await;
         let body = self.provider.get_block(BlockId::hash(block.hash)).hashes().await.map_err(request_error)?;
         let transactions: Vec<B256> = body.ok_or(Error::UnknownBlock(block.hash))?.transactions.hashes().collect();
-        let read = |tx: B256| async move {
-            let receipt: Option<ReceiptLogs> =
-                self.transport.request("eth_getTransactionReceipt", [tx]).await.1.map_err(request_error)?;
-            receipt.ok_or_else(|| Error::Unavailable(format!("the endpoint lacks a receipt of block {}", block.number)))
-        };
-        let receipts = stream::iter(transactions).map(read).buffered(CONCURRENT_RECEIPTS).try_collect().await?;
-        self.select(filter, block, receipts).await
+        let read = |tx: B256| self.transport.request::<_, Option<ReceiptLogs>>("eth_getTransactionReceipt", [tx]);
+        let mut replies = stream::iter(transactions).map(read).buffered(CONCURRENT_REQUESTS);
+        let mut selection = Selection::default();
+        let mut served_by = 0;
+        while let Some((endpoint, reply)) = replies.next().await {
+            let missing = || Error::Unavailable(format!("it lacks a receipt of block {}", block.number));
+            selection.add(filter, block, reply.map_err(request_error)?.ok_or_else(missing)?)?;
+            served_by = endpoint;
+        }
+        self.finish(filter, block, selection, served_by).await
     }
 
     /// Returns the matching events of a block's receipts, which must account for every bit of its bloom filter.
-    async fn select(
+    async fn finish(
         &self,
         filter: &Query,
         block: BlockRef,
-        receipts: Vec<ReceiptLogs>,
+        selection: Selection,
+        endpoint: usize,
     ) -> Result<Vec<EventLog>, Error> {
-        let mut logs: Vec<RpcLog> = receipts.into_iter().flat_map(|receipt| receipt.logs).collect();
         let (_, expected) = self.header_with_bloom(block.hash).await?;
-        // A transaction's receipt follows it into another block.
-        if logs.iter().any(|log| log.block_hash != Some(block.hash)) {
-            return Err(Error::UnknownBlock(block.hash));
-        }
-        let mut bloom = Bloom::ZERO;
-        logs.iter().for_each(|log| bloom.accrue_log(&log.inner));
         // Some chains set all bits instead of computing them.
-        if !bloom.contains(&expected) && expected != Bloom::repeat_byte(0xff) {
-            return Err(invalid(format!("returned receipts of block {} that lack events", block.number)));
-        }
-        logs.retain(|log| filter.selects(log.address(), log.topic0()));
-        convert::logs(logs, filter).map_err(invalid)
+        let logs = if selection.bloom.contains(&expected) || expected == Bloom::repeat_byte(0xff) {
+            convert::logs(selection.logs, filter)
+        } else {
+            Err(format!("returned receipts of block {} that lack events", block.number))
+        };
+        let logs = logs.map_err(|why| self.transport.failover().distrust(endpoint, why))?;
+        self.note_confirmed(filter, block, &logs, true);
+        Ok(logs)
     }
 }
 
-fn invalid(why: String) -> Error {
-    Error::malformed(format_args!("it {why}"))
+/// Identifies the events of one block.
+fn digest<'a>(logs: impl IntoIterator<Item = &'a EventLog>) -> B256 {
+    let mut hasher = Keccak256::new();
+    for log in logs {
+        hasher.update((log.address, log.tx, log.index, &log.topics, &log.data).abi_encode());
+    }
+    hasher.finalize()
 }

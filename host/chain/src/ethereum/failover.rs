@@ -26,8 +26,8 @@ use serde_json::{Value, json};
 
 use super::convert::{not_json_rpc, request_error};
 use super::replies::{
-    AMBIGUOUS, GET_LOGS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of, is_pruned, quality,
-    refusal, result_of,
+    AMBIGUOUS, BLOCK_RECEIPTS, GET_LOGS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of,
+    is_pruned, quality, refusal, result_of,
 };
 use super::retention::{Doubt, Probe};
 use super::target::Target;
@@ -465,7 +465,7 @@ const INDIVISIBLE_SIZE_FACTOR: usize = 8;
 /// Whether a request asks for the events of one block or of one transaction. Such a request cannot be split, and anybody can fill a block
 /// or a transaction with events.
 fn is_indivisible(packet: &RequestPacket) -> bool {
-    packet.method_names().any(|method| matches!(method, "eth_getTransactionReceipt" | "eth_getBlockReceipts"))
+    packet.method_names().any(|method| matches!(method, "eth_getTransactionReceipt" | BLOCK_RECEIPTS))
         || (packet.method_names().any(|method| method == GET_LOGS)
             && log_range(packet).is_none_or(|(from, to)| from == to))
 }

@@ -26,7 +26,7 @@ const MAX_COMBINED_BYTES: usize = 1 << 20;
 /// For [`Chain::logs`](crate::Chain::logs), whose caller names no limit.
 const MAX_BYTES: usize = 64 << 20;
 /// No endpoint is assumed to cut a reply with fewer events.
-const MIN_CAP: usize = 10;
+pub(super) const MIN_CAP: usize = 10;
 
 /// The events of one filter.
 pub(super) struct Fetched {
@@ -166,11 +166,17 @@ impl EthereumChain {
             };
             let count = reply.len();
             let is_suspect = may_be_cut(count, query.bound.is_none(), std::mem::take(&mut continued));
-            let is_ascending = reply.is_sorted_by_key(|log| log.block_number);
+            let is_ascending = reply.is_sorted_by_key(|log| (log.block_number, log.log_index));
             let logs = convert::logs(reply, &part).map_err(|why| self.transport.failover().distrust(endpoint, why))?;
             let ends = logs.first().zip(logs.last()).map(|(first, last)| (first.block, last.block));
+            // A reply that continues another must not contradict it by omission either.
+            let is_short =
+                fetched.logs.of_block(from).next().is_some() && ends.is_none_or(|(first, _)| first.number > from);
             match self.keep(&mut fetched, logs) {
-                Err(Error::Unavailable(_)) => return Err(self.blame(endpoint, query, other_fork(from)).await),
+                Ok(()) if is_short && is_ascending => {
+                    return Err(self.blame(endpoint, query, contradiction(from)).await);
+                }
+                Err(Error::Unavailable(_)) => return Err(self.blame(endpoint, query, contradiction(from)).await),
                 kept => kept?,
             }
             // The limit does not apply to a single block, because a caller cannot split that range.
@@ -188,13 +194,12 @@ impl EthereumChain {
                 continued = count;
                 walk.resume_at(last.number);
             } else {
-                let count = fetched.logs.of_block(last.number).count();
-                let all = self.complete_block(&part, last, count).await;
-                match all.and_then(|all| self.keep(&mut fetched, all)) {
-                    Err(Error::UnknownBlock(_)) => {
-                        return Err(self.blame(endpoint, query, other_fork(last.number)).await);
+                let all = self.complete_block(&part, last, &fetched.logs).await;
+                match all.map(|all| self.keep(&mut fetched, all)) {
+                    Err(Error::UnknownBlock(_)) | Ok(Err(Error::Unavailable(_))) => {
+                        return Err(self.blame(endpoint, query, contradiction(last.number)).await);
                     }
-                    kept => kept?,
+                    kept => kept??,
                 }
                 walk.resume_at(last.number.saturating_add(1));
             }
@@ -214,7 +219,7 @@ impl EthereumChain {
     }
 }
 
-fn other_fork(block: u64) -> String {
+fn contradiction(block: u64) -> String {
     format!("returned events of block {block} that its other replies contradict")
 }
 

@@ -45,9 +45,9 @@ use eigenshift_env::{Clock, Env};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
-use self::audit::Findings;
+use self::audit::{CONCURRENT_BLOCKS, Findings};
 use self::blocks::{HeaderKey, fetch_head};
 use self::convert::{RpcReceipt, request_error, simulation_error};
 use self::headers::HeaderCache;
@@ -134,12 +134,14 @@ pub struct EthereumChain {
     provider: RootProvider<Ethereum>,
     /// Each plugin has its own, so that its queries cannot shorten the node's ranges.
     spans: Arc<Spans>,
+    /// Each plugin has its own too.
+    receipt_reads: Arc<Semaphore>,
     /// Replaces the one in the connection's options.
     max_fee_per_gas: u128,
     is_plugin: bool,
 }
 
-eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, max_fee_per_gas, is_plugin);
+eigenshift_env::thread_safe!(EthereumChain: connection, transport, provider, spans, receipt_reads, max_fee_per_gas, is_plugin);
 
 /// A call at a block.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -235,6 +237,7 @@ impl EthereumChain {
             provider: RootProvider::new(RpcClient::new(transport.clone(), false)),
             transport,
             spans: Arc::clone(&connection.spans),
+            receipt_reads: Arc::new(Semaphore::new(CONCURRENT_BLOCKS)),
             max_fee_per_gas,
             is_plugin: false,
         }
@@ -519,6 +522,7 @@ impl Chain for EthereumChain {
             provider: RootProvider::new(RpcClient::new(transport.clone(), false)),
             transport,
             spans: Arc::new(Spans::new(self.connection.options.max_log_range)),
+            receipt_reads: Arc::new(Semaphore::new(CONCURRENT_BLOCKS)),
             is_plugin: true,
             ..self.clone()
         }))

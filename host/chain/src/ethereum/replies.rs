@@ -11,6 +11,7 @@ pub(super) type Reply = Result<ResponsePacket, TransportError>;
 
 pub(super) const SEND: &str = "eth_sendRawTransaction";
 pub(super) const GET_LOGS: &str = "eth_getLogs";
+pub(super) const BLOCK_RECEIPTS: &str = "eth_getBlockReceipts";
 
 // The codes are those of EIP-1474.
 pub(super) const METHOD_NOT_FOUND: i64 = -32601;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::RpcUrl;
 use super::gas::Grants;
-use super::replies::{GET_LOGS, SEND};
+use super::replies::{BLOCK_RECEIPTS, GET_LOGS, SEND};
 use super::retention::Retention;
 use crate::EndpointStatus;
 use crate::error::sanitize_message;
@@ -75,8 +75,11 @@ impl Target {
         let refuses = record.refused.get(method).is_some_and(|(_, expires_at)| now < *expires_at);
         // Lag and failed reads do not demote an endpoint for sending transactions: this endpoint may be private, and the next one public.
         let is_read = method != SEND;
-        let distrusted =
-            record.distrusted.as_ref().map(|(_, until)| *until).filter(|until| method == GET_LOGS && now < *until);
+        let distrusted = record
+            .distrusted
+            .as_ref()
+            .map(|(_, until)| *until)
+            .filter(|until| [GET_LOGS, BLOCK_RECEIPTS].contains(&method) && now < *until);
         (
             distrusted,
             is_read && record.behind.is_some(),

@@ -30,7 +30,8 @@ struct Server {
     fault: Fault,
     /// It also applies the fault to a query by hash.
     is_thorough: bool,
-    has_block_receipts: bool,
+    /// Changes the reply to `eth_getBlockReceipts`.
+    receipts_fault: Fault,
     /// Blocks whose bloom matches without an event.
     false_positives: Vec<u64>,
     methods: Arc<Mutex<Vec<String>>>,
@@ -52,7 +53,7 @@ impl Server {
             head: HEAD,
             fault,
             is_thorough: false,
-            has_block_receipts: true,
+            receipts_fault: Ok,
             false_positives: Vec::new(),
             methods: Arc::default(),
         }
@@ -103,8 +104,7 @@ impl Server {
             "eth_getLogs" => {
                 (self.fault)(self.logs(number(&first["fromBlock"]), number(&first["toBlock"]))).map(Value::from)
             }
-            "eth_getBlockReceipts" if self.has_block_receipts => Ok(self.receipts(number(first)).into()),
-            "eth_getBlockReceipts" => Err(json!({ "code": -32601, "message": "no such method" })),
+            "eth_getBlockReceipts" => (self.receipts_fault)(self.receipts(number(first))).map(Value::from),
             "eth_getTransactionReceipt" => {
                 Ok(self.receipts(number(first) >> 16).swap_remove(number(first) as usize & 0xffff))
             }
@@ -151,6 +151,8 @@ async fn read(chain: &dyn Chain, reader: Reader, from: u64, to: u64) -> Result<V
     Ok(logs.iter().map(|log| (log.block.number, log.index)).collect())
 }
 
+const UNSUPPORTED: Fault = |_| Err(json!({ "code": -32601, "message": "no such method" }));
+
 fn refuse_above_20(logs: Vec<Value>) -> Result<Vec<Value>, Value> {
     if logs.len() > 20 { Err(json!({ "code": -32005, "message": "more than 20 results" })) } else { Ok(logs) }
 }
@@ -171,11 +173,19 @@ async fn repeated_reordered_cut_and_refused_replies_give_the_complete_range() {
         ("refused", refuse_above_20),
     ];
     for (name, fault) in faults {
-        for (reader, has_block_receipts) in [(Reader::Scan, true), (Reader::Plugin, false), (Reader::Step, true)] {
-            let events = [(9_950, 15), (9_960, 15), (9_970, 45), (9_971, 1), (HEAD, 3)];
-            let server = Server { has_block_receipts, is_thorough: true, ..Server::new(&events, fault) };
-            let found = read(&connect(&[&server]).await, reader, 9_940, HEAD).await;
-            assert_eq!(found, Ok(server.positions()), "{name}, {reader:?}");
+        for (reader, receipts_fault) in [
+            (Reader::Scan, Ok as Fault),
+            (Reader::Plugin, UNSUPPORTED),
+            (Reader::Step, Ok),
+            (Reader::Step, UNSUPPORTED),
+        ] {
+            let events = [(9_950, 15), (9_960, 15), (9_970, 45), (9_971, 1), (HEAD, 23)];
+            let server = Server { receipts_fault, is_thorough: true, ..Server::new(&events, fault) };
+            let chain = connect(&[&server]).await;
+            // The second read uses what the first has confirmed.
+            for _ in 0..2 {
+                assert_eq!(read(&chain, reader, 9_940, HEAD).await, Ok(server.positions()), "{name}, {reader:?}");
+            }
         }
     }
 }
@@ -229,6 +239,26 @@ async fn a_step_does_not_believe_an_empty_reply_even_after_the_block_has_become_
     omitted(chain.read_logs(&first).await.unwrap_err());
     first.bound = query(Reader::Step, 0, HEAD).bound;
     omitted(chain.read_logs(&first).await.unwrap_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn receipts_that_are_throttled_or_incomplete_confirm_nothing() {
+    let throttled: Fault = |_| Err(json!({ "code": -32005, "message": "slow down" }));
+    for receipts_fault in [throttled, |_| Ok(Vec::new())] {
+        let wrong = Server { receipts_fault, is_thorough: true, ..Server::new(&[(9_990, 1)], |_| Ok(Vec::new())) };
+        read(&connect(&[&wrong]).await, Reader::Step, 9_980, HEAD).await.unwrap_err();
+        let both = connect(&[&wrong, &Server::new(&wrong.events, Ok)]).await;
+        assert_eq!(read(&both, Reader::Step, 9_980, HEAD).await, Ok(wrong.positions()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_continuation_of_a_cut_reply_is_not_believed() {
+    let cut: Fault = |logs| Ok(if logs.len() < 30 { Vec::new() } else { logs.into_iter().take(20).collect() });
+    let chain = connect(&[&Server::new(&[(9_000, 15), (9_001, 10), (9_002, 5)], cut)]).await;
+    for reader in [Reader::Scan, Reader::Plugin] {
+        read(&chain, reader, 9_000, HEAD).await.unwrap_err();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
