@@ -303,7 +303,6 @@ impl Blockchain {
             mix_hash: randomness(parent.hash),
             extra_data: self.branch.to_be_bytes().into(),
             transactions_root,
-            logs_bloom: alloy_primitives::logs_bloom(executed.iter().flat_map(|executed| &executed.logs)),
             receipts_root: keccak256(outcomes),
             state_root: keccak256([parent.hash, transactions_root].concat()),
             ..consensus::Header::default()

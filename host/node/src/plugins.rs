@@ -13,7 +13,7 @@ use eigenshift_chain::Chain;
 use eigenshift_engine::logic::state::{Meter, Store};
 use eigenshift_engine::logic::versions::LoadFailure;
 use eigenshift_engine::logic::wasm::WasmCallbacks;
-use eigenshift_env::{Env, Pool};
+use eigenshift_env::{Disk, Env, Pool};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
 use eigenshift_plugin::conflicts::{Deployment, conflicts};
 use eigenshift_plugin::manifest::Ask;
@@ -354,7 +354,8 @@ impl BundleFiles {
         let previous = self.read_last_configured().await;
         let loaded = self.callbacks(bundle.clone()).await;
         if !loaded.as_ref().is_err_and(|error| matches!(error.failure(), LoadFailure::Refused(_))) {
-            self.write(&bundle).await.map_err(failed)?;
+            // The operator's own choice may use the disk's reserve: the AVS would not start otherwise.
+            self.write(&bundle, |disk, path, bytes| disk.write_atomic(path, bytes)).await.map_err(failed)?;
             if !self.approved.read().contains(&digest) {
                 self.warn_of_new_asks(&bundle, previous).await;
                 self.record_approval(digest).await.map_err(failed)?;
@@ -525,12 +526,16 @@ impl BundleFiles {
         done.map_err(disk_error)
     }
 
-    async fn write(&self, bundle: &Bundle) -> Result<(), LoadFailure> {
+    async fn write(
+        &self,
+        bundle: &Bundle,
+        write: fn(&dyn Disk, &Path, &[u8]) -> std::io::Result<()>,
+    ) -> Result<(), LoadFailure> {
         let digest = bundle.digest();
         let bytes = bundle.to_bytes();
         self.blocking(move |env, directory| {
             env.disk.create_dir_all(directory)?;
-            eigenshift_env::disk::write_if_space(&*env.disk, &bundle_path(directory, digest), &bytes)
+            write(&*env.disk, &bundle_path(directory, digest), &bytes)
         })
         .await
     }

@@ -19,11 +19,11 @@ use crate::batches::{Mined, answered_within, ask, send, until_all_vote};
 use crate::cluster::limits::{ETHER, FeeSettings, Limits};
 use crate::cluster::{Attack, Cluster, Operator, Order, until};
 use crate::endpoint::{Endpoint, Health};
-use crate::fees::{cheap_bid, required, send_foreign, set_base_fee};
+use crate::fees::{cheap_bid, send_foreign, set_base_fee};
 use crate::neighbour::SecondAvs;
 use crate::questions::{COSTLY, askCall};
 use crate::registry;
-use crate::report::{fail, untested};
+use crate::report::{fail, required, untested};
 use crate::scenarios::wait_for;
 use crate::storm::{RECOVERY_TIMEOUT, isolate_all};
 

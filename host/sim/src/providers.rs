@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use alloy_primitives::Bloom;
 use eigenshift_chain::{Chain, EmbeddedChain};
 use eigenshift_env::sim::{Dice, Machine, World};
 use eigenshift_env::{Env, Stream};
@@ -13,8 +14,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-use crate::fees::required;
-use crate::report;
+use crate::report::{self, required};
 
 pub const OPERATORS: u64 = 4;
 /// The ports of each operator's endpoints. The first one has every fault, and no fallback that could hide it.
@@ -206,7 +206,18 @@ impl Providers {
 
     async fn true_reply(&self, request: &Value) -> Value {
         let body = request.to_string();
-        self.chain.answer(body.as_bytes()).await
+        let mut reply = self.chain.answer(body.as_bytes()).await;
+        // The development chain's headers have an empty bloom filter.
+        if let Some(hash) = text(&reply, "/result/parentHash").and(text(&reply, "/result/hash")) {
+            let request =
+                json!({ "jsonrpc": "2.0", "id": 0, "method": "eth_getBlockReceipts", "params": [hash] }).to_string();
+            let receipts = self.chain.answer(request.as_bytes()).await;
+            let receipts = receipts.get("result").and_then(Value::as_array).into_iter().flatten();
+            let blooms = receipts.filter_map(|receipt| text(receipt, "/logsBloom")?.parse::<Bloom>().ok());
+            let bloom = blooms.fold(Bloom::ZERO, |all, bloom| all | bloom);
+            set(&mut reply, "/result/logsBloom", bloom.to_string());
+        }
+        reply
     }
 
     /// The number of the block that a call or a query for logs names by its hash.

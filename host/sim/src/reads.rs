@@ -14,10 +14,9 @@ use eigenshift_types::logic::{CallError, EventFilter};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 
 use crate::callbacks::{bad_output, unavailable};
-use crate::fees::required;
 use crate::notes::{Checkpoint, Erased, Host, Written};
 use crate::providers::{Fault, PORTS, Providers};
-use crate::report::fail;
+use crate::report::{fail, required};
 
 /// A contract that returns its remaining gas, so that every cap changes its result: GAS, PUSH0, MSTORE, PUSH1 32, PUSH0, RETURN.
 const GAS_GAUGE: &str = r#"{"bytecode": "0x665a5f5260205ff35f5260076019f3"}"#;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use eigenshift_chain::Error;
 use eigenshift_env::sim::World;
 use parking_lot::Mutex;
 
@@ -97,4 +98,9 @@ pub fn keep(operator: u64, line: String) {
     if kept.len() > MAX_KEPT_LINES {
         kept.pop_front();
     }
+}
+
+/// Ends the run as untested if the simulator's own request to the chain has failed.
+pub fn required<T>(result: Result<T, Error>) -> T {
+    result.unwrap_or_else(|error| untested(&format!("the chain serves the simulator: {error}")))
 }

@@ -97,7 +97,7 @@ async fn a_transaction_succeeds_with_the_estimated_gas_though_it_uses_less() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blocks_bloom_receipts_and_logs_agree() {
+async fn a_blocks_receipts_and_logs_agree() {
     let chain = EmbeddedChain::start(on_demand(), &Env::real()).unwrap();
     let result = async |method: &str, parameter: serde_json::Value| {
         let request = serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": [parameter] });
@@ -111,7 +111,6 @@ async fn a_blocks_bloom_receipts_and_logs_agree() {
     let logs = result("eth_getLogs", serde_json::json!({ "blockHash": hash })).await;
     assert_eq!(logs[0]["transactionIndex"], "0x0");
     assert_eq!(receipts[0]["logs"], logs);
-    assert_eq!(result("eth_getBlockByHash", hash).await["logsBloom"], receipts[0]["logsBloom"]);
     assert!(result("eth_getBlockReceipts", serde_json::json!("0x99")).await.is_null());
 }
 

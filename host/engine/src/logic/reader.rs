@@ -10,6 +10,9 @@ use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 
+/// With more events in several blocks, a plugin is told to request fewer blocks.
+const MAX_LOGS: usize = 10_000;
+
 pub(super) struct Reader {
     chain: Arc<dyn Chain>,
     /// The source chains, each with its own reader.
@@ -76,12 +79,20 @@ impl ChainReader for Reader {
     ) -> Result<Vec<EventLog>, ChainReadError> {
         let mut query = LogQuery::new(vec![EventFilter { address, topics0: topics0.to_vec() }], from, to);
         query.bound = Some(bound);
-        self.chain.read_logs(&query).await.map_err(|error| match error {
-            // The size of a reply depends on the endpoint. The host reports too many events as it does above its own, lower limit.
-            Error::TooLarge { unit, .. } if unit != "bytes" => ChainReadError::Other(error.to_string()),
-            Error::UnknownBlock(_) | Error::InvalidInput(_) => read_error(error),
-            error => ChainReadError::Unavailable(error.to_string()),
-        })
+        match self.chain.read_logs(&query).await {
+            Ok(logs) if logs.len() > MAX_LOGS && from < to => {
+                Err(read_error(Error::TooLarge { max: MAX_LOGS, unit: "logs" }))
+            }
+            Ok(logs) => Ok(logs),
+            // The size of a reply depends on the endpoint.
+            Err(error @ Error::TooLarge { unit: "bytes", .. }) => Err(ChainReadError::Unavailable(error.to_string())),
+            // A shorter range does not help. The host reports a result above its own, lower limit in the same way.
+            Err(error @ Error::TooLarge { .. }) if from == to => Err(ChainReadError::Other(error.to_string())),
+            Err(error @ (Error::TooLarge { .. } | Error::UnknownBlock(_) | Error::InvalidInput(_))) => {
+                Err(read_error(error))
+            }
+            Err(error) => Err(ChainReadError::Unavailable(error.to_string())),
+        }
     }
 
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::versions::{Asks, BundleStore, LoadFailure, PART_BYTES, ShadowLogic, SourceEvents};
+use eigenshift_env::disk::write_if_space;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::{B256, Bundle, Bytes};
 
@@ -44,7 +45,7 @@ impl BundleStore for BundleFiles {
 
     async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure> {
         match Bundle::from_bytes(&bytes).filter(|bundle| bundle.digest() == digest) {
-            Some(bundle) => self.write(&bundle).await,
+            Some(bundle) => self.write(&bundle, write_if_space).await,
             // Retryable: the member that sent the bytes is at fault, not the bundle.
             None => Err(LoadFailure::NotNow(format!("the fetched bytes do not match bundle {digest}"))),
         }

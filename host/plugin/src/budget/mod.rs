@@ -275,6 +275,16 @@ impl Account {
         self.budget.lease(&mut self.budget.state.lock(), Held::Data(self.id, bytes))
     }
 
+    /// Returns once a compiler is found waiting for memory, at the earliest after some seconds.
+    pub(crate) async fn until_a_compiler_waits(&self) {
+        loop {
+            self.budget.clock.sleep(Duration::from_secs(5)).await;
+            if self.budget.state.lock().compilers.iter().any(|(_, _, sender)| !sender.is_closed()) {
+                return;
+            }
+        }
+    }
+
     /// Reserves up to `wanted` bytes for a compiler, and returns how many that are. If its share is not free within `max_wait`, it
     /// gets three quarters of what is.
     pub(crate) async fn reserve_for_compiler(&self, wanted: u64, max_wait: Duration) -> (Lease, u64) {

@@ -1,8 +1,8 @@
 //! Charge an AVS's requests to chains, and make its work wait for the debt.
 //!
 //! *Work* is a response, an observation or a step. Running work never waits, because it could all time out together. Nothing else waits
-//! at all: neither the node's own requests, nor the other callbacks. Those use at most half of the AVS's rate, however many they are, so
-//! they never stop its work for good.
+//! at all: neither the node's own requests, nor the other callbacks. Those are charged at most half of the AVS's rate, so they never
+//! stop its work for good. While work runs, the other callbacks' requests cannot be told from its own, and are charged in full.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

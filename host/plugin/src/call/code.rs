@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use eigenshift_types::B256;
+use futures::future::{Either, select};
 use parking_lot::Mutex;
 use wasmtime::component::{Component, InstancePre};
 
@@ -95,7 +96,12 @@ impl Code {
         let source = self.source.get().ok_or_else(|| LoadError::Internal("the code has no source".to_owned()))?;
         // The caller holds its lease, so the compiler might wait for the very call that waits for it.
         let memory = resources.versions.memory_for_compiler(&self.account, Duration::ZERO);
-        let (component, _) = Box::pin(resources.components.load(self.digest, source, memory)).await?;
+        let loading = Box::pin(resources.components.load(self.digest, source, memory));
+        // So might another plugin's compiler, whose turn comes first.
+        let Either::Left((loaded, _)) = select(loading, Box::pin(self.account.until_a_compiler_waits())).await else {
+            return Err(LoadError::Internal("another plugin's compiler waits for this call's memory".to_owned()));
+        };
+        let (component, _) = loaded?;
         self.link(resources, component)
     }
 

@@ -292,7 +292,8 @@ impl CallState {
         let gas = self.chain.call_gas;
         let max = (gas / GAS_PER_CALLDATA_BYTE).min(MAX_CALLDATA_BYTES as u64);
         if data.len() as u64 > max {
-            return Err(invalid(format!("calldata has {} bytes, at most {max} with call-gas = {gas}", data.len())));
+            let cause = if max < MAX_CALLDATA_BYTES as u64 { format!(" with call-gas = {gas}") } else { String::new() };
+            return Err(invalid(format!("calldata has {} bytes, at most {max}{cause}", data.len())));
         }
         let reader = Arc::clone(&chain.reader);
         let at = chain.block(at).await?;

@@ -6,12 +6,25 @@ use eigenshift_plugin::{Import, Manifest};
 use super::finding::Finding::{self, Failed, Passed, Warning};
 use crate::run::AvsFiles;
 
-/// `source` is the id of a source chain, or `None` for the AVS's chain. Has no findings if the plugin cannot read the chain.
+/// `source` is the id of a source chain, or `None` for the AVS's chain.
 pub(super) async fn check(chain: &EthereumChain, source: Option<u64>, files: &AvsFiles) -> Vec<Finding> {
-    match needed_gas(files.bundle.manifest(), source) {
+    let needed = needed_gas(files.bundle.manifest(), source);
+    let mut findings = match needed {
         Some(needed) => judge(needed, chain.granted_gas(needed).await),
         None => Vec::new(),
+    };
+    // The cluster may run another version than the configured one.
+    if needed != Some(MAX_CALL_GAS) {
+        let granted = chain.granted_gas(MAX_CALL_GAS).await;
+        if let Some(most) = granted.into_iter().filter_map(|(_, gas)| gas.ok()).max().filter(|gas| *gas < MAX_CALL_GAS)
+        {
+            findings.push(Warning(format!(
+                "the endpoints grant a call at most {most} gas. A plugin version that calls contracts needs {MAX_CALL_GAS}, unless its \
+                 `call-gas` is lower: check the version that the cluster runs"
+            )));
+        }
     }
+    findings
 }
 
 fn needed_gas(manifest: &str, source: Option<u64>) -> Option<u64> {

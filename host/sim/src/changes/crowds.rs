@@ -7,9 +7,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{OPERATORS, Run};
 use crate::cluster::BLOCK_INTERVAL;
-use crate::fees::required;
 use crate::releases::{AFFECTED, Hold, LARGE};
-use crate::report::fail;
+use crate::report::{fail, required};
 
 /// The crowd arrives in groups of this size, each with ten large questions. A good question follows each group.
 const GROUP: u32 = 1_000;

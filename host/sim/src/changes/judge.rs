@@ -13,10 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Operator};
 use crate::contract::logs;
-use crate::fees::required;
 use crate::questions::{self, Answered, Asked, IGNORED, Request};
 use crate::releases::{APPLICATION, Meaning, SLOT, SLOT_BLOCKS};
-use crate::report::fail;
+use crate::report::{fail, required};
 
 /// Three of the four operators meet the contract's threshold, and two do not.
 pub const QUORUM: usize = 3;

@@ -29,11 +29,10 @@ use crate::cluster::{BLOCK_INTERVAL, Cluster, EVERYTHING, Operator, Order, SHORT
 use crate::contract::THRESHOLD;
 use crate::draw::seconds;
 use crate::endpoint::Health;
-use crate::fees::required;
 use crate::logic::version;
 use crate::questions::{self, askManyCall};
 use crate::releases::{AFFECTED, APPLICATION, Hold, Release, SECOND_CONTRACT, SLOT, direct_request};
-use crate::report::{fail, untested};
+use crate::report::{fail, required, untested};
 use crate::storm::{isolate_all, publish};
 use crate::{adversary, registry, settings};
 pub use cases::{CASES, UNSTEADY, unsteady};

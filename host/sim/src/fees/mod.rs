@@ -7,7 +7,7 @@ use eigenshift_types::{Amount, Bytes};
 
 use crate::cluster::limits::{GWEI, WITHIN_LIMITS};
 use crate::cluster::{Cluster, Operator};
-use crate::report::{fail, untested};
+use crate::report::{fail, required, untested};
 
 /// Checks the fees in the receipts. A run is shorter than a day.
 pub async fn check_daily_limits(cluster: &Cluster) {
@@ -18,11 +18,6 @@ pub async fn check_daily_limits(cluster: &Cluster) {
             fail(WITHIN_LIMITS, format_args!("one has paid {paid}, and its daily limit is {limit}"));
         }
     }
-}
-
-/// Ends the run as untested if the simulator's own request to the chain has failed.
-pub fn required<T>(result: Result<T, Error>) -> T {
-    result.unwrap_or_else(|error| untested(&format!("the chain serves the simulator: {error}")))
 }
 
 /// Takes effect with the next block.

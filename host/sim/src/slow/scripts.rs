@@ -15,10 +15,9 @@ use crate::changes::OPERATORS;
 use crate::cluster::{BLOCK_INTERVAL, until};
 use crate::contract::logs;
 use crate::draw::seconds;
-use crate::fees::required;
 use crate::questions::{self, Asked};
 use crate::releases::{AFFECTED, APPLICATION, Hold, Release, SLOT, SLOT_BLOCKS, direct_request};
-use crate::report::{self, fail, untested};
+use crate::report::{self, fail, required, untested};
 use crate::scenarios::until_elected;
 use crate::slow_service::Behaviour;
 

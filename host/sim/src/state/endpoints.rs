@@ -9,10 +9,9 @@ use tokio::time::{Instant, sleep};
 use super::{CATCH_UP_TIMEOUT, Run};
 use crate::cluster::BLOCK_INTERVAL;
 use crate::draw::seconds;
-use crate::fees::required;
 use crate::notes::noteCall;
 use crate::providers::Providers;
-use crate::report::{self, untested};
+use crate::report::{self, required, untested};
 
 const MIN_FAULT_DURATION: Duration = Duration::from_secs(20);
 /// Two such transactions exceed the providers' cap with one kind of event.

@@ -13,12 +13,11 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator};
-use crate::fees::required;
 use crate::notes::{
     Asked, BALLAST_KEYS, BALLAST_WORDS, Checkpoint, DIRECTORY, Erased, HISTORY_KEY, KEYS, StateAdvanced, StateReset,
     Step, Written, decode, file_of, stateContainsCall,
 };
-use crate::report::{self, fail};
+use crate::report::{self, fail, required};
 
 const VALID_PROOFS: &str = "members serve valid proofs";
 

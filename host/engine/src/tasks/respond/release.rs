@@ -16,6 +16,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
     let mut saved: SavedResults = ctx.long_calls.results();
+    let mut is_failing = false;
     loop {
         if saved.is_empty() {
             ctx.long_calls.wait_for_calls().await;
@@ -25,12 +26,18 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
         let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect_tree();
         ctx.ledger.read(|state| ctx.long_calls.review(&limits, |key| demand(state, key)));
         let results = ctx.long_calls.results();
-        if results != saved
-            && let Err(error) = store.update(&saved, &results).await
-        {
-            tracing::warn!("failed to save the results of long calls in {}: {error}", store.directory.display());
+        if results == saved {
+            continue;
         }
-        saved = results;
+        let outcome = store.update(&saved, &results).await;
+        match &outcome {
+            Ok(()) => saved = results,
+            Err(_) if is_failing => {}
+            Err(error) => {
+                tracing::warn!("failed to save the results of long calls in {}: {error}", store.directory.display())
+            }
+        }
+        is_failing = outcome.is_err();
     }
 }
 

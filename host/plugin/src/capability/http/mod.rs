@@ -141,6 +141,8 @@ pub(crate) struct Client {
     /// Each running DNS lookup holds one permit. The system resolver cannot be cancelled, so a lookup that hangs keeps
     /// its permit until it returns. Otherwise a plugin could block every resolver thread.
     lookups: Arc<Semaphore>,
+    /// For the lookups that test the resolver, which must not queue behind those that hang.
+    probes: Arc<Semaphore>,
     /// Keyed by the name, and by whether the lookup is a probe. A lookup removes its entry when it ends.
     running_lookups: Arc<Mutex<BTreeMap<(String, bool), Lookup>>>,
 }
@@ -165,6 +167,7 @@ impl Client {
             long_slots: Arc::new(Semaphore::new(LONG_CONCURRENCY as usize)),
             budget: Arc::new(DailyBudget::new(env)),
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+            probes: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             running_lookups: Arc::default(),
         }
     }

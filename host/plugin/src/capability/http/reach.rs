@@ -85,7 +85,7 @@ impl Client {
         if let Some(lookup) = joined {
             return lookup;
         }
-        let permit = Arc::clone(&self.lookups).acquire_owned().await;
+        let permit = Arc::clone(if is_probe { &self.probes } else { &self.lookups }).acquire_owned().await;
         let start = |key: &(String, bool)| {
             let lookup = if is_probe { self.net.resolve_fresh(name) } else { self.net.resolve(name, 0) };
             let running = Arc::clone(&self.running_lookups);
@@ -227,6 +227,9 @@ impl Client {
                 names.push(name.clone());
             }
         }
+        // A name whose lookup is pending may hang too.
+        let running = self.running_lookups.lock();
+        names.sort_by_key(|name| running.keys().any(|(pending, _)| pending == name));
         names.truncate(MAX_LOOKUPS - 1);
         names
     }
