@@ -7,7 +7,7 @@ use eigenshift_types::{Amount, Bytes};
 
 use crate::cluster::limits::{GWEI, WITHIN_LIMITS};
 use crate::cluster::{Cluster, Operator};
-use crate::report::{fail, required, untested};
+use crate::report::{fail, required};
 
 /// Checks the fees in the receipts. A run is shorter than a day.
 pub async fn check_daily_limits(cluster: &Cluster) {
