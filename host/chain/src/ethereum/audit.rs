@@ -179,12 +179,14 @@ impl EthereumChain {
         if known.is_some_and(|known| known.digest == served_digest && (known.is_from_receipts || !prefers_receipts)) {
             return Ok(true);
         }
+        // A reply from the endpoint's index must not overrule what receipts have shown.
+        let prefers_receipts = prefers_receipts || known.is_some_and(|known| known.is_from_receipts);
         let from_receipts = match served.len() {
             // A reply by hash may be cut too.
             MIN_CAP.. => Some(self.read_receipts(filter, block).await?),
             _ if prefers_receipts => match self.block_receipts(filter, block).await? {
                 Ok(logs) => Some(logs),
-                Err(error @ Error::Unavailable(_)) => return Err(error),
+                Err(Error::Unavailable(_)) => Some(self.read_receipts(filter, block).await?),
                 Err(_) => None,
             },
             _ => None,
@@ -296,7 +298,7 @@ impl EthereumChain {
 fn digest<'a>(logs: impl IntoIterator<Item = &'a EventLog>) -> B256 {
     let mut hasher = Keccak256::new();
     for log in logs {
-        hasher.update((log.address, log.tx, log.index, &log.topics, &log.data).abi_encode());
+        hasher.update((log.address, log.tx, log.index, log.topics.clone(), log.data.clone()).abi_encode());
     }
     hasher.finalize()
 }

@@ -159,7 +159,7 @@ impl EthereumChain {
                 Err(error) if is_request_at_fault(&error) => {
                     let logs = self.read_refused_block(&part, explain_pruning(request_error(error), from)).await?;
                     self.keep(&mut fetched, logs)?;
-                    walk.accepted(from, to, clock.monotonic());
+                    walk.skip(to);
                     continue;
                 }
                 reply => reply.map_err(request_error)?,

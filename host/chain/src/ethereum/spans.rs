@@ -73,6 +73,12 @@ impl Walk<'_> {
         self.next = Some(block);
     }
 
+    /// Continues after a block that was refused alone. That refusal says nothing about the endpoint's range limit.
+    pub const fn skip(&mut self, block: u64) {
+        self.retry = None;
+        self.next = block.checked_add(1);
+    }
+
     pub fn accepted(&mut self, from: u64, to: u64, now: Duration) {
         let blocks = to - from + 1;
         self.next = to.checked_add(1);
@@ -95,7 +101,9 @@ impl Walk<'_> {
 mod tests {
     use super::*;
 
-    /// Reads blocks 1 to 64, until a single block is refused. Returns the number of requests.
+    const CROWDED_BLOCK: u64 = 2;
+
+    /// Reads blocks 1 to 64, until a single block other than the crowded one is refused. Returns the number of requests.
     fn scan(spans: &Spans, now: Duration, accepts: fn(u64, u64) -> bool) -> u32 {
         let mut walk = spans.walk(1, 64);
         let mut requests = 0;
@@ -105,11 +113,20 @@ mod tests {
                 walk.accepted(from, to, now);
             } else if from < to {
                 walk.refused(from, to);
+            } else if from == CROWDED_BLOCK {
+                walk.skip(from);
             } else {
                 break;
             }
         }
         requests
+    }
+
+    #[test]
+    fn a_crowded_block_slows_neither_the_rest_of_the_range_nor_later_scans() {
+        let spans = Spans::new(2_000);
+        let accepts = |from, to| !(from..=to).contains(&CROWDED_BLOCK);
+        assert_eq!([Duration::ZERO; 3].map(|now| scan(&spans, now, accepts)), [9; 3]);
     }
 
     #[test]

@@ -61,9 +61,8 @@ impl Pager {
             let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
             match self.read_blocks(chain, feed, from.block, last_block).await {
                 Ok(mut events) => {
-                    let next = next_span(self.span, events.iter().map(|event| event.id.position.block));
-                    let bytes: usize = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
-                    self.span = if bytes < LARGE_PAGE_BYTES { next } else { next.min(self.span) };
+                    let bytes = events.iter().map(|event| LogQuery::bytes_of(&event.log)).sum();
+                    self.span = next_span(self.span, bytes, events.iter().map(|event| event.id.position.block));
                     events.retain(|event| event.id.position >= from && feed.is_in_bounds(&event.log));
                     return Ok(Page { events, last_block, last_pruned: None });
                 }
@@ -129,10 +128,10 @@ fn unless_pruned(read: Result<Page, Error>) -> Result<Option<Page>, Error> {
 /// The block range of the next query. `blocks` has the block number of each event that the last query returned, in order.
 ///
 /// The density of events counts, not their number: a query that ends at the head sees only the start of a flood.
-fn next_span(span: u64, mut blocks: impl DoubleEndedIterator<Item = u64> + ExactSizeIterator) -> u64 {
+fn next_span(span: u64, bytes: usize, mut blocks: impl DoubleEndedIterator<Item = u64> + ExactSizeIterator) -> u64 {
     let count = blocks.len();
     if count < PAGE_EVENTS / 2 {
-        return (span + span.div_ceil(4)).min(MAX_SPAN_BLOCKS);
+        return if bytes < LARGE_PAGE_BYTES { (span + span.div_ceil(4)).min(MAX_SPAN_BLOCKS) } else { span };
     }
     let first = blocks.next().unwrap_or_default();
     let occupied = blocks.next_back().unwrap_or(first).saturating_sub(first).saturating_add(1);
@@ -254,7 +253,13 @@ mod tests {
     /// The next span after a query that found `per_block` events in each of `blocks`.
     fn span_after(span: u64, blocks: Range<u64>, per_block: usize) -> u64 {
         let events: Vec<u64> = blocks.flat_map(|block| std::iter::repeat_n(block, per_block)).collect();
-        next_span(span, events.into_iter())
+        next_span(span, 0, events.into_iter())
+    }
+
+    #[test]
+    fn a_few_large_events_keep_the_span_from_growing() {
+        let spans = [LARGE_PAGE_BYTES - 1, LARGE_PAGE_BYTES].map(|bytes| next_span(2, bytes, [70, 71].into_iter()));
+        assert_eq!(spans, [3, 2]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
     let mut saved: SavedResults = ctx.long_calls.results();
     let mut is_failing = false;
     loop {
-        if saved.is_empty() {
+        if saved.is_empty() && !is_failing {
             ctx.long_calls.wait_for_calls().await;
         }
         ctx.env.clock.sleep(REVIEW_INTERVAL).await;
@@ -26,7 +26,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>, store: ResultStore) {
         let limits: BTreeMap<B256, Limits> = ctx.versions.digests().into_iter().filter_map(limits_of).collect_tree();
         ctx.ledger.read(|state| ctx.long_calls.review(&limits, |key| demand(state, key)));
         let results = ctx.long_calls.results();
-        if results == saved {
+        if results == saved && !is_failing {
             continue;
         }
         let outcome = store.update(&saved, &results).await;

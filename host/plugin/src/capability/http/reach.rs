@@ -209,7 +209,7 @@ impl Client {
             };
             probes.push(probe);
         }
-        let resolves = async move { self.start_lookup(name, false).await.await.is_ok() };
+        let resolves = async move { self.start_lookup(name, true).await.await.is_ok() };
         self.passes(probes.any(std::future::ready).boxed()).await && !self.passes(resolves.boxed()).await
     }
 
