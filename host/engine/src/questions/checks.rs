@@ -10,9 +10,11 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Rules, State, Task, TriggerId};
 use eigenshift_types::logic::{Blame, SubmissionDecision};
 use eigenshift_types::{BlockRef, NodeId};
+use tokio::sync::OnceCell;
 
 use super::Queue;
 use crate::chain::delegations::Purpose;
+use crate::chain::feed::Event;
 use crate::chain::operator_sets::{Scope, missing_stake};
 use crate::context::AvsContext;
 use crate::context::blocks::{confirmed_number, is_far_ahead};
@@ -24,7 +26,7 @@ use crate::tasks::certificates::certificate::certificate_fault;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::errors::StepError;
 use crate::tasks::signer::lock_status::lock_status;
-use crate::tasks::sources::assess::{Assessment, assess, block_time, find_event, is_answered};
+use crate::tasks::sources::assess::{Assessment, assess, block_time, is_answered};
 use crate::tasks::sources::feeds::feeds;
 use crate::tasks::sources::slots::{Progress, newest_slot, slot_at};
 use crate::tasks::submit::is_disposable;
@@ -35,12 +37,38 @@ pub(super) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The leader waits for a voter during its dry run.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Reads a question's event once for all its checks. An event may have megabytes.
+struct Lookup<'a> {
+    id: &'a QuestionId,
+    found: OnceCell<Option<Event>>,
+}
+
+impl<'a> Lookup<'a> {
+    fn new(id: &'a QuestionId) -> Self {
+        Self { id, found: OnceCell::new() }
+    }
+
+    /// The event, if it is on the canonical chain.
+    async fn event(&self, ctx: &AvsContext) -> Result<Option<&Event>, StepError> {
+        let feeds = feeds(ctx).await?;
+        let found = self.found.get_or_try_init(|| ctx.events.find(&*ctx.chain, &feeds, self.id, ctx.now())).await?;
+        Ok(found.as_ref())
+    }
+
+    /// The event, if it also matches the active plugin's filters.
+    async fn selected(&self, ctx: &AvsContext) -> Result<Option<&Event>, StepError> {
+        let feeds = feeds(ctx).await?;
+        Ok(self.event(ctx).await?.filter(|event| event.is_selected(&feeds)))
+    }
+}
+
 /// Why a question should be closed. None if it should get another attempt. Fails if no reason applies and at least one reason could not be
 /// checked.
 pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<Option<Closing>, StepError> {
+    let lookup = Lookup::new(id);
     let mut failure = None;
     for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
-        match holds(ctx, id, why).await {
+        match check(ctx, &lookup, why).await {
             Ok(true) => return Ok(Some(why)),
             Ok(false) => {}
             Err(error) => failure = failure.or(Some(error)),
@@ -51,15 +79,20 @@ pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<Opt
 
 /// Whether `why` is a valid reason to close the question.
 pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) -> Result<bool, StepError> {
+    check(ctx, &Lookup::new(id), why).await
+}
+
+async fn check(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>, why: Closing) -> Result<bool, StepError> {
+    let id = lookup.id;
     let task = ctx.ledger.read(|state| state.task_of(id).cloned());
     match why {
-        Closing::Gone => is_gone(ctx, id).await,
+        Closing::Gone => is_gone(ctx, lookup).await,
         Closing::Answered => {
             let Some(number) = confirmed_number(ctx).await? else { return Ok(false) };
             let Some(header) = ctx.chain.header_by_number(number).await? else { return Ok(false) };
-            has_answer(ctx, id, task.as_ref(), header.block).await
+            has_answer(ctx, lookup, task.as_ref(), header.block).await
         }
-        Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
+        Closing::Rejected => is_rejected(ctx, lookup, task.as_ref()).await,
         Closing::Deadline => {
             // The timestamp in the ledger comes from the leader, so read it from the chain.
             let asked_at = block_time(ctx, id.block()).await?;
@@ -89,7 +122,8 @@ pub(super) fn is_over(state: &State, id: &QuestionId, asked_at: u64, now: u64) -
 }
 
 /// Whether the question's event is missing from the canonical chain.
-async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
+async fn is_gone(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>) -> Result<bool, StepError> {
+    let id = lookup.id;
     let chain = &*ctx.chain;
     let head = *chain.heads().borrow();
     match chain.header_by_number(id.position.block).await? {
@@ -101,7 +135,7 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepErr
             if !feeds.iter().any(|feed| feed.may_have(id)) {
                 return Ok(false);
             }
-            let found = ctx.events.find(chain, &feeds, id, ctx.now()).await?;
+            let found = lookup.event(ctx).await?;
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none()
                 && id.position.block.saturating_add(2) < head.block.number
@@ -114,12 +148,12 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepErr
 /// Whether the contract has an answer as of block `at`. Checks the event rather than the task, whose request a leader may have fabricated.
 async fn has_answer(
     ctx: &Arc<AvsContext>,
-    id: &QuestionId,
+    lookup: &Lookup<'_>,
     task: Option<&Task>,
     at: BlockRef,
 ) -> Result<bool, StepError> {
-    let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
-    match (assess(ctx, &event, at).await, task) {
+    let Some(event) = lookup.selected(ctx).await? else { return Ok(false) };
+    match (assess(ctx, event, at).await, task) {
         (Ok(Assessment::Answered), _) => Ok(true),
         // If the cluster assigns the indexes, the index is known only from the task.
         (_, Some(task)) => {
@@ -185,7 +219,8 @@ async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, StepError>
     Ok(new.index.is_none_or(|contract_index| contract_index == index) && check_index(ctx, &task.spec).await.is_ok())
 }
 
-async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>) -> Result<bool, StepError> {
+async fn is_rejected(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>, task: Option<&Task>) -> Result<bool, StepError> {
+    let id = lookup.id;
     if is_called_invalid(ctx, id).await? {
         return Ok(true);
     }
@@ -195,15 +230,15 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
             && !Box::pin(awaits_unlock(ctx, task)).await),
         Some(task) if task.is_unsettled() || !task.certificates.is_empty() => Ok(false),
         // The queue may also hold events that only an earlier plugin bundle subscribed to. Those count as rejected.
-        _ => match find_event(ctx, id).await? {
+        _ => match lookup.selected(ctx).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;
-                Ok(assess(ctx, &event, head).await? == Assessment::Unwanted)
+                Ok(assess(ctx, event, head).await? == Assessment::Unwanted)
             }
             None => {
                 let feeds = feeds(ctx).await?;
                 let is_listed = feeds.iter().any(|feed| feed.may_have(id));
-                Ok(!is_listed || ctx.events.find(&*ctx.chain, &feeds, id, ctx.now()).await?.is_some())
+                Ok(!is_listed || lookup.event(ctx).await?.is_some())
             }
         },
     }
