@@ -1,10 +1,12 @@
 //! Starts a node from its configuration file.
 //!
 //! `files` reads what an AVS's section names, and `avs` turns the section into the AVS's options. `secrets` rereads secrets.
+//! `start_block` chooses where a new cluster starts to read events.
 
 mod avs;
 mod files;
 mod secrets;
+mod start_block;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

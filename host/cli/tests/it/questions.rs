@@ -331,3 +331,35 @@ async fn long_a_successor_of_a_live_cluster_creates_no_task_and_can_be_undone() 
     workspace.until("operator 4 is back", is_back).await;
     squares.check_audit_trails();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_question_from_before_the_bootstrap_is_answered() {
+    let _alone = alone();
+    let workspace = Workspace::new().await;
+    let artifact = root().join("plugins/templates/squares/rust/contracts/out/Squares.json");
+    let code = std::fs::read_to_string(artifact).unwrap();
+    let wallet = development_wallet().unwrap();
+    let owner = setup(&workspace.chain, &workspace.env, &wallet);
+    let contract = owner.deploy(&code, workspace.registry.into_word().as_slice()).await.unwrap();
+    let ask = [&keccak256("ask(uint256)")[..4], U256::from(7).to_be_bytes::<32>().as_slice()].concat();
+    let from = owner.send(contract, ask).await.unwrap().block.number;
+    let is_later = async || workspace.chain.head().await.ok().filter(|head| head.block.number > from + 2);
+    workspace.until("the question's block is not the newest", is_later).await;
+    for number in ALL {
+        workspace.set(number, "service-manager", contract.to_string());
+        workspace.set(number, "component", components().join("squares-avs.wasm").to_str().unwrap());
+        workspace.set(number, "manifest", components().join("squares-avs.avs.toml").to_str().unwrap());
+        workspace.set(number, "max-spending-per-day", "1000 ether");
+        workspace.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
+    }
+    workspace.set(1, "cluster", toml::Table::new());
+
+    let cluster = Cluster::start_at(workspace).await;
+    let workspace = &cluster.workspace;
+    let answer = async || {
+        let to = workspace.chain.head().await.unwrap().block.number;
+        let filter = LogFilter { address: contract, topics0: vec![keccak256("Answered(uint32,bytes)")], from, to };
+        workspace.chain.logs(&filter).await.unwrap().pop()
+    };
+    workspace.until("the question is answered", answer).await;
+}

@@ -131,7 +131,7 @@ pub struct ClusterConfig {
     /// Example: `trial-disagreements = 10`
     trial_disagreements: Option<u32>,
     /// The first block whose events create tasks.
-    /// Default: the newest block when the cluster is bootstrapped.
+    /// Default: the newest block when the cluster is bootstrapped; with `AvsBase` and a `deadline`, that of the oldest open question.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
     /// Version of the replicated state machine's rules, 2 to 6. Choose an older version only if nodes of an earlier release must join:

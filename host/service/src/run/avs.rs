@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::files::AvsFiles;
-use super::secrets;
+use super::{secrets, start_block};
 use crate::config::{self, AvsConfig, has_run, provided};
 use crate::operator::{Operator, log_progress, sorted};
 use crate::{ServiceError, source_chains};
@@ -133,15 +133,25 @@ async fn avs_options(
             check_registry(source.as_ref().unwrap_or(&chain), avs).await?;
         }
         let cluster = avs.cluster.clone().unwrap_or_default();
-        let start_block = match cluster.start_block {
+        let configured_start = cluster.start_block;
+        let deadline = cluster.deadline();
+        let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
+        let start_block = match configured_start {
             Some(block) if !has_run && block > chain.heads().borrow().block.number => {
                 tracing::warn!(avs = %avs.id, "events create no tasks until the chain reaches block {block}: see `start-block`");
                 block
             }
             Some(block) => block,
-            None => chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?.block.number,
+            None => {
+                let head = chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?;
+                if has_run {
+                    head.block.number
+                } else {
+                    let deadline_ms = deadline.millis(&settings);
+                    Box::pin(start_block::choose(&chain, env, avs, &files.bundle, deadline_ms, head)).await
+                }
+            }
         };
-        let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
         if !has_run
             && let Ok(contract) = ContractTerms::read(&chain, avs.service_manager).await
             && let Some(warning) = contract.warning(&settings.quorums)

@@ -1,0 +1,220 @@
+//! Chooses the first block of a new cluster whose configuration has no `start-block`.
+//!
+//! A contract takes questions from its deployment on. If it is an `AvsBase`, the cluster starts at the oldest open one, and the plugin's
+//! `is-answered` skips the answered ones after it. Otherwise the cluster starts at the head.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use alloy_primitives::{Address, B256};
+use alloy_sol_types::{SolCall, SolEvent, sol};
+use eigenshift_chain::source::search::header;
+use eigenshift_chain::{Chain, Error, Header, LogFilter};
+use eigenshift_env::Env;
+use eigenshift_plugin::Manifest;
+use eigenshift_plugin::inspect::inspect;
+use eigenshift_plugin::manifest::Trigger;
+use eigenshift_types::{Bundle, EventLog};
+
+use crate::config::AvsConfig;
+
+sol! {
+    struct Question {
+        uint32 index;
+        uint32 createdBlock;
+        uint64 deadline;
+        address consumer;
+        uint32 callbackGas;
+        bytes request;
+    }
+
+    event Asked(uint32 indexed index, Question question);
+    event Answered(uint32 indexed index, bytes response);
+
+    function count() returns (uint32);
+    function maxCallbackGas() returns (uint32);
+}
+
+const PAGE_BLOCKS: u64 = 1_000;
+/// The cluster reads questions in chain order, so each earlier one delays the new ones.
+const MAX_EARLIER_QUESTIONS: usize = 10_000;
+/// Applies to the search for questions, and again to the check of their blocks.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns the start block, which is at most `head`, and logs it. `deadline_ms` is 0 if the cluster has no deadline.
+pub(super) async fn choose(
+    chain: &dyn Chain,
+    env: &Env,
+    avs: &AvsConfig,
+    bundle: &Bundle,
+    deadline_ms: u64,
+    head: Header,
+) -> u64 {
+    let mut search = Search::new(head, deadline_ms);
+    let warn = |outcome: Option<Result<(), Error>>| {
+        let why = match outcome {
+            Some(Ok(())) => return,
+            Some(Err(error)) => error.to_string(),
+            None => "the search timed out".to_owned(),
+        };
+        tracing::warn!(avs = %avs.id, "questions from before the bootstrap may get no answer: {why}");
+    };
+    let mut start = head.block.number;
+    if deadline_ms > 0 && tokio::task::block_in_place(|| may_start_earlier(bundle)) {
+        warn(env.timeout(SEARCH_TIMEOUT, search.run(chain, avs.service_manager)).await);
+        warn(env.timeout(SEARCH_TIMEOUT, search.lower(chain, avs.service_manager, &mut start)).await);
+    }
+    if search.questions > MAX_EARLIER_QUESTIONS {
+        tracing::warn!(avs = %avs.id, "only the newest {MAX_EARLIER_QUESTIONS} questions from before the bootstrap count");
+    }
+    tracing::info!(avs = %avs.id, "the cluster answers no question from before block {start}: see `start-block`");
+    start
+}
+
+/// Whether the plugin has `is-answered`, and its manifest names nothing else that an earlier start would replay.
+fn may_start_earlier(bundle: &Bundle) -> bool {
+    let has_no_history = |manifest: Manifest| {
+        manifest.state.is_none()
+            && manifest.subscriptions.is_empty()
+            && manifest.triggers.iter().all(|trigger| matches!(trigger, Trigger::Timer { .. } | Trigger::Cron { .. }))
+    };
+    Manifest::parse(bundle.manifest()).is_ok_and(has_no_history)
+        && inspect(bundle.component())
+            .is_ok_and(|report| report.exports.iter().any(|export| export.name.contains("/task-submission@")))
+}
+
+/// `None` if the contract has no such function.
+async fn call<C: SolCall>(chain: &dyn Chain, contract: Address, call: C, at: B256) -> Result<Option<C::Return>, Error> {
+    match chain.call(contract, call.abi_encode().into(), at).await {
+        Err(error) if !error.is_deterministic() => Err(error),
+        output => Ok(output.ok().and_then(|output| C::abi_decode_returns_validate(&output).ok())),
+    }
+}
+
+/// Reads an `AvsBase`'s events backwards, so that what it has found stays valid if the endpoint lacks older blocks.
+struct Search {
+    head: Header,
+    /// Questions that were asked until this block time are past the cluster's deadline.
+    overdue_until: u64,
+    /// Questions whose answer has been read, but not yet their `Asked`.
+    answered: BTreeSet<u32>,
+    questions: usize,
+    /// The blocks of the unanswered questions that the contract still accepts, newest first.
+    open: Vec<u64>,
+}
+
+impl Search {
+    fn new(head: Header, deadline_ms: u64) -> Self {
+        let overdue_until = head.timestamp.saturating_sub(deadline_ms / 1000);
+        Self { head, overdue_until, answered: BTreeSet::new(), questions: 0, open: Vec::new() }
+    }
+
+    async fn run(&mut self, chain: &dyn Chain, contract: Address) -> Result<(), Error> {
+        let at = self.head.block.hash;
+        let is_base = call(chain, contract, maxCallbackGasCall {}, at).await?.is_some();
+        if !is_base || call(chain, contract, countCall {}, at).await?.unwrap_or(0) == 0 {
+            return Ok(());
+        }
+        let mut to = self.head.block.number;
+        loop {
+            let from = to.saturating_sub(PAGE_BLOCKS - 1);
+            let topics0 = vec![Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH];
+            let logs = chain.logs(&LogFilter { address: contract, topics0, from, to }).await?;
+            let has_more = logs.iter().rev().all(|log| self.add(log));
+            if !has_more || from == 0 || header(chain, from).await?.timestamp <= self.overdue_until {
+                return Ok(());
+            }
+            to = from - 1;
+        }
+    }
+
+    /// Takes the next older event. Returns whether to continue.
+    fn add(&mut self, log: &EventLog) -> bool {
+        if let Ok(event) = Answered::decode_raw_log_validate(log.topics.iter().copied(), &log.data) {
+            self.answered.insert(event.index);
+            return true;
+        }
+        let Ok(event) = Asked::decode_raw_log_validate(log.topics.iter().copied(), &log.data) else { return true };
+        self.questions += 1;
+        if self.questions > MAX_EARLIER_QUESTIONS {
+            return false;
+        }
+        if !self.answered.remove(&event.index) && event.question.deadline > self.head.timestamp {
+            self.open.push(log.block.number);
+        }
+        event.index > 0
+    }
+
+    /// Lowers `start` to the oldest open question that is within the cluster's deadline, and whose block the endpoint has with its state.
+    /// Both hold for all later blocks too, so it bisects. Fails if the endpoint is the limit.
+    async fn lower(&self, chain: &dyn Chain, contract: Address, start: &mut u64) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        let mut blocks = self.open.as_slice();
+        while let Some((newer, [block, older @ ..])) = blocks.split_at_checked(blocks.len() / 2) {
+            let is_answerable = self.is_answerable(chain, contract, *block).await;
+            if matches!(is_answerable, Ok(true)) {
+                *start = *block;
+                blocks = older;
+            } else {
+                outcome = is_answerable.map(drop);
+                blocks = newer;
+            }
+        }
+        outcome
+    }
+
+    async fn is_answerable(&self, chain: &dyn Chain, contract: Address, block: u64) -> Result<bool, Error> {
+        let asked = header(chain, block).await?;
+        Ok(asked.timestamp > self.overdue_until
+            && call(chain, contract, countCall {}, asked.block.hash).await?.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::Bytes;
+    use eigenshift_types::BlockRef;
+
+    use super::*;
+
+    const NOW: u64 = 5_000;
+
+    fn search() -> Search {
+        let block = BlockRef { number: 100, hash: B256::ZERO };
+        Search::new(Header { block, parent: B256::ZERO, timestamp: NOW }, 1_000_000)
+    }
+
+    fn log(number: u64, event: &impl SolEvent) -> EventLog {
+        let (topics, data) = event.encode_log_data().split();
+        let block = BlockRef { number, hash: B256::ZERO };
+        EventLog { address: Address::ZERO, topics, data, block, tx: B256::ZERO, index: 0 }
+    }
+
+    fn asked(block: u64, index: u32, deadline: u64) -> EventLog {
+        let question = Question {
+            index,
+            createdBlock: 0,
+            deadline,
+            consumer: Address::ZERO,
+            callbackGas: 0,
+            request: Bytes::new(),
+        };
+        log(block, &Asked { index, question })
+    }
+
+    #[test]
+    fn answered_and_expired_questions_do_not_lower_the_start_block() {
+        let answer = log(50, &Answered { index: 1, response: Bytes::new() });
+        let logs = [asked(10, 0, NOW), asked(20, 1, NOW + 1), asked(30, 2, NOW + 1), asked(40, 3, NOW + 1), answer];
+        let mut search = search();
+        assert!(!logs.iter().rev().all(|log| search.add(log)), "the search ends at the first question");
+        assert_eq!(search.open, [40, 30]);
+    }
+
+    #[test]
+    fn a_long_history_is_read_only_in_part() {
+        let mut search = search();
+        assert!(!(1..1_000_000).rev().all(|index| search.add(&asked(7, index, NOW + 1))));
+        assert_eq!(search.open.len(), MAX_EARLIER_QUESTIONS);
+    }
+}
