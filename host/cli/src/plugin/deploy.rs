@@ -6,8 +6,10 @@ use clap::Args;
 use eigenshift_api::admin::{ApproveRequest, Deployed, RollbackRequest};
 use eigenshift_config::FromText;
 use eigenshift_devkit::author::parse_import;
-use eigenshift_engine::status::AvsStatus;
+use eigenshift_engine::status::{AvsStatus, BundlesStatus};
+use eigenshift_env::Env;
 use eigenshift_ledger::command::activation_hash;
+use eigenshift_node::plugins::stored_bundle;
 use eigenshift_plugin::files::NoRelease;
 use eigenshift_plugin::manifest::Trigger;
 use eigenshift_plugin::{Import, Manifest};
@@ -27,10 +29,10 @@ use super::release::{PublisherArgs, ShadowArgs, open_key};
 use super::rollout::{self, WaitArgs};
 use super::schema::{Former, SchemaArgs};
 use super::verdict::Target;
-use crate::CliError;
 use crate::client::{AvsArgs, NodeClient};
 use crate::keys::PasswordArgs;
 use crate::provided::ProvidedArgs;
+use crate::{CliError, logs};
 
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("signing").args(["publisher_key"]))]
@@ -220,6 +222,8 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
     let digest = digest.ok_or(CliError::NoPreviousVersion)?;
     check_one_key_is_enough(&status)?;
+    let directory = node.config.node.data_dir.join("avs").join(avs.as_str());
+    check_former_structs(&directory, digest, &status.bundles).await?;
     let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &status.service)?;
     let sequence = status.bundles.activations;
     let signature = wallet.sign_hash(activation_hash(&status.service, digest, sequence))?;
@@ -230,6 +234,23 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let () = node.admin()?.post(&format!("/v1/avs/{avs}/bundles/rollback"), &request).await?;
     println!("proposed the previous version {digest}");
     follow(&members, &Target::proposed(digest, sequence), preview, &args.waiting).await
+}
+
+/// Compares the structs of the version `digest`, which the node stores in its `directory` for the AVS, with the active version's.
+async fn check_former_structs(directory: &Path, digest: B256, bundles: &BundlesStatus) -> Result<(), PluginError> {
+    let active = Former::of_status(bundles);
+    let Some(bundle) = block_in_place(|| stored_bundle(&Env::real(), directory, digest)) else {
+        // The node fetches it from the other members, so the rollback can still succeed.
+        if active.is_some() {
+            logs::warn("this node has no copy of that version: make sure that it has the deployed contract's structs");
+        }
+        return Ok(());
+    };
+    let checked = SchemaArgs::default().check(&bundle, bundles.activations, async { Vec::from_iter(active) }).await;
+    if checked.is_err() {
+        logs::warn("a rollback cannot change the structs: only `plugin release` and `plugin deploy` can");
+    }
+    checked
 }
 
 pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {

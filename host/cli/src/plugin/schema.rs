@@ -17,7 +17,7 @@ use super::members::Replies;
 use super::text::excerpt;
 use crate::logs;
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct SchemaArgs {
     /// Confirm that the deployed contract has this version's structs, and that no question with the former ones is open.
     #[arg(long)]

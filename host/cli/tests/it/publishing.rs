@@ -129,7 +129,8 @@ impl Team {
         private_folder(&self.path("data"));
         self.write("data/admin.token", "token");
         self.members[1].intercept(|request: &Request| {
-            let reply = if request.path.ends_with("/approve") { Value::Null } else { json!({ "digest": B256::ZERO }) };
+            let is_empty = request.path.ends_with("/approve") || request.path.ends_with("/rollback");
+            let reply = if is_empty { Value::Null } else { json!({ "digest": B256::ZERO }) };
             Some(Reply::ok(reply.to_string().into_bytes()))
         });
     }
@@ -456,6 +457,43 @@ fn two_of_three_publishers_sign_a_release_before_anybody_accepts_it() {
 }
 
 #[test]
+fn a_rollback_to_other_structs_is_refused() {
+    const FORMER: &str = "(uint8 home, uint8 away) -> (string winner)";
+    let team = Team::new();
+    let described = format!("({QUESTION_FIELDS}, (uint8,uint8) request) -> (string winner)");
+    let section = schema_section(FORMER, &described);
+    team.write("plugin.wasm", [team.read("plugin.wasm"), section].concat());
+    let bundle = team.release("").bundle;
+    team.add_node();
+    let stored = "data/avs/price-oracle/bundles";
+    std::fs::create_dir_all(team.path(stored)).unwrap();
+    team.write(&format!("{stored}/{:x}.bundle", bundle.digest()), bundle.to_bytes());
+    let rollback = "plugin rollback --publisher-key key";
+
+    let mut active = status(FIRST_BUNDLE, 3);
+    active["bundles"]["former"] = json!([bundle.digest()]);
+    active["bundles"]["schema"] = json!(described);
+    active["bundles"]["schema_fields"] = json!("(uint8 away, uint8 home) -> (string winner)");
+    team.serve(&active);
+    team.fails(rollback, "schema-changed");
+    assert!(team.admin_requests().is_empty());
+
+    active["bundles"]["schema_fields"] = json!(FORMER);
+    team.serve(&active);
+    team.run(rollback).success();
+    assert_eq!(team.admin_requests().len(), 1);
+}
+
+/// The custom section that a build appends to a component.
+fn schema_section(fields: &str, described: &str) -> Vec<u8> {
+    let text = EmbeddedSchema { fields: fields.to_owned(), described: described.to_owned() }.encode();
+    let section =
+        [&[EmbeddedSchema::SECTION.len() as u8], EmbeddedSchema::SECTION.as_bytes(), text.as_bytes()].concat();
+    let header = [0, section.len() as u8 | 0x80, (section.len() >> 7) as u8];
+    [&header[..], &section].concat()
+}
+
+#[test]
 fn changed_structs_are_refused_until_the_team_confirms_them_and_forbids_a_rollback() {
     const OLD: &str = "(uint8 home, uint8 away) -> (string winner)";
     const SWAPPED: &str = "(uint8 away, uint8 home) -> (string winner)";
@@ -463,11 +501,7 @@ fn changed_structs_are_refused_until_the_team_confirms_them_and_forbids_a_rollba
     let code = team.read("plugin.wasm");
     let described = format!("({QUESTION_FIELDS}, (uint8,uint8) request) -> (string winner)");
     let build = |fields: &str, described: &str| {
-        let text = EmbeddedSchema { fields: fields.to_owned(), described: described.to_owned() }.encode();
-        let section =
-            [&[EmbeddedSchema::SECTION.len() as u8], EmbeddedSchema::SECTION.as_bytes(), text.as_bytes()].concat();
-        let header = [0, section.len() as u8 | 0x80, (section.len() >> 7) as u8];
-        team.write("plugin.wasm", [&code[..], &header, &section].concat());
+        team.write("plugin.wasm", [code.clone(), schema_section(fields, described)].concat());
     };
     let push = format!("plugin push release.wasm oci://{}/team/avs:stable", team.members[0].address());
     // Members of release 0.4 report only this.
