@@ -104,6 +104,7 @@ sol! {
     function thresholdPercentage() returns (uint8);
     function responseWindow() returns (uint64);
     function maxCallbackGas() returns (uint32);
+    function avsMaxRequestBytes() returns (uint32);
 
     // Safe.
     function getThreshold() returns (uint256);

@@ -111,6 +111,13 @@ pub(crate) fn plugin_task(service: &Service, spec: &TaskSpec, logic: &dyn Callba
     Task { index, request: plain_request(spec, logic), service: service.clone(), reference_block, reference_time }
 }
 
+/// Returns how large each value may be, so that `count` observations and a request of `request_bytes` fit into `capacity` bytes.
+#[must_use]
+pub fn max_value_bytes(capacity: usize, request_bytes: usize, count: usize) -> usize {
+    let left = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES).saturating_sub(request_bytes);
+    (left / count.max(1)).saturating_sub(VALUE_OVERHEAD_BYTES)
+}
+
 impl Observed {
     #[must_use]
     pub fn encode(&self) -> Bytes {

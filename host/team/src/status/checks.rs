@@ -1,5 +1,6 @@
 //! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
 
+use eigenshift_engine::logic::observed::max_value_bytes;
 use eigenshift_service::diagnosis::enumerate;
 use eigenshift_types::{Address, duration};
 use serde::Serialize;
@@ -13,6 +14,11 @@ use crate::operators::weights::{Margin, Weights, margin, reach};
 
 /// A table is nearly stale in the last eighth of its life. With nine days and weekly tables, the next one is then most of a day late.
 const NEARLY_STALE_DIVISOR: u64 = 8;
+
+/// The most that a question's encoding adds to its request: six fields, two offsets and a length.
+const QUESTION_OVERHEAD_BYTES: usize = 9 * 32;
+/// The highest `max-bytes` that a manifest may have under `[observe]`.
+const MAX_OBSERVATION_BYTES: usize = 4096;
 
 const CHANGE_SETTING: &str = "in [cluster], or have the operators run `eigenshift cluster set`";
 
@@ -98,6 +104,7 @@ checklist! {
     "thresholds" => thresholds,
     "deadline" => deadline,
     "confirmations" => confirmations,
+    "request-size" => request_size,
     "manifest" => manifest,
     "nodes" => nodes,
 }
@@ -485,6 +492,31 @@ fn confirmations(facts: &Facts) -> Outcome {
         ),
         Some(blocks) => ok(format!("operators wait for {blocks} more blocks")),
     }
+}
+
+fn request_size(facts: &Facts) -> Outcome {
+    let Some(request_bytes) = facts.contract.max_request_bytes else {
+        return ok("not compared without `avsMaxRequestBytes()`");
+    };
+    let Some(settings) = &facts.settings else { return no_settings() };
+    let capacity = settings.max_task_bytes as usize;
+    let question_bytes = (request_bytes as usize).saturating_add(QUESTION_OVERHEAD_BYTES);
+    if question_bytes > capacity {
+        return warning(
+            format!("the contract accepts requests of {request_bytes} bytes, which do not fit a task of {capacity}"),
+            "lower `avsMaxRequestBytes()` in the contract's next version",
+        );
+    }
+    let count = facts.operators.iter().filter(|operator| operator.is_allowed || operator.is_registered).count();
+    let value_bytes = max_value_bytes(capacity, question_bytes, count);
+    if value_bytes >= MAX_OBSERVATION_BYTES {
+        return ok("a task holds the largest request, and any observation of each operator");
+    }
+    // No member reports whether the plugin observes, or its `max-bytes`.
+    unchecked(
+        format!("a request of {request_bytes} bytes leaves {value_bytes} bytes for each operator's observation"),
+        "if `max-bytes` under [observe] in avs.toml is higher, lower it or the contract's `avsMaxRequestBytes()`",
+    )
 }
 
 fn manifest(_: &Facts) -> Outcome {

@@ -97,6 +97,7 @@ fn planned((settings, deadline_ms): (Settings, u64)) -> ClusterSettings {
         quorums: settings.quorums,
         confirmations: settings.confirmations,
         deadline_ms: (deadline_ms != 0).then_some(deadline_ms),
+        max_task_bytes: settings.max_request_bytes,
     }
 }
 
@@ -144,6 +145,7 @@ async fn contract(snapshot: &Snapshot<'_>) -> Result<ContractFacts, Error> {
         quorums: snapshot.ask_contract(&abi::quorumsCall {}).await?.map(|numbers| numbers.to_vec()),
         threshold_percent: snapshot.ask_contract(&abi::thresholdPercentageCall {}).await?,
         response_window_seconds,
+        max_request_bytes: snapshot.ask_contract(&abi::avsMaxRequestBytesCall {}).await?,
         has_base: response_window_seconds.is_some() && max_callback_gas.is_some(),
         has_fees: snapshot.has_fees().await?,
     })

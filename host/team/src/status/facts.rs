@@ -70,6 +70,7 @@ pub struct ContractFacts {
     pub quorums: Option<Vec<u8>>,
     pub threshold_percent: Option<u8>,
     pub response_window_seconds: Option<u64>,
+    pub max_request_bytes: Option<u32>,
     /// Whether it has the functions of `AvsBase`.
     pub has_base: bool,
     pub has_fees: bool,
@@ -129,6 +130,8 @@ pub struct ClusterSettings {
     pub confirmations: Option<u64>,
     /// `None` if a question gets one attempt.
     pub deadline_ms: Option<u64>,
+    /// What a task can hold: the question and the observations together.
+    pub max_task_bytes: u32,
 }
 
 /// What most of the replying members report.

@@ -68,6 +68,7 @@ fn ready() -> Facts {
             quorums: Some(vec![0]),
             threshold_percent: Some(67),
             response_window_seconds: Some(DAY),
+            max_request_bytes: Some(1024),
             has_base: true,
             has_fees: true,
         },
@@ -93,6 +94,7 @@ fn ready() -> Facts {
             quorums: Quorums { numbers: vec![0], thresholds: vec![67] },
             confirmations: Some(3),
             deadline_ms: Some(DAY * 1000),
+            max_task_bytes: 64 * 1024,
         }),
         cluster: Some(Cluster { publishers, members: (0..4).map(member).collect() }),
         member_problems: Vec::new(),
@@ -202,6 +204,7 @@ const CASES: &[Case] = &[
             ("thresholds", CheckYourself),
             ("deadline", CheckYourself),
             ("confirmations", CheckYourself),
+            ("request-size", CheckYourself),
         ],
     ),
     (|f| f.contract.quorums = Some(vec![0, 1]), &[("quorums", Failure)]),
@@ -213,6 +216,10 @@ const CASES: &[Case] = &[
     (|f| f.contract.response_window_seconds = None, &[("deadline", CheckYourself)]),
     (|f| settings(f).confirmations = Some(0), &[("confirmations", Warning)]),
     (|f| settings(f).confirmations = None, &[]),
+    (|f| f.contract.max_request_bytes = None, &[]),
+    (|f| f.contract.max_request_bytes = Some(60 * 1024), &[("request-size", CheckYourself)]),
+    (|f| f.contract.max_request_bytes = Some(64 * 1024), &[("request-size", Warning)]),
+    (|f| settings(f).max_task_bytes = 1024, &[("request-size", Warning)]),
 ];
 
 #[test]
@@ -227,6 +234,17 @@ fn each_defect_changes_only_its_own_items_and_has_a_fix() {
         let mut expected = expected.to_vec();
         expected.extend([("manifest", CheckYourself), ("nodes", CheckYourself)]);
         assert_eq!(found, expected, "case {position}");
+    }
+}
+
+#[test]
+fn the_operators_share_what_the_largest_request_leaves_of_a_task() {
+    for (count, expected) in [(4, "leaves 853 bytes"), (10, "leaves 286 bytes"), (50, "leaves 0 bytes")] {
+        let mut facts = ready();
+        facts.contract.max_request_bytes = Some(60 * 1024);
+        facts.operators = (0..count).map(operator).collect();
+        let finding = judge(&facts).into_iter().find(|finding| finding.name == "request-size").unwrap();
+        assert!(finding.text.contains(expected), "{finding:?}");
     }
 }
 
