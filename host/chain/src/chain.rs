@@ -13,6 +13,7 @@ use eigenshift_types::{BlockRef, EventLog};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::networks::Network;
 use crate::{Bid, Error, Fees, GasPrice, LogQuery, Signer};
 
 /// The gas of a plugin's contract call, unless its manifest names less. It is geth's default cap.
@@ -56,6 +57,14 @@ impl SignedTransaction {
     pub fn recipient(&self) -> Option<Address> {
         let decoded = TxEnvelope::decode_2718(&mut self.raw.as_ref()).ok()?;
         Transaction::to(&decoded)
+    }
+
+    /// Returns an estimate of what a rollup charges in addition to `max_fee`, in wei. Zero on a chain without a known data fee.
+    #[must_use]
+    pub fn data_fee_reserve(&self) -> U256 {
+        let Ok(decoded) = TxEnvelope::decode_2718(&mut self.raw.as_ref()) else { return U256::ZERO };
+        let network = Network::of(Transaction::chain_id(&decoded).unwrap_or_default());
+        network.data_fee_reserve(Transaction::input(&decoded).len())
     }
 
     /// Checks that `hash` is the hash of `raw`. Otherwise the caller would never find the receipt.

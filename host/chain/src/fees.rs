@@ -43,8 +43,8 @@ pub struct Bid {
     /// The lowest fees that replace the pending transaction. `max_fee_per_gas` takes precedence.
     pub floor: Option<Fees>,
     pub max_fee_per_gas: Option<u128>,
-    /// The offer is lowered until gas and value cost at most this many wei, but not below the lowest useful fee. The caller
-    /// must check the result.
+    /// The offer is lowered until gas, value and data fee cost at most this many wei, but not below the lowest useful fee. The
+    /// caller must check the result.
     pub budget: Option<U256>,
     /// Whether the transaction is useful even below the current gas price, because it only cancels another one.
     pub is_cancellation: bool,

@@ -145,7 +145,9 @@ impl EthereumChain {
         let (mut payment, price) = self.quote(signer.address(), request, bid.bump).await?;
         payment.gas = payment.gas.max(bid.min_gas);
         let max_fee_per_gas = bid.max_fee_per_gas.into_iter().chain(self.max_fee_per_gas()).min();
-        let fees = Bid { max_fee_per_gas, ..bid }.offer(price, payment)?;
+        let data_fee = Network::of(self.chain_id()).data_fee_reserve(request.data.len());
+        let budget = bid.budget.map(|budget| budget.saturating_sub(data_fee));
+        let fees = Bid { max_fee_per_gas, budget, ..bid }.offer(price, payment)?;
         sign_transaction(signer, self.connection.chain_id, request, nonce, payment.gas, fees).await
     }
 

@@ -158,13 +158,14 @@ impl Funds {
         self.refused.notify_one();
     }
 
-    /// Records that this node does not pay for a transaction that transfers `value`.
-    pub(super) async fn decline(&self, why: PaymentError, value: U256) {
+    /// Records that this node does not pay for a transaction that transfers `value`. `data_fee` is the reserve that the
+    /// needed amount in `why` includes.
+    pub(super) async fn decline(&self, why: PaymentError, value: U256, data_fee: U256) {
         self.ctx.counters.add(Counter::Payment, why.code());
         self.expire_balance();
         let Some((available, _)) = why.available_and_needed() else { return self.record_error(why, None) };
         let Ok(Some(price)) = self.ctx.chain.gas_price().await else { return self.record_error(why, None) };
-        let demand = Demand::of(&why, value, price);
+        let demand = Demand::of(&why, value, data_fee, price);
         let own = self.ctx.identity.node;
         let has_substitute =
             self.ctx.ledger.read(|state| state.members.keys().any(|node| *node != own && state.is_healthy(*node)));
@@ -182,7 +183,7 @@ impl Funds {
         self.refusal.lock().take_if(|refusal| !matches!(refusal.why, PaymentError::NotAllowed(_)));
         // The answers of a batch count as cheap.
         let gas = signed.fees_and_gas().filter(|_| !is_batch).map_or(0, |(_, gas)| gas);
-        self.recent_calls.lock().add(Demand { gas, value: signed.value });
+        self.recent_calls.lock().add(Demand { gas, value: signed.value, ..Demand::default() });
     }
 
     /// Why this node cannot send transactions, as far as it knows. Do not call it during a ledger read.

@@ -234,9 +234,9 @@ impl Outbox {
                 // transaction (EIP-7702).
                 let is_refused = replaced.is_none() && matches!(error, Error::Refused { .. });
                 if is_refused && let Some(why) = self.funds.overdraft(&record.signed).await {
-                    self.funds.decline(why, record.signed.value).await;
+                    self.funds.decline(why, record.signed.value, U256::ZERO).await;
                 } else if is_refused && chain.transaction_count(account).await.is_ok_and(|mined| mined == nonce) {
-                    self.funds.decline(PaymentError::Endpoint(error), record.signed.value).await;
+                    self.funds.decline(PaymentError::Endpoint(error), record.signed.value, U256::ZERO).await;
                 }
             }
         }
@@ -296,6 +296,7 @@ impl Outbox {
     /// Returns a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
     #[eigenshift_env::boxed]
     async fn admit(&self, call: &AllowedCall, prepared: Prepared) -> Result<SignedTransaction, IntentError> {
+        let data_fee = prepared.as_ref().map_or(U256::ZERO, SignedTransaction::data_fee_reserve);
         let (payment_error, error) = match prepared {
             // A single answer has no alternative, and the chain may have no cap.
             Ok(signed) if let Some(gas) = excessive_gas(&signed).filter(|_| call.is_batch) => {
@@ -312,7 +313,7 @@ impl Outbox {
         };
         // The node may still afford single answers, which will report a real shortage.
         if let Some(why) = payment_error.filter(|why| !call.is_batch || matches!(why, PaymentError::FeeLimit { .. })) {
-            self.funds.decline(why, call.request.value).await;
+            self.funds.decline(why, call.request.value, data_fee).await;
         }
         Err(error)
     }

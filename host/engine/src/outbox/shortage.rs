@@ -20,23 +20,29 @@ const MAX_RECENT_CALLS: usize = 16;
 pub(super) struct Demand {
     pub gas: u64,
     pub value: U256,
+    /// The reserve for a rollup's data fee. It can far exceed the cost of gas, and must not make an answer look unusual.
+    pub data_fee: U256,
 }
 
 impl Demand {
     /// The demand of a transaction that exceeded the balance or the daily limit. None if `error` is of another kind.
-    pub fn of(error: &PaymentError, value: U256, price: GasPrice) -> Option<Self> {
+    /// `value` and `data_fee` are the parts of the needed amount that are not gas.
+    pub fn of(error: &PaymentError, value: U256, data_fee: U256, price: GasPrice) -> Option<Self> {
         let (_, need) = error.available_and_needed()?;
-        Some(Self { gas: need.saturating_sub(value).div_ceil(U256::from(price.total().max(1))).saturating_to(), value })
+        let gas_cost = need.saturating_sub(value).saturating_sub(data_fee);
+        Some(Self { gas: gas_cost.div_ceil(U256::from(price.total().max(1))).saturating_to(), value, data_fee })
     }
 
+    /// Excludes the data fee.
     fn cost(self, price: GasPrice) -> U256 {
         (U256::from(self.gas) * U256::from(price.total())).saturating_add(self.value)
     }
 
     /// What the node must have at this price to be healthy again, `age` after it refused the transaction.
     pub fn needed(self, price: GasPrice, age: Duration) -> U256 {
-        let usual = Self { gas: self.gas.clamp(1, USUAL_GAS), value: U256::ZERO };
-        if age < REFUSAL_LIFETIME { self.cost(price) } else { usual.cost(price) }
+        let usual = Self { gas: self.gas.clamp(1, USUAL_GAS), ..Self::default() };
+        let demand = if age < REFUSAL_LIFETIME { self } else { usual };
+        demand.cost(price).saturating_add(self.data_fee)
     }
 }
 
@@ -55,9 +61,9 @@ impl RecentCalls {
     pub fn is_outlier(&self, refused: Demand, available: U256, price: GasPrice, has_substitute: bool) -> bool {
         // The minimum, so that whoever asks expensive questions cannot raise it.
         let cheapest = self.0.iter().map(|demand| demand.cost(price)).min();
-        let usual = Demand { gas: USUAL_GAS, value: U256::ZERO }.cost(price).max(cheapest.unwrap_or_default());
+        let usual = Demand { gas: USUAL_GAS, ..Demand::default() }.cost(price).max(cheapest.unwrap_or_default());
         (cheapest.is_some() || !has_substitute)
-            && available >= usual
+            && available.saturating_sub(refused.data_fee) >= usual
             && refused.cost(price) > usual.saturating_add(usual)
     }
 }
@@ -79,13 +85,22 @@ mod tests {
             have: Amount::default(),
             need: Amount(U256::from(gas * 200)),
         };
-        Demand::of(&error, U256::ZERO, price(200)).unwrap()
+        Demand::of(&error, U256::ZERO, U256::ZERO, price(200)).unwrap()
     }
 
     #[test]
     fn a_shortage_follows_the_gas_price_and_outlasts_a_minute_only_for_a_usual_answer() {
         let needed = |total, seconds| refused(900_000).needed(price(total), Duration::from_secs(seconds)).to::<u64>();
         assert_eq!([needed(200, 0), needed(1, 59), needed(1, 60)], [180_000_000, 900_000, 500_000]);
+    }
+
+    #[test]
+    fn a_data_fee_counts_toward_a_shortage_but_does_not_make_an_answer_unusual() {
+        let next = Amount(U256::from(9_400_000));
+        let error = PaymentError::DayLimit { spent: Amount::default(), next, limit: Amount::default() };
+        let demand = Demand::of(&error, U256::ZERO, U256::from(9_000_000), price(1)).unwrap();
+        assert!(!RecentCalls::default().is_outlier(demand, U256::from(9_000_000), price(1), false));
+        assert_eq!(demand.needed(price(1), REFUSAL_LIFETIME), next.0);
     }
 
     #[test]
@@ -101,7 +116,8 @@ mod tests {
         assert!(!is_outlier(&recent, heavy, 4_000_000), "all answers of this AVS are expensive");
         recent.add(refused(400_000));
         assert!(
-            is_outlier(&recent, heavy, 500_000) && is_outlier(&recent, Demand { gas: 1, value: U256::MAX }, 500_000)
+            is_outlier(&recent, heavy, 500_000)
+                && is_outlier(&recent, Demand { gas: 1, value: U256::MAX, ..Demand::default() }, 500_000)
         );
         assert!(!is_outlier(&recent, heavy, 499_999) && !is_outlier(&recent, refused(1_000_000), 900_000));
     }

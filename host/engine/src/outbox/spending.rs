@@ -1,8 +1,8 @@
 //! Tracks and limits what one AVS's transactions cost this node per day.
 //!
 //! The AVS's logic decides how many transactions are sent and how much gas they use, so the operator sets a limit. A transaction is counted
-//! before its intent is recorded in the ledger, and counts at its maximum gas cost until its receipt is known. A rollup's L1 data fee
-//! appears only in the receipt, as does a refund, which is deducted.
+//! before its intent is recorded in the ledger, and counts at its maximum gas cost, plus a reserve for a rollup's L1 data fee, until
+//! its receipt is known. The actual data fee appears only in the receipt, as does a refund, which is deducted.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -196,7 +196,8 @@ impl DailySpending {
     }
 
     fn add(&mut self, transaction: &SignedTransaction, limit: Amount) -> Result<(), PaymentError> {
-        let cost = Amount(transaction.max_fee.saturating_add(transaction.value));
+        let fee = transaction.max_fee.saturating_add(transaction.data_fee_reserve());
+        let cost = Amount(fee.saturating_add(transaction.value));
         if cost.0 > self.budget(limit, Some(transaction.nonce)) {
             return Err(PaymentError::DayLimit { spent: self.spent(), next: cost, limit });
         }
@@ -386,6 +387,20 @@ mod tests {
         assert_eq!(day.spent(), wei(105));
         day.pay(7, &Outcome { fee: wei(300).0, ..Outcome::default() });
         assert_eq!(day.spent(), wei(305));
+    }
+
+    #[test]
+    fn a_pending_transaction_on_a_rollup_counts_with_a_reserve_for_its_data_fee() {
+        // An EIP-1559 transaction for Base (0x2105) with three bytes of calldata.
+        let raw = "0x02d182210580808080808083010203c0800101".parse().unwrap();
+        let transaction = SignedTransaction { raw, ..signed(7, 100) };
+        let cost = 1_003_000_000_100;
+        let mut day = DailySpending::default();
+        assert!(matches!(day.add(&transaction, wei(cost - 1)), Err(PaymentError::DayLimit { .. })));
+        day.add(&transaction, wei(cost)).unwrap();
+        assert_eq!(day.spent(), wei(cost));
+        day.pay(7, &Outcome { fee: wei(300).0, ..Outcome::default() });
+        assert_eq!(day.spent(), wei(300));
     }
 
     #[test]
