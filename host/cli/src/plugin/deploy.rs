@@ -68,6 +68,8 @@ pub struct RollbackArgs {
     #[arg(value_parser = B256::from_text)]
     digest: Option<B256>,
     #[command(flatten)]
+    schema: SchemaArgs,
+    #[command(flatten)]
     publisher: PublisherArgs,
     #[command(flatten)]
     waiting: WaitArgs,
@@ -222,8 +224,11 @@ pub(super) async fn rollback(args: &RollbackArgs) -> Result<(), CliError> {
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
     let digest = digest.ok_or(CliError::NoPreviousVersion)?;
     check_one_key_is_enough(&status)?;
-    let directory = node.config.node.data_dir.join("avs").join(avs.as_str());
-    check_former_structs(&directory, digest, &status.bundles).await?;
+    // The active version may be the one with the wrong structs.
+    if !args.schema.accept_schema_change {
+        let directory = node.config.node.data_dir.join("avs").join(avs.as_str());
+        check_former_structs(&directory, digest, &status.bundles).await?;
+    }
     let wallet = open_key(&args.publisher.publisher_key, &args.publisher.password, &status.service)?;
     let sequence = status.bundles.activations;
     let signature = wallet.sign_hash(activation_hash(&status.service, digest, sequence))?;
@@ -246,11 +251,7 @@ async fn check_former_structs(directory: &Path, digest: B256, bundles: &BundlesS
         }
         return Ok(());
     };
-    let checked = SchemaArgs::default().check(&bundle, bundles.activations, async { Vec::from_iter(active) }).await;
-    if checked.is_err() {
-        logs::warn("a rollback cannot change the structs: only `plugin release` and `plugin deploy` can");
-    }
-    checked
+    SchemaArgs::default().check(&bundle, bundles.activations, async { Vec::from_iter(active) }).await
 }
 
 pub(super) async fn approve(args: &ApproveArgs) -> Result<(), CliError> {

@@ -21,7 +21,7 @@ use crate::logs;
 pub(super) struct SchemaArgs {
     /// Confirm that the deployed contract has this version's structs, and that no question with the former ones is open.
     #[arg(long)]
-    accept_schema_change: bool,
+    pub(super) accept_schema_change: bool,
 }
 
 /// The schema of a version that is being replaced.

@@ -477,11 +477,12 @@ fn a_rollback_to_other_structs_is_refused() {
     team.serve(&active);
     team.fails(rollback, "schema-changed");
     assert!(team.admin_requests().is_empty());
+    team.run(&format!("{rollback} --accept-schema-change")).success();
 
     active["bundles"]["schema_fields"] = json!(FORMER);
     team.serve(&active);
     team.run(rollback).success();
-    assert_eq!(team.admin_requests().len(), 1);
+    assert_eq!(team.admin_requests().len(), 2);
 }
 
 /// The custom section that a build appends to a component.
