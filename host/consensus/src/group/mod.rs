@@ -349,7 +349,7 @@ impl Group {
         env.spawn(until_stopped(stop_receiver.clone(), check.run()));
         env.spawn(until_stopped(stop_receiver.clone(), failover.run()));
         env.spawn(until_stopped(stop_receiver.clone(), heartbeater.run()));
-        env.spawn(until_stopped(stop_receiver.clone(), reversion.run(guard_check_receiver)));
+        env.spawn(reversion.run(guard_check_receiver, stop_receiver.clone()));
         env.spawn(until_stopped(stop_receiver.clone(), history.run()));
         env.spawn(until_stopped(stop_receiver.clone(), regain_leadership(raft.clone(), Arc::clone(&client))));
         env.spawn(until_stopped(stop_receiver, renew_snapshots(raft.clone(), Arc::clone(&client))));

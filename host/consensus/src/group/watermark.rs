@@ -16,14 +16,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_types::{B256, NodeId, NodeKey, NodeSignature, frame};
+use futures::FutureExt;
 use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::Group;
 use super::network::GroupClient;
 use super::query::Query;
+use super::{Group, until_stopped};
 use crate::peers::{Peer, PeerBook};
 use crate::store::{GroupStore, Identity};
 use crate::transport::Lane;
@@ -107,14 +108,22 @@ fn message(query: Query, identity: &Identity, index: Option<u64>, run: B256) -> 
 }
 
 impl ReversionCheck {
-    pub(super) async fn run(self, mut guard: mpsc::Receiver<GuardCheck>) {
+    pub(super) async fn run(self, mut guard: mpsc::Receiver<GuardCheck>, stop: watch::Receiver<bool>) {
+        let mut writes = None;
         let watch_guard = async {
             let Some(check) = guard.recv().await else { return };
             // Further checks fail instead of waiting forever.
             drop(guard);
+            writes = Some(check.writes.clone());
             self.watch_guard(check).await;
         };
-        join(self.watch_log(), watch_guard).await;
+        until_stopped(stop, join(self.watch_log(), watch_guard).map(drop)).await;
+        // The last writes may have come within `GUARD_SAVE_INTERVAL`. The group cannot start again while this holds its store.
+        let count = writes.map_or(0, |writes| *writes.borrow());
+        if count > self.store.guard_writes() && self.store.save_guard_writes(&self.client.identity, count).await.is_ok()
+        {
+            self.store.flush().await.ok();
+        }
     }
 
     /// Returns once it has proof of a reversion.
