@@ -82,6 +82,7 @@ pub use logic::observed;
 pub use logic::{Callbacks, Timer};
 pub use outbox::spending;
 pub use peers::messages::RequestKind;
+pub use questions::tally::count_questions;
 pub use replication::ledger;
 pub use replication::ledger::{Identity, LedgerClient};
 pub use replication::replica;

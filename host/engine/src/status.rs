@@ -5,6 +5,7 @@ mod rollout;
 mod shared_map;
 pub(crate) mod stakes;
 mod stories;
+mod tally;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Story,
 };
+pub use tally::{MissCause, MissedQuestions, TallyStatus};
 pub use terms::TermsStatus;
 
 /// Names of earlier releases. These types now derive their own schemas.

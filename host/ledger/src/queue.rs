@@ -25,7 +25,7 @@ pub const MAX_CHANGES: usize = 64;
 pub const MAX_REASON_BYTES: usize = 256;
 
 /// A position in the chain's event order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
     pub block: u64,
     pub log_index: u32,
@@ -48,7 +48,7 @@ impl Position {
 }
 
 /// Identifies an event. Sorts in chain order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct QuestionId {
     pub position: Position,
     pub block_hash: B256,

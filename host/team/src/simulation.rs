@@ -3,51 +3,21 @@
 //! An endpoint caps the gas of a call, and keeps no state between calls. So a simulation covers as many steps as fit, and the others are
 //! simulated when those are mined.
 
-use alloy_sol_types::{SolCall, sol};
+use alloy_sol_types::SolCall;
+pub(crate) use eigenshift_chain::calls::{Call, decode};
+use eigenshift_chain::calls::{outcome, read_all, simulateCall, simulateReturn, simulator};
 use eigenshift_chain::revert::explain;
 use eigenshift_chain::{Chain, Error, EthereumChain};
 use eigenshift_types::{Address, B256, Bytes};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{Step, TeamError, create2};
-
-const SIMULATOR: &str = include_str!("../../../contracts/readers/out/Simulator.json");
 
 /// The `tx.origin` of simulated steps. Not zero, which is the owner of a contract that has none.
 pub(crate) const ORIGIN: Address = Address::repeat_byte(0xe5);
 
 /// Steps with less gas form no part of their own: they may only guard or prepare the next one.
 const MIN_PART_GAS: u64 = 1_000_000;
-
-sol! {
-    struct Call { address to; bytes data; }
-    function simulate(Call[] transactions, Call[] reads) returns (uint64[] used, bytes reason, bool isExhausted, bytes[] replies);
-}
-
-impl Call {
-    pub(crate) fn of(to: Address, call: &impl SolCall) -> Self {
-        Self { to, data: call.abi_encode().into() }
-    }
-}
-
-fn code() -> Result<Bytes, Error> {
-    #[derive(Deserialize)]
-    struct Compiled {
-        code: Bytes,
-    }
-    let compiled: Compiled = serde_json::from_str(SIMULATOR).map_err(|why| Error::InvalidInput(why.to_string()))?;
-    Ok(compiled.code)
-}
-
-fn outcome(reply: &[u8]) -> Result<simulateReturn, Error> {
-    simulateCall::abi_decode_returns(reply).map_err(|_| Error::Malformed("it ignores state overrides".to_owned()))
-}
-
-/// Decodes one of the replies of a simulation. `None` if the contract lacks the function.
-pub(crate) fn decode<C: SolCall>(reply: Option<Bytes>) -> Option<C::Return> {
-    C::abi_decode_returns_validate(&reply?).ok()
-}
 
 pub(crate) struct Simulated {
     /// The gas of each step that has fitted.
@@ -87,7 +57,7 @@ async fn run_with(
     reads: Vec<Call>,
     mut stubs: Vec<(Address, Bytes)>,
 ) -> Result<Simulated, TeamError> {
-    stubs.push((owner, code()?));
+    stubs.push((owner, simulator()?));
     let request = |transactions: Vec<Call>, reads: Vec<Call>| json!({ "from": ORIGIN, "to": owner, "data": Bytes::from(simulateCall { transactions, reads }.abi_encode()) });
     let mut calls: Vec<Call> = steps
         .iter()
@@ -162,9 +132,7 @@ pub(crate) async fn try_read<C: SolCall>(
     call: &C,
     at: B256,
 ) -> Result<Option<C::Return>, Error> {
-    let data = simulateCall { transactions: Vec::new(), reads: vec![Call::of(to, call)] }.abi_encode();
-    let reply = chain.run_code(code()?, data.into(), at).await?;
-    Ok(decode::<C>(outcome(&reply)?.replies.pop()))
+    Ok(decode::<C>(read_all(chain, vec![Call::of(to, call)], at).await?.pop()))
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use alloy_sol_types::{SolCall, sol};
+use alloy_sol_types::sol;
+use eigenshift_chain::calls::try_call;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_env::Env;
-use eigenshift_types::{Address, B256, Quorums};
+use eigenshift_types::{Address, Quorums};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -42,11 +43,11 @@ impl ContractTerms {
     pub async fn read(chain: &dyn Chain, contract: Address) -> Result<Self, Error> {
         let head = chain.heads().borrow().block.hash;
         // Without a threshold, a function named `quorums` may mean something else.
-        let Some(threshold) = call(chain, contract, thresholdPercentageCall {}, head).await? else {
+        let Some(threshold) = try_call(chain, contract, thresholdPercentageCall {}, head).await? else {
             return Ok(Self::default());
         };
-        let quorums = match call(chain, contract, quorumsCall {}, head).await? {
-            None => call(chain, contract, quorumNumbersCall {}, head).await?,
+        let quorums = match try_call(chain, contract, quorumsCall {}, head).await? {
+            None => try_call(chain, contract, quorumNumbersCall {}, head).await?,
             quorums => quorums,
         };
         // An empty list would require no stake at all.
@@ -69,19 +70,6 @@ impl ContractTerms {
             "the cluster's threshold of {lowest} % is below the contract's {stated} %, so nodes require {stated} %: raise `thresholds` \
              with `eigenshift cluster set`"
         ))
-    }
-}
-
-/// `None` if the contract has no such function.
-async fn call<C: SolCall>(
-    chain: &dyn Chain,
-    contract: Address,
-    call: C,
-    head: B256,
-) -> Result<Option<C::Return>, Error> {
-    match chain.call(contract, call.abi_encode().into(), head).await {
-        Err(error) if !error.is_deterministic() => Err(error),
-        output => Ok(output.ok().and_then(|output| C::abi_decode_returns_validate(&output).ok())),
     }
 }
 

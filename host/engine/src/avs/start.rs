@@ -30,6 +30,7 @@ use crate::chain::delegations::Delegations;
 use crate::chain::operator_sets::OperatorSets;
 use crate::chain::operator_sets::tables::TableStore;
 use crate::context::applications::ApplicationTasks;
+use crate::context::finality::FinalAnswers;
 use crate::context::members::known_accounts;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
@@ -46,7 +47,7 @@ use crate::outbox::spending::Spending;
 use crate::outbox::{Outbox, manager, reorgs};
 use crate::peers::screen::LedgerScreen;
 use crate::questions::backlog::Backlog;
-use crate::questions::{Queue, driver, intake};
+use crate::questions::{Queue, driver, intake, tally};
 use crate::replication::ledger::{Identity, LedgerClient};
 use crate::replication::replica::Replica;
 use crate::results::reader::ResultReader;
@@ -274,6 +275,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         events_only: options.events_only,
         first_seen: Mutex::default(),
         fee_hold: Mutex::default(),
+        final_answers: FinalAnswers::default(),
         refusals: Refusals::default(),
         findings: Findings::default(),
         history: Recorder::default(),
@@ -407,6 +409,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     };
     ctx.spawn_supervised(sources.clone(), intake::source_chains::run);
     ctx.spawn_supervised(sources, intake::run);
+    let checkpoints = file(options.directory.join("tally.json"));
+    ctx.spawn_supervised((queue.clone(), checkpoints), |(queue, file)| tally::run(queue, file));
     ctx.spawn_supervised((queue, handle.creator.clone()), |(queue, creator)| driver::run(queue, creator));
     ctx.spawn_supervised(ctx.clone(), stake::run);
     ctx.spawn_supervised(ctx.clone(), work::run);

@@ -16,8 +16,8 @@ use crate::results::{ReplyWhen, ResultError};
 use crate::settings::terms;
 use crate::shared_map::ProofError;
 use crate::status::{
-    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TaskStatus,
-    archive_advice,
+    AvsStatus, BundlesStatus, ChannelStatus, FilterStatus, ObservationStatus, Signers, StateProof, TallyStatus,
+    TaskStatus, archive_advice,
 };
 use crate::tasks::submit::submission::is_complete;
 use crate::telemetry::counters::Counters;
@@ -81,6 +81,7 @@ impl AvsHandle {
             .chain(self.queue.unreadable_block().map(archive_advice))
             .chain(waiting.into_iter().map(|(digest, why)| format!("bundle {digest} waits: {why}")))
             .chain(self.queue.pruned_logs_warning())
+            .chain(self.tally().iter().flat_map(TallyStatus::warnings))
             .chain(channel)
             .chain(revoked)
             .chain(terms::status(&self.ctx).warnings)
@@ -88,6 +89,20 @@ impl AvsHandle {
             .chain(self.funds.unaffordable())
             .chain(self.shared_map.status().and_then(|map| Some(format!("shared state: {}", map.problem?))))
             .collect()
+    }
+
+    /// What each `AvsBase` contract of the AVS says about its questions. It is up to six minutes old.
+    #[must_use]
+    pub fn tally(&self) -> Vec<TallyStatus> {
+        self.queue.tally.status()
+    }
+
+    /// Makes [`AvsHandle::tally`] current, unless it is only a few seconds old. Waits for at most a second.
+    #[eigenshift_env::boxed]
+    pub async fn refresh_tally(&self) {
+        if !self.tally().is_empty() {
+            self.queue.tally.refresh(&self.ctx, self.ctx.timeouts.audit_interval()).await;
+        }
     }
 
     #[must_use]

@@ -75,7 +75,7 @@ impl Feed {
         source_events::is_of_chain(id.position.log_index, self.chain_id())
     }
 
-    pub(super) fn is_in_bounds(&self, log: &EventLog) -> bool {
+    pub fn is_in_bounds(&self, log: &EventLog) -> bool {
         let all = self.subscriptions.iter();
         let mut own = all.filter(|known| known.chain_id == self.chain_id() && matches(&known.filter, log)).peekable();
         own.peek().is_none() || own.any(|known| known.blocks.contains(&log.block.number))

@@ -5,6 +5,7 @@ pub(crate) mod applications;
 pub(crate) mod blocks;
 mod claims;
 pub(crate) mod fees;
+pub(crate) mod finality;
 pub(crate) mod members;
 pub(crate) mod slow;
 pub(crate) mod trial;
@@ -36,6 +37,7 @@ use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
 use crate::context::applications::ApplicationTasks;
 use crate::context::fees::FeeHold;
+use crate::context::finality::FinalAnswers;
 use crate::context::slow::SlowWork;
 use crate::context::trial::Trial;
 use crate::diagnosis::findings::Findings;
@@ -95,6 +97,11 @@ impl Timeouts {
     /// Interval at which members search the chain for events without a task, and the leader advances the cursor.
     pub(crate) fn scan_interval(&self) -> Duration {
         self.overdue / 2
+    }
+
+    /// Interval at which members compare an `AvsBase` contract's questions with the ledger. By default, 240 times a day.
+    pub(crate) fn tally_interval(&self) -> Duration {
+        self.overdue * 6
     }
 
     /// How long the voters get to reject an invalid task.
@@ -161,6 +168,7 @@ pub(crate) struct AvsContext {
     /// inside a ledger read, or while holding no other lock.
     pub first_seen: Mutex<Since<TaskId>>,
     pub fee_hold: Mutex<FeeHold>,
+    pub final_answers: FinalAnswers,
     pub events: Arc<EventFinder>,
     pub refusals: Refusals,
     pub findings: Findings,
@@ -173,7 +181,7 @@ pub(crate) struct AvsContext {
 eigenshift_env::thread_safe!(
     AvsContext: env, service, identity, operator_id, ledger, group, chain, guard, versions, operator_sets, bls_pool,
     trial, io_pool, timeouts, events_only, first_seen, fee_hold, events, refusals, application_tasks, counters, stop,
-    long_calls, slow, findings, history, delegations, registry, account, authority,
+    long_calls, slow, findings, history, delegations, registry, account, authority, final_answers,
 );
 
 impl AvsContext {

@@ -130,6 +130,12 @@ pub trait Callbacks: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The contracts other than the service manager to which the logic sends transactions. Nodes check their work against those that
+    /// are an `AvsBase`.
+    fn other_contracts(&self) -> Vec<Address> {
+        Vec::new()
+    }
+
     /// The lowest gas limit of a transaction from the logic, and of its replacements. With 0, the estimate decides.
     fn min_gas(&self, _: &Transaction) -> u64 {
         0

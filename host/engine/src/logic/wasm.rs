@@ -210,6 +210,15 @@ impl Callbacks for WasmCallbacks {
         self.plugin.check_transaction(&self.service, transaction)
     }
 
+    fn other_contracts(&self) -> Vec<Address> {
+        let rules = self.plugin.manifest().transactions.iter();
+        rules
+            .filter_map(
+                |rule| if let manifest::Receiver::Contract(address) = rule.receiver { Some(address) } else { None },
+            )
+            .collect()
+    }
+
     fn min_gas(&self, transaction: &Transaction) -> u64 {
         self.plugin.manifest().min_gas(self.service.service_manager, transaction)
     }

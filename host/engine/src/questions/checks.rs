@@ -13,6 +13,7 @@ use eigenshift_types::{BlockRef, NodeId};
 use tokio::sync::OnceCell;
 
 use super::Queue;
+use crate::chain::confirmed::final_number;
 use crate::chain::delegations::Purpose;
 use crate::chain::feed::Event;
 use crate::chain::operator_sets::{Scope, missing_stake};
@@ -90,18 +91,21 @@ async fn check(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>, why: Closing) -> Resu
         Closing::Answered => {
             let Some(number) = confirmed_number(ctx).await? else { return Ok(false) };
             let Some(header) = ctx.chain.header_by_number(number).await? else { return Ok(false) };
-            has_answer(ctx, lookup, task.as_ref(), header.block).await
+            Ok(has_answer(ctx, lookup, task.as_ref(), header.block).await?
+                && Box::pin(may_forget(ctx, lookup, task.as_ref(), header.block)).await?)
         }
         Closing::Rejected => is_rejected(ctx, lookup, task.as_ref()).await,
-        Closing::Deadline => {
-            // The timestamp in the ledger comes from the leader, so read it from the chain.
-            let asked_at = block_time(ctx, id.block()).await?;
-            let now = ctx.chain.heads().borrow().timestamp;
-            Ok(ctx.ledger.read(|state| is_over(state, id, asked_at, now)))
-        }
+        Closing::Deadline => has_run_out(ctx, id).await,
         // The ledger applies these reasons itself, so voters never approve them.
         Closing::Abandoned | Closing::Overflow => Ok(false),
     }
+}
+
+/// [`is_over`] by this node's endpoint, because the timestamp in the ledger comes from the leader.
+async fn has_run_out(ctx: &AvsContext, id: &QuestionId) -> Result<bool, StepError> {
+    let asked_at = block_time(ctx, id.block()).await?;
+    let now = ctx.chain.heads().borrow().timestamp;
+    Ok(ctx.ledger.read(|state| is_over(state, id, asked_at, now)))
 }
 
 /// Whether a question has run out of time, and gets no further attempt. `asked_at` is the timestamp of its event's block, and `now` is the
@@ -170,6 +174,33 @@ async fn has_answer(
         }
         (assessed, None) => assessed.map(|_| false).map_err(StepError::Plugin),
     }
+}
+
+/// Whether a question that has an answer as of the block `seen` may be closed. No scan finds one behind the cursor again, so its answer
+/// must be final.
+async fn may_forget(
+    ctx: &Arc<AvsContext>,
+    lookup: &Lookup<'_>,
+    task: Option<&Task>,
+    seen: BlockRef,
+) -> Result<bool, StepError> {
+    let id = lookup.id;
+    if !ctx.ledger.read(|state| state.queue.has_passed(id) && !state.is_intake_paused()) {
+        return Ok(true);
+    }
+    let sightings = &ctx.final_answers.sightings;
+    let first = match sightings.get(id) {
+        Some(first) if ctx.chain.is_canonical(first).await? => first,
+        _ => seen,
+    };
+    sightings.put(*id, first);
+    let last_final = final_number(&*ctx.chain).await?;
+    if first.number <= last_final || has_run_out(ctx, id).await? {
+        return Ok(true);
+    }
+    // The endpoint may have pruned this block's state. The sighting then decides, once it is final.
+    let at = ctx.chain.header_by_number(last_final).await?.ok_or(StepError::UnknownFinalBlock)?.block;
+    Ok(has_answer(ctx, lookup, task, at).await.unwrap_or(false))
 }
 
 /// Whether the verdicts of a task's bundle no longer count.

@@ -2,7 +2,8 @@
 //! task, or waits for a retry.
 //!
 //! The cursor moves only over final blocks. Each voter reads those blocks itself, so neither a leader nor one faulty endpoint can skip a
-//! question. Blocks with [pruned logs](crate::chain::pruned) hold it back until their deadline.
+//! question. Blocks with [pruned logs](crate::chain::pruned) hold it back until their deadline, and so do the questions that the
+//! [tally](super::tally) cannot account for.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use eigenshift_types::logic::Blame;
 use futures::future::join_all;
 
 use super::state::Report;
-use super::{MAX_CONCURRENT_CHECKS, Queue, legacy};
+use super::{MAX_CONCURRENT_CHECKS, Queue, legacy, tally};
 use crate::chain::confirmed::final_number;
 use crate::chain::event_log::{MergedPager, OVERLAP, Page};
 use crate::chain::feed::Event;
@@ -201,7 +202,7 @@ async fn check_unknown(ctx: &AvsContext, event: &Event, last_final: BlockRef) ->
 pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
     let last_final = final_number(&*ctx.chain).await?;
-    if target.block > last_final {
+    if target.block > last_final || tally::limit(queue, target).await < target {
         return Ok(false);
     }
     let mut progress = queue.progress.lock().await;
@@ -248,6 +249,11 @@ pub(crate) async fn establish(queue: &Queue) -> Result<(), StepError> {
     Ok(())
 }
 
+/// Whether half the marks are used.
+pub(super) fn has_many_marks(state: &State) -> bool {
+    state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
+}
+
 /// The leader's side.
 pub(super) struct Advancer {
     /// The head at which the last step found nothing more to do.
@@ -270,12 +276,9 @@ impl Advancer {
         let has_more = advance(queue).await;
         self.idle_at = matches!(has_more, Ok(false)).then_some(head);
         self.failures.record(&ctx.counters, ctx.now(), &has_more);
-        let has_many_marks = ctx.ledger.read(|state| {
-            state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
-        });
         match has_more {
             Ok(true) => ctx.timeouts.tick,
-            _ if has_many_marks => ctx.timeouts.audit_interval(),
+            _ if ctx.ledger.read(has_many_marks) => ctx.timeouts.audit_interval(),
             _ => ctx.timeouts.scan_interval(),
         }
     }
@@ -328,9 +331,9 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     {
         missed.iter().for_each(|(event, why)| queue.report(Report::Missed(event.chain_id, event.id, why.clone())));
     }
-    if is_worth_advancing(progress.position)
-        && let Err(error) =
-            queue.propose_changes(progress.releases, vec![QueueChange::Advance(progress.position)]).await
+    let to = tally::limit(queue, progress.position).await;
+    if is_worth_advancing(to)
+        && let Err(error) = queue.propose_changes(progress.releases, vec![QueueChange::Advance(to)]).await
     {
         // The voters may see an event that this node's endpoint omitted.
         progress.position = Position::default();

@@ -86,6 +86,7 @@ fn plan(queue: &Queue, creator: &TaskCreator, local: &mut LocalState) -> Plan {
             now: ctx.now(),
             leads,
             is_voter: state.voters.contains(&ctx.identity.node),
+            reported_ends: state.verified_by(ctx.identity.node),
             is_healthy,
             head: head.block.number,
             head_time: head.timestamp,
@@ -94,6 +95,8 @@ fn plan(queue: &Queue, creator: &TaskCreator, local: &mut LocalState) -> Plan {
             refusal: &|id| ctx.refusals.get(&trigger_of(id)),
             failure: &|task: &Task| Some((own_failure(ctx, task)?, ctx.age(task.id()))),
         };
-        next(state, &view, local)
+        let plan = next(state, &view, local);
+        *ctx.final_answers.ends.lock() = local.unconfirmed.final_ends(view.reported_ends);
+        plan
     })
 }

@@ -1,12 +1,12 @@
 //! Compares the answers that the ledger records with the finalized chain, which has the last word.
 //!
-//! Receipts are verified only while their tasks are retained, and scans skip the events that have had a task. Without this
-//! check, a late reorg or a forged outcome could lose a question unnoticed.
+//! Scans skip the events that have had a task, so a late reorg or a forged outcome could lose a question. A voter therefore
+//! lets the ledger evict a task only after this check. After a restart, it resumes at its last report in the ledger.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_ledger::queue::{Closing, Intake, QuestionId};
+use eigenshift_ledger::queue::{Closing, DEFAULT_DEADLINE_MS, Intake, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::logic::{self, Blame, TriggerPlan};
 use eigenshift_types::{BlockRef, Outcome, TaskIndex};
@@ -17,6 +17,7 @@ use super::state::Report;
 use super::{MAX_CONCURRENT_CHECKS, Queue};
 use crate::chain::confirmed::final_number;
 use crate::context::AvsContext;
+use crate::context::finality::FinalEnds;
 use crate::logic::catch_panic;
 use crate::logic::triggers::plan_event;
 use crate::tasks::errors::StepError;
@@ -25,18 +26,20 @@ use crate::tasks::sources::assess::{block_time, find_event};
 /// As many as the ledger has marks for events that are not final.
 const MAX_ANSWERS: usize = 65_536;
 const MAX_ANSWERS_PER_JOB: usize = 64;
-/// An answer is lost if this many checks have missed it. Until then, the other voters may join a dispute.
+/// An answer is lost if this many checks have missed it, and its task is evicted or past its deadline.
 const MAX_MISSES: u8 = 3;
-/// After this many inconclusive checks, each further one waits for twice as many blocks.
+/// After this many checks, each further one waits for twice as many blocks.
 const CHECKS_WITHOUT_BACKOFF: u8 = 16;
 const MAX_BACKOFF_BLOCKS: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Answer {
-    /// It is checked once this block is final: this node's head when it last heard of the answer, plus any backoff.
+    /// It is checked once this block is final: that of its receipt, or this node's head, plus any backoff.
     block: u64,
     id: QuestionId,
     index: Option<TaskIndex>,
+    /// A value of `State::ends` from before its task ended. None if the answer is somebody else's.
+    ends: Option<u64>,
     checks: u8,
     misses: u8,
 }
@@ -60,55 +63,96 @@ pub(super) enum Finality {
 pub(super) struct Unconfirmed {
     answers: BTreeSet<Answer>,
     checked: Vec<(Answer, Finality)>,
+    /// How many answers have each value of [`Answer::ends`].
+    held: BTreeMap<u64, usize>,
     /// The ledger's counts of ended tasks and of closed questions at the last call of `see`.
     seen: Option<(u64, u64)>,
 }
 
-const fn is_submitted(task: &Task) -> bool {
-    matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }))
+/// The block of the task's receipt, if it has one.
+const fn mined_in(task: &Task) -> Option<u64> {
+    if let Phase::Closed(Outcome::Finalized { block, .. }) = task.phase { Some(block.number) } else { None }
+}
+
+fn is_overdue(state: &State, task: &Task, now: u64) -> bool {
+    now.saturating_sub(task.spec.reference_time) >= state.deadline_ms().unwrap_or(DEFAULT_DEADLINE_MS) / 1000
 }
 
 impl Unconfirmed {
     pub fn note(&mut self, answer: Answer, finality: Finality) {
-        self.answers.remove(&answer);
-        self.checked.push((answer, finality));
+        if self.answers.remove(&answer) {
+            self.checked.push((answer, finality));
+        }
+    }
+
+    fn insert(&mut self, answer: Answer) {
+        if self.answers.insert(answer)
+            && let Some(ends) = answer.ends
+        {
+            *self.held.entry(ends).or_default() += 1;
+        }
+    }
+
+    fn release(&mut self, answer: Answer) {
+        if let Some(ends) = answer.ends
+            && let Some(count) = self.held.remove(&ends).filter(|count| *count > 1)
+        {
+            self.held.insert(ends, count - 1);
+        }
+    }
+
+    /// Up to where this voter may report ended tasks as verified. `reported` is its last report.
+    pub fn final_ends(&self, reported: u64) -> FinalEnds {
+        match self.held.range(reported..).next() {
+            Some((ends, _)) => FinalEnds { ends: *ends, is_held: true },
+            None => FinalEnds { ends: self.seen.map_or(0, |(ends, _)| ends), is_held: false },
+        }
     }
 
     /// Adds the ledger's new answers, and returns what follows from the checks so far. Does no I/O.
     pub fn see(&mut self, state: &State, view: &View<'_>) -> Vec<Action> {
         let queue = &state.queue;
-        let seen = self.seen.replace((state.ends, queue.closings));
-        if let Some((ends, closings)) = seen.filter(|_| view.is_voter && state.rules().has_question_queue()) {
-            let own = state.ended_since(ends).filter(|task| is_submitted(task));
-            let own = own.filter_map(|task| Some((QuestionId::of_task(task)?, Some(task.spec.index))));
+        let seen = self.seen.take();
+        if view.is_voter && state.rules().has_question_queue() {
+            self.seen = Some((state.ends, queue.closings));
+            let (ends, closings) = seen.unwrap_or((view.reported_ends, queue.closings));
+            let own = state.ended_since(ends).filter(|task| seen.is_some() || !is_overdue(state, task, view.head_time));
+            let own = own.filter_map(|task| {
+                Some((mined_in(task)?.min(view.head), QuestionId::of_task(task)?, Some(task.spec.index), Some(ends)))
+            });
             let closed = queue.closed.iter().rev().zip(closings..queue.closings).map(|(closed, _)| closed);
-            let foreign =
-                closed.filter(|closed| closed.why == Closing::Answered).map(|closed| (closed.id, closed.task));
-            let new = own.chain(foreign);
-            self.answers.extend(new.map(|(id, index)| Answer { block: view.head, id, index, checks: 0, misses: 0 }));
+            let foreign = closed.filter(|closed| closed.why == Closing::Answered);
+            for (block, id, index, ends) in own.chain(foreign.map(|closed| (view.head, closed.id, closed.task, None))) {
+                self.insert(Answer { block, id, index, ends, checks: 0, misses: 0 });
+            }
         }
         let mut actions = Vec::new();
-        for (answer, finality) in self.checked.drain(..).filter(|(_, finality)| *finality != Finality::Settled) {
+        for (answer, finality) in std::mem::take(&mut self.checked) {
+            self.release(answer);
             let id = answer.id;
-            // It is open again, or a scan will find it.
-            if state.intake(&id) != Intake::Taken || state.task_of(&id).is_some() {
+            // An answer that is not settled may be open again, or a scan will find it.
+            if finality == Finality::Settled || state.intake(&id) != Intake::Taken || state.task_of(&id).is_some() {
                 continue;
             }
-            let misses = answer.misses + u8::from(finality == Finality::Missing);
-            if misses == MAX_MISSES {
+            let is_missing = finality == Finality::Missing;
+            let misses = answer.misses.saturating_add(is_missing.into());
+            let task = answer.task(state).filter(|task| mined_in(task).is_some());
+            let can_be_sent = task.is_some_and(|task| !is_overdue(state, task, view.head_time));
+            if misses >= MAX_MISSES && !can_be_sent {
                 actions.push(Action::ReportLoss(id));
-            } else {
-                let task = answer.task(state).filter(|task| finality == Finality::Missing && is_submitted(task));
-                actions.extend(task.map(|task| Action::Dispute(task.spec.index)));
-                let checks = if finality == Finality::Unknown { answer.checks.saturating_add(1) } else { 0 };
-                let backoff = 2u64.saturating_pow(checks.saturating_sub(CHECKS_WITHOUT_BACKOFF).into());
-                let block = view.head.saturating_add(backoff.min(MAX_BACKOFF_BLOCKS));
-                self.answers.insert(Answer { block, checks, misses, ..answer });
+                continue;
             }
+            actions.extend(task.filter(|_| is_missing).map(|task| Action::Dispute(task.spec.index)));
+            let checks = answer.checks.saturating_add(1);
+            let backoff = 2u64.saturating_pow(checks.saturating_sub(CHECKS_WITHOUT_BACKOFF).into());
+            let block = view.head.saturating_add(backoff.min(MAX_BACKOFF_BLOCKS));
+            self.insert(Answer { block, ends: answer.ends.filter(|_| can_be_sent), checks, misses, ..answer });
         }
         // Those that are due last give way, so that answers which cannot be checked do not displace new ones.
-        while self.answers.len() > MAX_ANSWERS {
-            self.answers.pop_last();
+        while self.answers.len() > MAX_ANSWERS
+            && let Some(answer) = self.answers.pop_last()
+        {
+            self.release(answer);
         }
         actions
     }

@@ -12,6 +12,7 @@
 //! - [`cursor`]: the position up to which all questions are handled. `sweep`: shows a new bundle the events behind it.
 //! - `checks`: why a question may be closed. `approve`: a voter repeats these checks before it signs a change.
 //! - `finality`: whether the finalized chain has the answers that the ledger records.
+//! - [`tally`] (every member): compares an `AvsBase` contract's own count of its questions with the ledger.
 
 mod approve;
 pub(crate) mod backlog;
@@ -26,6 +27,7 @@ mod next;
 mod schedule;
 mod state;
 mod sweep;
+pub(crate) mod tally;
 
 use std::sync::Arc;
 
@@ -41,6 +43,7 @@ use crate::rpc::requests::RequestError;
 use cursor::CursorProgress;
 use state::{Report, Summary};
 use sweep::SweepProgress;
+use tally::Tally;
 
 /// Maximum number of questions checked against chain and plugin concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
@@ -59,6 +62,7 @@ pub(crate) struct Queue {
     progress: Mutex<CursorProgress>,
     sweep: Mutex<SweepProgress>,
     approvals: Semaphore,
+    pub tally: Tally,
 }
 
 impl Queue {
@@ -72,6 +76,7 @@ impl Queue {
             summary: watch::Sender::default(),
             progress: Mutex::default(),
             sweep: Mutex::default(),
+            tally: Tally::default(),
             approvals: Semaphore::new(MAX_CONCURRENT_APPROVALS),
         }
     }

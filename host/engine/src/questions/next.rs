@@ -46,6 +46,8 @@ pub(super) struct View<'a> {
     pub now: Duration,
     pub leads: bool,
     pub is_voter: bool,
+    /// The value of `State::ends` that this voter has last reported as verified.
+    pub reported_ends: u64,
     pub is_healthy: bool,
     /// Number and timestamp of the chain's head.
     pub head: u64,

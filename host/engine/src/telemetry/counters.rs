@@ -33,6 +33,7 @@ pub enum Counter {
     CursorFailure,
     Disagreement,
     Duty,
+    EarlyEviction,
     Equivocation,
     EventDropped,
     EventIgnored,
@@ -66,6 +67,7 @@ pub enum Counter {
     Submission,
     SubmissionFailure,
     SweepFailure,
+    TallyFailure,
     Task,
     Timer,
     Transaction,
@@ -87,6 +89,7 @@ impl Counter {
         match self {
             Self::Task => OUTCOME_NAMES.into(),
             Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST]).collect(),
+            Self::EarlyEviction => vec![LEDGER_FULL],
             Self::Outvoted => vec!["step", "task"],
             Self::OwnResponse => vec!["in-certificate", "missed"],
             Self::TriggerGivenUp => vec!["slot", "request"],
@@ -99,6 +102,9 @@ impl Counter {
 
 /// The code of a question whose answer is in the ledger, but not on the finalized chain.
 pub(crate) const ANSWER_LOST: &str = "answer-lost";
+
+/// The code of tasks that a voter has released before their answers were final.
+pub(crate) const LEDGER_FULL: &str = "ledger-full";
 
 const OUTCOME_NAMES: [&str; 5] = ["finalized", "done", "expired", "answered", "failed"];
 

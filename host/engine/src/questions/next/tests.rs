@@ -4,6 +4,7 @@ use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{B256, Outcome};
 
 use super::*;
+use crate::context::finality::FinalEnds;
 use crate::questions::finality::Finality;
 use crate::questions::state::{Proposal, Report, Start};
 
@@ -41,6 +42,7 @@ struct Node {
     model: Task,
     now: Duration,
     leads: bool,
+    reported_ends: u64,
     is_healthy: bool,
     is_contested: bool,
     extra_time: Duration,
@@ -68,6 +70,7 @@ impl Node {
             model,
             now: zero,
             leads: true,
+            reported_ends: 0,
             is_healthy: true,
             is_contested: false,
             extra_time: zero,
@@ -87,6 +90,7 @@ impl Node {
             now,
             leads,
             is_voter: true,
+            reported_ends: self.reported_ends,
             is_healthy,
             head: 10,
             head_time,
@@ -501,7 +505,11 @@ fn an_answer_that_the_final_chain_lacks_is_disputed_while_its_task_is_retained_a
         (|_| {}, Finality::Settled, vec![]),
         (|node| node.run(0), Finality::Missing, vec![]),
         (|node| node.state.tasks.clear(), Finality::Missing, vec![loss()]),
-        (|_| {}, Finality::Missing, vec![Action::Dispute(0), Action::Dispute(0), loss()]),
+        (
+            |node| node.state.queue.deadline_ms = 999,
+            Finality::Missing,
+            vec![Action::Dispute(0), Action::Dispute(0), loss()],
+        ),
     ];
     for ((change, verdict, expected), outage) in cases.iter().flat_map(|case| [(case, 0), (case, 300)]) {
         let mut inconclusive = std::iter::repeat_n(Finality::Unknown, outage);
@@ -527,4 +535,56 @@ fn an_answer_that_the_final_chain_lacks_is_disputed_while_its_task_is_retained_a
         }
         assert_eq!(actions, *expected, "after {outage} inconclusive checks");
     }
+}
+
+/// Ends the task of question `number` with a receipt.
+fn mine(node: &mut Node, number: u32) {
+    let outcome = Outcome::Finalized { tx: B256::ZERO, block: block(10) };
+    node.set_task(number, node.trigger(number), Phase::Closed(outcome));
+    node.state.ended.push_back(number);
+    node.state.ends += 1;
+    node.state.queue.marks.insert(id(number).mark());
+}
+
+/// Gives the oldest unconfirmed answer this verdict, and returns the actions other than further checks.
+fn judge_oldest(node: &mut Node, finality: Finality, now: u32) -> Vec<Action> {
+    let answers = node.local.unconfirmed.oldest().unwrap();
+    node.report(Report::Finality(answers[0], finality));
+    let mut actions = node.at(now);
+    actions.retain(|action| !matches!(action, Action::ConfirmAnswers(_)));
+    actions
+}
+
+#[test]
+fn a_voter_releases_no_task_before_its_answer_is_final_even_after_a_restart() {
+    let held = |ends| FinalEnds { ends, is_held: true };
+    let mut node = Node::new(0);
+    for number in 0..2 {
+        mine(&mut node, number);
+        node.at(0);
+    }
+    assert_eq!(node.local.unconfirmed.final_ends(0), held(0));
+    judge_oldest(&mut node, Finality::Settled, 0);
+    assert_eq!(node.local.unconfirmed.final_ends(0), held(1));
+    assert_eq!(node.local.unconfirmed.final_ends(2), FinalEnds { ends: 2, is_held: false }, "it had to release them");
+
+    node.reported_ends = 1;
+    node.local.unconfirmed = Default::default();
+    node.at(0);
+    assert_eq!(node.local.unconfirmed.final_ends(1), held(1));
+    judge_oldest(&mut node, Finality::Settled, 0);
+    assert_eq!(node.local.unconfirmed.final_ends(1), FinalEnds { ends: 2, is_held: false });
+}
+
+#[test]
+fn a_missing_answer_is_disputed_and_its_task_held_until_the_deadline() {
+    let mut node = Node::new(0);
+    mine(&mut node, 0);
+    node.at(0);
+    for hour in 0..24 {
+        assert_eq!(judge_oldest(&mut node, Finality::Missing, hour * 3600), [Action::Dispute(0)]);
+        assert!(node.local.unconfirmed.final_ends(0).is_held);
+    }
+    assert_eq!(judge_oldest(&mut node, Finality::Missing, DAY_SECONDS), [Action::ReportLoss(id(0))]);
+    assert_eq!(node.local.unconfirmed.final_ends(0), FinalEnds { ends: 1, is_held: false });
 }

@@ -1,4 +1,5 @@
 //! Tells the ledger which ended tasks this voter has [verified](eigenshift_ledger::verified), which it may then evict.
+//! An answer counts as verified only once it is final, unless other tasks need its capacity.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +11,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::context::AvsContext;
+use crate::context::finality::FinalEnds;
 use crate::health::deadline::Deadline;
 use crate::health::rules::Work;
 use crate::tasks::verify::audit::Audit;
+use crate::telemetry::counters::{Counter, LEDGER_FULL};
 
 /// How long a check or a complaint delays the report. That is enough to replace a leader that censors complaints. A
 /// complaint that no majority shares must not stop eviction forever.
@@ -25,6 +28,8 @@ pub(super) struct Progress {
     /// Each check that began since the last report holds a receiver.
     checks: watch::Sender<()>,
     report: Option<JoinHandle<Option<()>>>,
+    /// When the ledger is next searched for a reason to release answers that are not final (monotonic).
+    next_crowding_check: Duration,
 }
 
 impl Progress {
@@ -41,10 +46,25 @@ impl Progress {
         });
     }
 
-    /// Reports `ends` once the running checks are over, if the ledger needs that. All their checks must have begun.
+    /// Reports the final ones of `ends` once the running checks are over, if the ledger needs that. All their checks must have begun.
     pub fn report(&mut self, ctx: &Arc<AvsContext>, ends: u64) {
+        let node = ctx.identity.node;
         let is_idle = self.report.as_ref().is_none_or(JoinHandle::is_finished);
-        if is_idle && ctx.ledger.read(|state| state.awaits_verification(ctx.identity.node)) {
+        if !is_idle || !ctx.ledger.read(|state| state.awaits_verification(node)) {
+            return;
+        }
+        let FinalEnds { ends: mut final_ends, is_held } = *ctx.final_answers.ends.lock();
+        let reported = ctx.ledger.read(|state| state.verified_by(node));
+        if is_held && final_ends >= reported && ctx.now() >= self.next_crowding_check {
+            self.next_crowding_check = ctx.now() + REPORT_INTERVAL;
+            if ctx.ledger.read(|state| state.is_crowded_since(final_ends)) {
+                final_ends = ends;
+                ctx.counters.add(Counter::EarlyEviction, LEDGER_FULL);
+                tracing::warn!("the ledger is crowded, so tasks may be evicted before their answers are final");
+            }
+        }
+        let ends = ends.min(final_ends);
+        if ends > reported {
             self.report = Some(ctx.spawn(propose(Arc::clone(ctx), std::mem::take(&mut self.checks), ends)));
         }
     }
