@@ -1,9 +1,11 @@
 //! Proposes and approves the later attempts of a question. Requires ledger version 5.
 
+use std::sync::Arc;
+
 use eigenshift_ledger::command::{Attempt, Command, CreateTask};
 use eigenshift_ledger::state::{MAX_INDEX_STEP, TaskId};
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::{BlockRef, NodeSignature, TaskIndex};
+use eigenshift_types::{BlockRef, Bytes, NodeSignature, OperatorSet, TaskIndex, TaskSpec};
 
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
@@ -24,7 +26,7 @@ impl TaskCreator {
     #[eigenshift_env::boxed]
     pub(crate) async fn next_attempt(&self, trigger: &TriggerId, block: BlockRef) -> Result<TaskIndex, TriggerError> {
         let ctx = &self.ctx;
-        let Terms { mut attempt, set, is_unchanged, needs_observations, needs_index } =
+        let Terms { mut attempt, set, is_unchanged, needs_observations, renewable_request, needs_index } =
             terms::derive(self, trigger, block).await.map_err(explain).map_err(TriggerError::NotNow)?;
         let spec = &mut attempt.create.spec;
         if is_unchanged {
@@ -37,6 +39,12 @@ impl TaskCreator {
         if let Some(missing) = missing.filter(|_| !attempt.keeps_certificates) {
             return Err(TriggerError::NoOperators(missing));
         }
+        let mut kept_request = None;
+        if let Some(request) = renewable_request {
+            let unobserved = TaskSpec { request, ..spec.clone() };
+            let renewed = self.observe_again(trigger, &unobserved, &set).await?;
+            kept_request = renewed.map(|request| std::mem::replace(&mut spec.request, request));
+        }
         if needs_observations || needs_index {
             let logic = ctx.logic_of(spec).ok_or_else(|| TriggerError::not_now("the bundle is not loaded here yet"))?;
             if let Some(observer) = logic.observer().filter(|_| needs_observations) {
@@ -48,11 +56,33 @@ impl TaskCreator {
             }
         }
         let index = spec.index;
-        let approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
+        let mut approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
+        // Voters of 0.5 approve only the kept observations, and so does a voter that has learned of a signature.
+        if let Some(request) = kept_request.filter(|_| approvals.is_err()) {
+            attempt.create.spec.request = request;
+            approvals = approvals::collect_checked::<messages::ApproveAttempt>(ctx, &attempt).await;
+        }
         let approvals = approvals.map_err(TriggerError::not_now)?;
         self.propose_set(&set, block).await?;
         self.propose_attempt(Command::Attempt { attempt: Box::new(attempt), approvals }).await?;
         Ok(index)
+    }
+
+    /// Returns the request of `spec` with new observations. None if there are none: the attempt then keeps the former
+    /// ones, or the question would stay with the former bundle.
+    async fn observe_again(
+        &self,
+        trigger: &TriggerId,
+        spec: &TaskSpec,
+        set: &Arc<OperatorSet>,
+    ) -> Result<Option<Bytes>, TriggerError> {
+        let Some(logic) = self.ctx.logic_of(spec) else { return Ok(None) };
+        let Some(observer) = logic.observer() else { return Ok(None) };
+        let gathered = self.gathers.observed_request(observer, trigger, None, spec, set).await;
+        match gathered.map_err(TriggerError::from) {
+            Err(TriggerError::Observing) => Err(TriggerError::Observing),
+            result => Ok(result.ok()),
+        }
     }
 
     /// Runs a waiting task again as it is.
@@ -93,6 +123,10 @@ impl TaskCreator {
         let CreateTask { trigger, spec, .. } = &attempt.create;
         let mut own = terms::derive(self, trigger, spec.reference_block).await.map_err(refuse)?;
         let own_spec = &mut own.attempt.create.spec;
+        if let Some(request) = own.renewable_request.take().filter(|_| spec.request != own_spec.request) {
+            own_spec.request = request;
+            own.needs_observations = true;
+        }
         if own.needs_observations || own.needs_index {
             let logic = ctx.logic_of(own_spec).ok_or_else(|| refuse(NoResponse::NotLoaded))?;
             if let Some(observer) = logic.observer().filter(|_| own.needs_observations) {

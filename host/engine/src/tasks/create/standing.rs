@@ -139,6 +139,11 @@ impl Poll {
         self.reaches(|standing| !standing.is_locked)
     }
 
+    /// Whether enough operators have signed nothing, and no other reports a signature.
+    pub fn is_signed_by_nobody(&self) -> bool {
+        self.is_unsigned() && self.replies.values().all(|standing| !standing.is_locked)
+    }
+
     /// Whether the task's bundle fails on too many operators.
     pub fn has_failed(&self) -> bool {
         self.blocks(|standing| standing.has_failed)
@@ -197,6 +202,20 @@ mod tests {
             poll.has_decided(Poll::has_failed)
         };
         assert_eq!([0, 1, 2].map(has_decided), [true, false, true]);
+    }
+
+    #[test]
+    fn one_signature_or_too_few_replies_keep_a_former_bundles_observations() {
+        let set = Arc::new(Sim::with(|_| {}).set);
+        let free = Standing { is_free: true, ..Standing::default() };
+        let locked = Standing { is_locked: true, ..Standing::default() };
+        for (replies, expected) in
+            [(vec![free, free, free], true), (vec![free, free, free, locked], false), (vec![free, free], false)]
+        {
+            let mut poll = Poll::new(Arc::clone(&set), Quorums { numbers: vec![0], thresholds: vec![67] });
+            poll.replies = set.operators.iter().map(|record| record.address).zip(replies).collect();
+            assert_eq!(poll.is_signed_by_nobody(), expected, "{:?}", poll.replies);
+        }
     }
 
     #[test]

@@ -44,6 +44,9 @@ pub(super) struct Terms {
     pub is_unchanged: bool,
     /// Whether the leader must add new observations to the request.
     pub needs_observations: bool,
+    /// The request without observations, if new ones should replace those that `attempt` keeps from a former bundle.
+    /// Voters approve either, because a leader of 0.5 proposes only the kept ones.
+    pub renewable_request: Option<Bytes>,
     /// Whether the leader must assign a new index.
     pub needs_index: bool,
 }
@@ -73,7 +76,9 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     let active = ctx.versions.get(bundle).ok_or(NoResponse::NotLoaded)?;
     let header = ctx.chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.filter(|header| header.block == block).ok_or(NoResponse::UnknownBlock(block))?;
-    let (poll, table_time) = poll_operators(ctx, &settings, &header, trigger, old).await?;
+    let may_renew = old.is_some_and(|old| old.spec.bundle_digest != bundle && old.certificates.is_empty())
+        && active.observer().is_some_and(|observer| !observer.requires_agreement());
+    let (poll, table_time) = poll_operators(ctx, &settings, &header, trigger, old, may_renew).await?;
     let spec = TaskSpec {
         index: former.index,
         request: old.map(|old| ctx.task(&old.spec).request).unwrap_or_default(),
@@ -104,6 +109,8 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
         None => full_request(ctx, kept, spec, &poll).await?,
     };
     let needs_observations = request.is_none();
+    let is_renewable = may_renew && !needs_observations && spec.bundle_digest == bundle && poll.is_signed_by_nobody();
+    let renewable_request = is_renewable.then(|| spec.request.clone());
     if let Some(request) = request {
         spec.request = request;
     }
@@ -111,7 +118,7 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     let is_unchanged = !needs_observations
         && old.is_some_and(|old| old.spec == create.spec && (keeps_certificates || old.certificates.is_empty()));
     let attempt = Attempt { previous: former.created_at, activations, create, batch_size, keeps_certificates };
-    Ok(Terms { attempt, set: poll.set, is_unchanged, needs_observations, needs_index })
+    Ok(Terms { attempt, set: poll.set, is_unchanged, needs_observations, renewable_request, needs_index })
 }
 
 /// Whether a task's certificates have the stake that the contract requires. It may have raised its threshold since.
@@ -124,13 +131,15 @@ fn meets_contract(ctx: &AvsContext, task: &Task, set: &OperatorSet) -> bool {
             .all(|known| missing_stake(set, &quorums, signers(set, known).into_iter()).is_none())
 }
 
-/// Chooses the attempt's operator set and table, and asks its operators about the former task.
+/// Chooses the attempt's operator set and table, and asks its operators about the former task. With
+/// `hears_all`, the poll does not end early while nobody has reported a signature.
 async fn poll_operators(
     ctx: &AvsContext,
     settings: &Settings,
     header: &Header,
     trigger: &TriggerId,
     old: Option<&Task>,
+    hears_all: bool,
 ) -> Result<(Poll, Option<u32>), NoResponse> {
     // Without tables the set cannot change, and the endpoint may have pruned its block.
     let fixed = old.filter(|old| old.spec.table_time.is_none() && old.spec.quorums.numbers == settings.quorums.numbers);
@@ -154,7 +163,7 @@ async fn poll_operators(
                 || poll.reaches(|standing| standing.is_locked && standing.is_free && !standing.is_unlocked)
                 || poll.reaches(|standing| !standing.is_free && (standing.is_locked || !standing.has_failed)))
     };
-    poll.run(ctx, old.id(), is_decided).await;
+    poll.run(ctx, old.id(), |poll| is_decided(poll) && !(hears_all && poll.is_signed_by_nobody())).await;
     let mut unlocked = poll.unlocked_tables();
     // The chain may have moved past an unlocked table.
     unlocked.retain(|time| Some(*time) > table_time);
