@@ -303,7 +303,7 @@ impl Attempt<'_> {
             domains.push(self.authority.domain(&TaskSpec { table_time, ..spec.clone() }));
         }
         let messages = signables.iter().map(|signable| (signable.key.clone(), signable.digest)).collect();
-        Ok(Answer { question: self.question, bundle: spec.bundle_digest, messages, domains })
+        Ok(Answer { question: self.question, bundle: spec.bundle_digest, messages, domains, request: None })
     }
 }
 

@@ -109,6 +109,8 @@ impl<'a> Warrant<'a> {
             bundle: spec.bundle_digest,
             messages: responses.iter().map(|response| (response.key.clone(), response.digest)).collect(),
             domains: self.former_domains.clone().unwrap_or_default(),
+            request: (question.task.event_block.is_some() && !self.observations.is_empty())
+                .then(|| spec.request.clone()),
         });
         let bls = key.secret.clone();
         let sign_responses = move || -> Vec<SignedResponse> {

@@ -16,8 +16,7 @@ use crate::health::reaches;
 use crate::peers::bodies::{Ack, TaskRequest};
 use crate::peers::messages::{Incoming, RequestKind};
 use crate::rpc::requests::{RequestCode, RequestError, refusal};
-use crate::tasks::create::planned;
-use crate::tasks::create::standing;
+use crate::tasks::create::{parked, planned, standing};
 use crate::tasks::signer::batch_relay;
 use crate::telemetry::times::millis;
 use crate::util::coalescer::MAX_GROUP_ITEMS;
@@ -68,6 +67,7 @@ impl AvsHandle {
             Incoming::Rejects(id, reply) => reply(&self.queue.rejects(&id)),
             Incoming::ApproveAttempt(attempt, reply) => reply(&self.creator.approve_attempt(&attempt).await?),
             Incoming::TaskStanding(id, reply) => reply(&standing::own(&self.ctx, id).await?),
+            Incoming::LockedRequest(id, reply) => reply(&parked::own(&self.ctx, id).await?),
             Incoming::Retry(id, reply) => reply(&self.retry_locally(id)?),
             Incoming::Opposes(leader, reply) => reply(&self.health.opposes(from, leader)),
             Incoming::Cause(id, reply) => reply(&self.ctx.authority.origins.trigger(&id)),

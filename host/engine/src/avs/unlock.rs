@@ -353,7 +353,8 @@ mod tests {
             is_certified: false,
             has_lost_guard: true,
         };
-        let lock = Lock { index: 7, reference_block: block(1), bundle: Some(broken), messages: Vec::new() };
+        let lock =
+            Lock { index: 7, reference_block: block(1), bundle: Some(broken), messages: Vec::new(), request: None };
         let locked = Stored { index: Some(7), lock: Some(lock), ..Stored::default() };
         for (scope, if_locked, if_unsigned) in [
             (UnlockScope::From(broken), true, false),

@@ -80,6 +80,18 @@ pub(crate) struct Standing {
     pub unlocked_table: Option<u32>,
 }
 
+/// What a member's signing guard holds about the observations of an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum LockState {
+    /// No lock, or one without observations.
+    Empty,
+    /// The operator has unlocked the question for the active bundle.
+    Unlocked,
+    /// The request from which the locked answer follows.
+    Signed(Bytes),
+}
+
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -12,8 +12,8 @@ use eigenshift_types::logic::Trigger;
 use eigenshift_types::{B256, NodeId, NodeSignature, ResponseEnvelope, SignedJoin, TaskIndex};
 
 use super::bodies::{
-    Ack, Admission, BatchEntry, BatchReply, Joined, ObservationProgress, Part, PartRequest, ProvenJoin, RelayedBatch,
-    Reports, SettingsApproval, Standing, TaskRequest, Triggered,
+    Ack, Admission, BatchEntry, BatchReply, Joined, LockState, ObservationProgress, Part, PartRequest, ProvenJoin,
+    RelayedBatch, Reports, SettingsApproval, Standing, TaskRequest, Triggered,
 };
 use super::charges;
 use super::request::{Canonical, Empty, Encoding, Json, Lenient, Null, Prefixed, Request, Timed};
@@ -159,6 +159,9 @@ requests! {
     Rejects = "rejects": Json(TriggerId) -> Json(bool), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Asks what a member's operator can still sign for a task. Requires ledger version 5.
     TaskStanding = "task-standing": Json(TaskId) -> Json(Standing), from Member, costs LOOKUPS, timeout REPORT_TIMEOUT;
+    /// Asks for the observations to which a member's operator has signed an answer. Not supported up to release 0.5.
+    LockedRequest = "locked-request": Json(QuestionId) -> Json(LockState),
+        from Leader, costs LOOKUPS, timeout REPORT_TIMEOUT;
     /// Delivers a response to the task's aggregator.
     Response = "response": Canonical(ResponseEnvelope) -> Json(Ack),
         from Member, costs RESPONSES, timeout DELIVERY_TIMEOUT, max_bytes MAX_RESPONSE_BYTES;

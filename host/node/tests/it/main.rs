@@ -49,6 +49,7 @@ mod native;
 mod neighbours;
 mod nonce_gaps;
 mod origins;
+mod parking;
 mod partitions;
 mod plans;
 mod questions;

@@ -72,6 +72,11 @@ impl Adversary {
                 "is_unlocked": manner & 32 != 0,
                 "has_failed": manner & 64 != 0,
             }),
+            RequestKind::LockedRequest if manner & 8 != 0 => json!("unlocked"),
+            // Genuine observations, but usually those of another question.
+            RequestKind::LockedRequest => {
+                json!({ "signed": avs.read(|state| state.tasks.values().next_back().map(|task| task.spec.request.clone())) })
+            }
             RequestKind::Findings => {
                 let report = json!({ "response": ["panic", "\u{1b}[2J"], "submission": ["revert", "<b>"] });
                 json!({ "node": { "sender": ["sunspots", ""] }, "questions": vec![report; 200] })

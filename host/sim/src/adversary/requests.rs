@@ -79,6 +79,7 @@ impl Adversary {
                 tolerated(json!(task.id()))
             }
             RequestKind::TaskStanding => tolerated(json!(task.id())),
+            RequestKind::LockedRequest => tolerated(json!(question)),
             RequestKind::ApproveAttempt => {
                 let mut create =
                     CreateTask { trigger: task.trigger.clone(), spec: task.spec.clone(), submits: task.submits };

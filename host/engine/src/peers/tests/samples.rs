@@ -26,7 +26,8 @@ use crate::diagnosis::findings::{Fault, NodeReport, Report};
 use crate::logic::observed::{ObservationRequest, SignedObservation};
 use crate::peers::bodies::Reports;
 use crate::peers::bodies::{
-    Admission, BatchEntry, BatchReply, ObservationProgress, Part, PartRequest, RelayedBatch, Standing, TaskRequest,
+    Admission, BatchEntry, BatchReply, LockState, ObservationProgress, Part, PartRequest, RelayedBatch, Standing,
+    TaskRequest,
 };
 use crate::peers::messages;
 use crate::peers::request::{Canonical, Encoding, Request};
@@ -253,6 +254,8 @@ fn questions(lines: &mut Lines) {
     let standing =
         Standing { is_free: true, is_locked: true, is_unlocked: false, has_failed: false, unlocked_table: Some(5) };
     lines.exchange::<messages::TaskStanding>(&[TASK_ID], &[standing]);
+    let locks = [LockState::Empty, LockState::Unlocked, LockState::Signed(data("request"))];
+    lines.exchange::<messages::LockedRequest>(&[id], &locks);
 }
 
 fn signed_join() -> SignedJoin {

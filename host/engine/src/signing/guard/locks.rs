@@ -13,7 +13,7 @@
 
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::{B256, BlockRef, ResponseKey, SigningDomain, TaskIndex, TaskSpec, frame, keccak256};
+use eigenshift_types::{B256, BlockRef, Bytes, ResponseKey, SigningDomain, TaskIndex, TaskSpec, frame, keccak256};
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -64,6 +64,9 @@ pub(crate) struct Lock {
     /// The bundle that gave the answer. None if the answer predates ledger version 5.
     pub bundle: Option<B256>,
     pub messages: Vec<(ResponseKey, B256)>,
+    /// See [`Answer::request`]. Release 0.5 neither writes nor reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<Bytes>,
 }
 
 /// What the operator has unlocked for one question.
@@ -99,6 +102,8 @@ pub(crate) struct Answer {
     pub messages: Vec<(ResponseKey, B256)>,
     /// The domains in which a response without a lock may have been signed.
     pub domains: Vec<SigningDomain>,
+    /// The request of an event's task, if it has observations. The ledger loses them when it parks the question.
+    pub request: Option<Bytes>,
 }
 
 /// What the guard holds about a question.
@@ -244,11 +249,15 @@ impl Guard {
         if let Some(trigger) = former.trigger.filter(|_| replaces) {
             write.open_table(SIGNED).map_err(storage)?.remove(self.trigger_key(trigger).as_slice()).map_err(storage)?;
         }
-        let bundle = if replaces || stored.index.is_none() { Some(answer.bundle) } else { stored.bundle() };
+        let is_new = replaces || stored.index.is_none();
+        let bundle = if is_new { Some(answer.bundle) } else { stored.bundle() };
+        let request =
+            if is_new { answer.request.clone() } else { stored.lock.as_ref().and_then(|lock| lock.request.clone()) };
         let mut messages = stored.lock.filter(|_| !replaces).map(|lock| lock.messages).unwrap_or_default();
         messages.retain(|known| !answer.messages.contains(known));
         messages.extend_from_slice(&answer.messages);
-        let lock = Lock { index: question.task.index, reference_block: question.reference_block, bundle, messages };
+        let lock =
+            Lock { index: question.task.index, reference_block: question.reference_block, bundle, messages, request };
         Ok((self.write_entry(write, question, Some(lock), Permit { answers_again: false, ..stored.permit })?, replaces))
     }
 

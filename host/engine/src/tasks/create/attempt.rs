@@ -10,12 +10,13 @@ use eigenshift_types::{BlockRef, Bytes, NodeSignature, OperatorSet, TaskIndex, T
 use super::admission::lacks_stake;
 use super::error::LedgerRefusal;
 use super::terms::{self, Terms};
-use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError};
+use super::{CAPACITY_TIMEOUT, INDEX_TAKEN, TaskCreator, TriggerError, parked};
 use crate::authority::refusal::NoResponse;
 use crate::logic::numbering::cluster_flag;
 use crate::peers::{approvals, messages};
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests::{RequestCode, RequestError};
+use crate::tasks::validate::carry_over::carry_over;
 
 fn explain(why: NoResponse) -> String {
     RequestError::from(why).message
@@ -26,7 +27,7 @@ impl TaskCreator {
     #[eigenshift_env::boxed]
     pub(crate) async fn next_attempt(&self, trigger: &TriggerId, block: BlockRef) -> Result<TaskIndex, TriggerError> {
         let ctx = &self.ctx;
-        let Terms { mut attempt, set, is_unchanged, needs_observations, renewable_request, needs_index } =
+        let Terms { mut attempt, set, is_unchanged, needs_observations, renewable_request, is_parked, needs_index } =
             terms::derive(self, trigger, block).await.map_err(explain).map_err(TriggerError::NotNow)?;
         let spec = &mut attempt.create.spec;
         if is_unchanged {
@@ -48,8 +49,16 @@ impl TaskCreator {
         if needs_observations || needs_index {
             let logic = ctx.logic_of(spec).ok_or_else(|| TriggerError::not_now("the bundle is not loaded here yet"))?;
             if let Some(observer) = logic.observer().filter(|_| needs_observations) {
-                let gathered = self.gathers.observed_request(observer, trigger, None, spec, &set).await;
-                spec.request = gathered?;
+                let signed = if is_parked {
+                    let signed = parked::signed_request(ctx, logic.as_ref(), observer, trigger, spec, &set).await;
+                    signed.map_err(explain).map_err(TriggerError::NotNow)?
+                } else {
+                    None
+                };
+                spec.request = match signed {
+                    Some(request) => request,
+                    None => self.gathers.observed_request(observer, trigger, None, spec, &set).await?,
+                };
             }
             if needs_index {
                 spec.index = self.take_index(logic.as_ref(), trigger).await?;
@@ -130,10 +139,17 @@ impl TaskCreator {
         if own.needs_observations || own.needs_index {
             let logic = ctx.logic_of(own_spec).ok_or_else(|| refuse(NoResponse::NotLoaded))?;
             if let Some(observer) = logic.observer().filter(|_| own.needs_observations) {
-                self.observing
-                    .check_new(logic.as_ref(), observer, trigger, own_spec, &spec.request, &own.set)
-                    .await
-                    .map_err(refuse)?;
+                // A poll would prove nothing here: the leader could claim the lock for its own operator.
+                let is_recovered = own.is_parked
+                    && carry_over(ctx, logic.as_ref(), observer, trigger, &spec.request, own_spec, &own.set)
+                        .await
+                        .is_ok_and(|request| request.as_ref() == Some(&spec.request));
+                if !is_recovered {
+                    self.observing
+                        .check_new(logic.as_ref(), observer, trigger, own_spec, &spec.request, &own.set)
+                        .await
+                        .map_err(refuse)?;
+                }
                 own_spec.request = spec.request.clone();
             }
             if own.needs_index {

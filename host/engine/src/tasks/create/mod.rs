@@ -5,6 +5,7 @@
 //! - [`draft`]: builds the command for one task.
 //! - [`admission`]: which work gets capacity. `error`: why a trigger created no task.
 //! - `attempt`: proposes and approves later attempts. `terms` derives them, and [`standing`] polls the operators.
+//!   [`parked`] recovers the observations of a question without a task.
 //! - [`gather`](mod@gather): collects observations for a new task. For a slow bundle, `poll` does, and [`slow_gathers`]
 //!   runs it in the background.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
@@ -16,6 +17,7 @@ mod attempt;
 pub(crate) mod draft;
 mod error;
 pub(crate) mod gather;
+pub(crate) mod parked;
 pub(crate) mod planned;
 mod poll;
 pub(crate) mod read_ahead;

@@ -47,6 +47,8 @@ pub(super) struct Terms {
     /// The request without observations, if new ones should replace those that `attempt` keeps from a former bundle.
     /// Voters approve either, because a leader of 0.5 proposes only the kept ones.
     pub renewable_request: Option<Bytes>,
+    /// Whether the former task is gone. Observations that an operator has signed then [replace new ones](super::parked).
+    pub is_parked: bool,
     /// Whether the leader must assign a new index.
     pub needs_index: bool,
 }
@@ -118,7 +120,15 @@ pub(super) async fn derive(creator: &TaskCreator, trigger: &TriggerId, block: Bl
     let is_unchanged = !needs_observations
         && old.is_some_and(|old| old.spec == create.spec && (keeps_certificates || old.certificates.is_empty()));
     let attempt = Attempt { previous: former.created_at, activations, create, batch_size, keeps_certificates };
-    Ok(Terms { attempt, set: poll.set, is_unchanged, needs_observations, renewable_request, needs_index })
+    Ok(Terms {
+        attempt,
+        set: poll.set,
+        is_unchanged,
+        needs_observations,
+        renewable_request,
+        is_parked: old.is_none(),
+        needs_index,
+    })
 }
 
 /// Whether a task's certificates have the stake that the contract requires. It may have raised its threshold since.
@@ -369,5 +379,5 @@ async fn full_request(
     {
         return Ok(None);
     }
-    carry_over(ctx, logic.as_ref(), observer, old, spec, &poll.set).await
+    carry_over(ctx, logic.as_ref(), observer, &old.trigger, &old.spec.request, spec, &poll.set).await
 }

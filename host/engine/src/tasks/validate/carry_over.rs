@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eigenshift_ledger::Task;
+use eigenshift_ledger::TriggerId;
 use eigenshift_types::{Bytes, OperatorSet, TaskSpec, logic};
 
 use crate::authority::candidate::Cluster;
@@ -14,16 +14,17 @@ use crate::logic::observed::{Entry, Observed};
 use crate::logic::{Callbacks, Observer, catch_panic};
 use crate::tasks::validate::view::ClusterView;
 
-/// Returns the request of `spec` with the observations of `old`, if enough of them still verify and they combine.
+/// Returns the request of `spec` with the observations in `old_request`, if enough of them still verify and they combine.
 pub(crate) async fn carry_over(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
     observer: &dyn Observer,
-    old: &Task,
+    trigger: &TriggerId,
+    old_request: &Bytes,
     spec: &TaskSpec,
     set: &Arc<OperatorSet>,
 ) -> Result<Option<Bytes>, NoResponse> {
-    let Some(Observed { entries, .. }) = Observed::decode(&old.spec.request) else { return Ok(None) };
+    let Some(Observed { entries, .. }) = Observed::decode(old_request) else { return Ok(None) };
     let mut authors = ctx.credentials();
     authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
     for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
@@ -44,10 +45,13 @@ pub(crate) async fn carry_over(
     let authority = &ctx.authority;
     let claims = ctx.claims()?;
     let cluster = ClusterView::new(ctx);
-    let check = Check::new(logic, observer, &old.trigger, spec, set, cluster.observing_bundles(), authors);
+    let mut check = Check::new(logic, observer, trigger, spec, set, cluster.observing_bundles(), authors);
+    // Operators accept any age in a later attempt, but only values from about the same time.
+    let times = || observed.entries.iter().map(|entry| entry.given.at);
+    check.now = times().min().zip(times().max()).map(|(oldest, newest)| oldest.midpoint(newest));
     let Ok(bundle) = authority.observing_bundle(check, &observed).await? else { return Ok(None) };
     if authority.is_outdated(bundle, spec, observer, &claims, &cluster)
-        || authority.shortfall(&old.trigger, spec, &claims, observer, set, &observed.entries).await?.is_some()
+        || authority.shortfall(trigger, spec, &claims, observer, set, &observed.entries).await?.is_some()
     {
         return Ok(None);
     }

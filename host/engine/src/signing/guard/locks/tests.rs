@@ -51,7 +51,7 @@ fn response(time: u32, (name, message): (&str, u8)) -> SignedResponse {
 fn signs(guard: &Guard, question: Question, bundle: B256, time: u32, given: (&str, u8)) -> bool {
     let messages = vec![(key(given.0), B256::repeat_byte(given.1))];
     let domains = vec![SigningDomain::Bn254Table { time: 1 }];
-    let answer = Some(Answer { question, bundle, messages, domains });
+    let answer = Some(Answer { question, bundle, messages, domains, request: Some(vec![given.1].into()) });
     let responses = vec![response(time, given)];
     let span = tracing::Span::none();
     guard.store(&[Write { task: question.task, responses, dropped: Vec::new(), answer, span }]).is_ok()
@@ -72,6 +72,20 @@ fn the_first_signature_locks_the_message_for_every_bundle_and_table() {
         assert!(!signs(&guard, of(1, 7), FIXED, 2, ("b", 2)), "a further key under another bundle");
         assert!(signs(&guard, of(1, 7), BROKEN, 2, ("b", 2)));
     }
+}
+
+#[test]
+fn a_lock_keeps_the_request_of_its_answer_until_that_is_replaced() {
+    let (env, guard) = new_guard();
+    assert!(signs(&guard, event(1, 7), BROKEN, 1, ("a", 1)));
+    assert!(signs(&guard, event(1, 7), BROKEN, 1, ("b", 2)));
+    drop(guard);
+    let guard = open(&env, 1);
+    let kept = || guard.stored(&event(1, 0)).unwrap().lock.unwrap().request.unwrap().to_vec();
+    assert_eq!(kept(), [1]);
+    guard.unlock(&[event(1, 7)], Permit { bundle: Some(FIXED), ..Permit::default() }).unwrap();
+    assert!(signs(&guard, event(1, 7), FIXED, 1, ("a", 3)));
+    assert_eq!(kept(), [3]);
 }
 
 #[test]
