@@ -2,7 +2,9 @@
 //! is a new cluster, with a higher epoch, that inherits the settings, the active plugin bundle and the open questions (contract events that
 //! are not answered on chain yet).
 
-use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, Queue, Waiting};
+use std::time::Duration;
+
+use eigenshift_ledger::queue::{Closing, Intake, Mark, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::{CLUSTER_INDEX_FLAG, first_index};
 use eigenshift_ledger::{Phase, Rules, Settings, State, majority};
@@ -13,16 +15,18 @@ use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
 use crate::Publication;
-use crate::chain::event_log::Pager;
+use crate::chain::event_log::{MergedPager, Pager};
 use crate::chain::source_events::is_of_chain;
 use crate::logic::triggers::plan_event;
-use crate::logic::{Callbacks, Numbering};
+use crate::logic::{Callbacks, Numbering, Schedule};
 use crate::peers::poll::enough_agree;
 use crate::peers::{self, messages};
-use crate::questions::cursor::first_open;
+use crate::questions::cursor::{first_open, skip_overdue};
 use crate::rpc::requests::{RequestCode, RequestError};
+use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess, find_event, is_answered};
 use crate::tasks::sources::feeds::feeds;
+use crate::tasks::sources::slots::Progress;
 
 /// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;
@@ -30,6 +34,11 @@ const MAX_LISTED: usize = 1000;
 /// prevents the successor from reopening answered questions.
 const MAX_MARKS: usize = 16_384;
 const MAX_WAITING: usize = 2048;
+/// The successor reads events in chain order, so each one behind the old cursor delays the new questions.
+const MAX_RESCANNED_EVENTS: usize = 16_384;
+const RESCAN_STEP_BLOCKS: u64 = 1_000;
+/// For the search for the rescan's start. The operator's command waits meanwhile.
+const RESCAN_SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of tasks on which a recovery tests `is-answered`.
 const MAX_SAMPLES: usize = 16;
 /// Safety margin: how many task indices the lost members may have used beyond those that this node knows.
@@ -97,6 +106,44 @@ fn inherited_queue(state: &State, from: Position) -> Queue {
     }
     queue.marks = queue.marks.range((cursor.block, cursor.log_index, 0)..).take(MAX_MARKS).copied().collect_tree();
     queue
+}
+
+/// The marks behind the cursor of `queue`, except those of rejected questions.
+fn earlier_marks(state: &State, queue: &Queue) -> impl DoubleEndedIterator<Item = Mark> {
+    let cursor = queue.cursor.unwrap_or_default();
+    let durable = &state.queue.durable;
+    let marks = durable.history.range(..(cursor.block, cursor.log_index, 0));
+    marks.copied().filter(move |mark| !durable.rejected_marks.contains(mark))
+}
+
+/// The earliest position from which `queue` can hold the mark of every handled question. Half of the ledger's marks
+/// stay free for new questions.
+fn rescan_floor(state: &State, queue: &Queue) -> Option<Position> {
+    let max = MAX_MARKS.min(state.settings.as_ref()?.max_marks() / 2);
+    let excess = earlier_marks(state, queue).nth_back(max.saturating_sub(queue.marks.len()));
+    let fitting = excess.map(|(block, ..)| Position::start_of(block.saturating_add(1)));
+    Some(state.queue.durable.floor?.max(fitting.unwrap_or_default()).min(queue.cursor?))
+}
+
+/// Moves the cursor back to `start`, at most to the [`rescan_floor`]. A successor inherits no floor: its sweeps reach
+/// only the events that it has scanned itself.
+fn rewind(state: &State, queue: &mut Queue, start: Position) {
+    let Some(start) = rescan_floor(state, queue).map(|floor| floor.max(start)) else { return };
+    let marks: Vec<Mark> =
+        earlier_marks(state, queue).filter(|mark| (mark.0, mark.1) >= (start.block, start.log_index)).collect();
+    queue.marks.retain(|mark| !state.queue.durable.rejected_marks.contains(mark));
+    queue.marks.extend(marks);
+    queue.cursor = Some(start);
+}
+
+/// The lowest start block with which no block schedule repeats a slot that it skips with `start_block`. `ready_block`
+/// is the newest block whose slot can be due.
+fn first_without_repeated_slot(schedules: &[Schedule], ready_block: u64, start_block: u64) -> u64 {
+    let slots = schedules.iter().filter_map(|schedule| match schedule {
+        Schedule::Blocks { every, .. } => Some(ready_block - ready_block.checked_rem(*every)?),
+        Schedule::Cron { .. } => None,
+    });
+    slots.filter(|slot| *slot < start_block).max().map_or(0, |slot| slot + 1)
 }
 
 /// The newest rejected questions that fit into `queue`, and that its scan would miss. The successor attempts and
@@ -218,19 +265,73 @@ impl AvsHandle {
             plan.start_block = head.number.saturating_add(1);
             plan.queue = Queue { deadline_ms: plan.queue.deadline_ms, ..Queue::default() };
         }
-        // These come last, so that they can neither fail the recovery nor displace an open question. An emptied queue
-        // has no cursor, and gets none. The lost members may have answered them under a later bundle.
-        let rejected = self.read(|state| rejected_questions(state, &plan.queue, header.timestamp));
-        if let Some(&(oldest, _)) = rejected.last() {
-            let sample = rejected.first().map(|(id, _)| *id);
-            if newest.is_some()
-                || self.can_detect_answered_questions(logic.as_ref(), sample, head).await.unwrap_or(false)
-            {
-                plan.start_block = plan.start_block.min(oldest.position.block);
-                plan.queue.waiting.extend(rejected);
+        // Earlier questions come last, so that they can neither fail the recovery nor displace an open question. An
+        // emptied queue has no cursor, and gets none. The lost members may have answered them under a later bundle.
+        let sample = self.read(|state| {
+            let rejected = rejected_questions(state, &plan.queue, header.timestamp).first().map(|(id, _)| *id);
+            rejected.or(retained).or_else(|| state.queue.durable.declined.keys().next_back().copied())
+        });
+        if let Some(mut start) = plan.queue.cursor
+            && (newest.is_some()
+                || self.can_detect_answered_questions(logic.as_ref(), sample, head).await.unwrap_or(false))
+        {
+            let search = Box::pin(self.lower_rescan_start(logic.as_ref(), &plan, head, &mut start));
+            let outcome = ctx.env.timeout(RESCAN_SEARCH_TIMEOUT, search).await;
+            if !matches!(outcome, Some(Ok(true))) {
+                let error = outcome.and_then(Result::err).map(|error| error.to_string());
+                tracing::warn!(error, "the successor rereads no event from before block {}", start.block);
             }
+            self.read(|state| {
+                rewind(state, &mut plan.queue, start);
+                let rejected = rejected_questions(state, &plan.queue, header.timestamp);
+                plan.queue.waiting.extend(rejected);
+            });
+            let positions = plan.queue.waiting.keys().map(|id| id.position).chain(plan.queue.cursor);
+            plan.start_block = positions.map(|position| position.block).fold(plan.start_block, u64::min);
         }
         Ok((plan, open))
+    }
+
+    /// Lowers `start` over the events within the deadline, in steps, so that a failure keeps the progress. It stops where
+    /// the successor's scan would stall: at pruned logs or state, an unreadable source chain, or too many events.
+    /// Returns false in the last case.
+    async fn lower_rescan_start(
+        &self,
+        logic: &dyn Callbacks,
+        plan: &Succession,
+        head: BlockRef,
+        start: &mut Position,
+    ) -> Result<bool, StepError> {
+        let ctx = &self.ctx;
+        let Some(floor) = self.read(|state| rescan_floor(state, &plan.queue)) else { return Ok(true) };
+        let schedules = logic.source().map(|source| source.schedules()).unwrap_or_default();
+        let ready_block = Progress::read(ctx, &schedules, None).await.ready_block;
+        let ready_block = ready_block.unwrap_or(plan.start_block.saturating_sub(1));
+        let first = first_without_repeated_slot(&schedules, ready_block, plan.start_block);
+        let floor = skip_overdue(ctx, floor.max(Position::start_of(first)), 0).await?;
+        let feeds = feeds(ctx).await?;
+        let mut pager = MergedPager::default();
+        let mut events = 0;
+        while *start > floor {
+            let next = Position::start_of(start.block.saturating_sub(RESCAN_STEP_BLOCKS)).max(floor);
+            let mut from = next;
+            while from < *start {
+                let page = pager.read(&*ctx.chain, &feeds, from, start.block, false).await?;
+                events += page.events.len();
+                if events > MAX_RESCANNED_EVENTS {
+                    return Ok(false);
+                }
+                if let Some(oldest) = page.events.first()
+                    && let Err(error) = assess(ctx, oldest, head).await
+                    && error.is_transient()
+                {
+                    return Err(error.into());
+                }
+                from = Position::start_of(page.last_block.saturating_add(1));
+            }
+            *start = next;
+        }
+        Ok(true)
     }
 
     /// Whether `is-answered` will work in the successor. It will not if the cluster assigns the task indices and the contract stores
@@ -355,6 +456,33 @@ mod tests {
         queue.waiting = (10..).take(MAX_WAITING - 1).map(|block| (id(block), Waiting::default())).collect();
         assert_eq!(blocks(&queue), [4], "open questions come first");
         assert!(blocks(&Queue::default()).is_empty(), "the successor starts after the head");
+    }
+
+    #[test]
+    fn a_successor_rereads_the_events_behind_the_cursor_whose_marks_fit() {
+        let mut state = Sim::with(|settings| settings.retention = 16).state().clone();
+        state.queue.durable.floor = Some(Position::start_of(100));
+        state.queue.durable.history = [(150, 0, 1), (160, 0, 1)].into();
+        state.queue.marks = [(2_000, 0, 1), (2_001, 0, 1)].into();
+        state.queue.durable.rejected_marks = [(160, 0, 1), (2_001, 0, 1)].into();
+        let rewound = |state: &State, start| {
+            let mut queue = inherited_queue(state, Position::start_of(2_000));
+            rewind(state, &mut queue, Position::start_of(start));
+            (queue.cursor.unwrap().block, Vec::from_iter(queue.marks.iter().map(|mark| mark.0)))
+        };
+        assert_eq!(rewound(&state, 0), (100, vec![150, 2_000]), "the scan finds the rejected questions again");
+        assert_eq!(rewound(&state, 155), (155, vec![2_000]));
+        state.queue.durable.history = (1_000..2_000).map(|block| (block, 0, 1)).collect();
+        assert_eq!(rewound(&state, 0), (1_490, Vec::from_iter(1_490..=2_000)), "512 of 1,024 marks stay free");
+        state.queue.durable.floor = None;
+        assert_eq!(rewound(&state, 0).0, 2_000, "without a floor, the marks are incomplete");
+    }
+
+    #[test]
+    fn rereading_repeats_no_slot_of_a_block_schedule() {
+        let first =
+            |every| first_without_repeated_slot(&[Schedule::Blocks { name: String::new(), every }], 2_500, 2_400);
+        assert_eq!([1_000, 10, 0].map(first), [2_001, 0, 0]);
     }
 
     #[test]
