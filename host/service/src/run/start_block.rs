@@ -60,8 +60,11 @@ pub(super) async fn choose(
         tracing::warn!(avs = %avs.id, "questions from before the bootstrap may get no answer: {why}");
     };
     let mut start = head.block.number;
-    if deadline_ms > 0 && tokio::task::block_in_place(|| may_start_earlier(bundle)) {
+    let lowest = Manifest::parse(bundle.manifest())
+        .map_or(start, |manifest| lowest_start(&manifest.triggers, avs.service_manager, start));
+    if deadline_ms > 0 && lowest < start && tokio::task::block_in_place(|| has_is_answered(bundle)) {
         warn(env.timeout(SEARCH_TIMEOUT, search.run(chain, avs.service_manager)).await);
+        search.open.retain(|block| *block >= lowest);
         warn(env.timeout(SEARCH_TIMEOUT, search.lower(chain, avs.service_manager, &mut start)).await);
     }
     if search.questions > MAX_EARLIER_QUESTIONS {
@@ -71,16 +74,26 @@ pub(super) async fn choose(
     start
 }
 
-/// Whether the plugin has `is-answered`, and its manifest names nothing else that an earlier start would replay.
-fn may_start_earlier(bundle: &Bundle) -> bool {
-    let has_no_history = |manifest: Manifest| {
-        manifest.state.is_none()
-            && manifest.subscriptions.is_empty()
-            && manifest.triggers.iter().all(|trigger| matches!(trigger, Trigger::Timer { .. } | Trigger::Cron { .. }))
+fn has_is_answered(bundle: &Bundle) -> bool {
+    inspect(bundle.component())
+        .is_ok_and(|report| report.exports.iter().any(|export| export.name.contains("/task-submission@")))
+}
+
+/// The lowest start block at which `triggers` replay only the questions of `contract`. Other work may send transactions
+/// that an earlier cluster has sent, and `is-answered` does not prevent that.
+///
+/// The rest of a manifest sets no limit: subscriptions only narrow the events, and a shared state's step reads from the
+/// contract's checkpoint.
+fn lowest_start(triggers: &[Trigger], contract: Address, head: u64) -> u64 {
+    let lowest = |trigger: &Trigger| match trigger {
+        // Their slots do not depend on the start block.
+        Trigger::Timer { .. } | Trigger::Cron { .. } => 0,
+        // The newest slot runs unless it precedes the start block.
+        Trigger::Blocks { every, .. } => head.min(head - head.checked_rem(*every).unwrap_or(0) + 1),
+        Trigger::Event { address, topics } if *address == contract && *topics == [Asked::SIGNATURE_HASH] => 0,
+        Trigger::Event { .. } | Trigger::ChainEvent { .. } => head,
     };
-    Manifest::parse(bundle.manifest()).is_ok_and(has_no_history)
-        && inspect(bundle.component())
-            .is_ok_and(|report| report.exports.iter().any(|export| export.name.contains("/task-submission@")))
+    triggers.iter().map(lowest).max().unwrap_or(0)
 }
 
 /// `None` if the contract has no such function.
@@ -209,6 +222,24 @@ mod tests {
         let mut search = search();
         assert!(!logs.iter().rev().all(|log| search.add(log)), "the search ends at the first question");
         assert_eq!(search.open, [40, 30]);
+    }
+
+    #[test]
+    fn an_earlier_start_replays_nothing_but_questions() {
+        let event = |address, topics: &[B256]| Trigger::Event { address, topics: topics.to_vec() };
+        let blocks = |every| Trigger::Blocks { name: String::new(), every };
+        let questions = event(Address::ZERO, &[Asked::SIGNATURE_HASH]);
+        for (trigger, expected) in [
+            (questions.clone(), 0),
+            (blocks(1_000), 2_001),
+            (blocks(10), 2_500),
+            (event(Address::ZERO, &[]), 2_500),
+            (event(Address::repeat_byte(1), &[Asked::SIGNATURE_HASH]), 2_500),
+            (Trigger::ChainEvent { chain: 1, address: Address::ZERO, topics: Vec::new() }, 2_500),
+        ] {
+            let triggers = [questions.clone(), trigger];
+            assert_eq!(lowest_start(&triggers, Address::ZERO, 2_500), expected, "{triggers:?}");
+        }
     }
 
     #[test]
