@@ -129,10 +129,18 @@ impl Search {
             return Ok(());
         }
         let mut to = self.head.block.number;
+        let mut span = PAGE_BLOCKS;
         loop {
-            let from = to.saturating_sub(PAGE_BLOCKS - 1);
+            let from = to.saturating_sub(span - 1);
             let topics0 = vec![Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH];
-            let logs = chain.logs(&LogFilter { address: contract, topics0, from, to }).await?;
+            let logs = match chain.logs(&LogFilter { address: contract, topics0, from, to }).await {
+                // The endpoint may still have the page's newer blocks.
+                Err(error) if error.is_pruned_logs() && span > 1 => {
+                    span /= 2;
+                    continue;
+                }
+                logs => logs?,
+            };
             let has_more = logs.iter().rev().all(|log| self.add(log));
             if !has_more || from == 0 || header(chain, from).await?.timestamp <= self.overdue_until {
                 return Ok(());
@@ -185,8 +193,12 @@ impl Search {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::Bytes;
+    use alloy_primitives::{Bytes, U256};
+    use async_trait::async_trait;
+    use eigenshift_chain::{Receipt, SignedTransaction, Signer, TransactionRequest};
     use eigenshift_types::BlockRef;
+    use futures::executor::block_on;
+    use tokio::sync::watch;
 
     use super::*;
 
@@ -213,6 +225,94 @@ mod tests {
             request: Bytes::new(),
         };
         log(block, &Asked { index, question })
+    }
+
+    /// An endpoint without the logs before the block `first`. Every call returns 1.
+    struct Pruned {
+        first: u64,
+        logs: Vec<EventLog>,
+    }
+
+    #[async_trait]
+    impl Chain for Pruned {
+        async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+            if filter.from < self.first {
+                return Err(Error::Refused { code: 4444, message: "pruned history unavailable".to_owned() });
+            }
+            Ok(self.logs.iter().filter(|log| (filter.from..=filter.to).contains(&log.block.number)).cloned().collect())
+        }
+
+        async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {
+            Ok(Some(Header { block: BlockRef { number, hash: B256::ZERO }, parent: B256::ZERO, timestamp: NOW }))
+        }
+
+        async fn call(&self, _: Address, _: Bytes, _: B256) -> Result<Bytes, Error> {
+            Ok(B256::with_last_byte(1).to_vec().into())
+        }
+
+        fn chain_id(&self) -> u64 {
+            unreachable!()
+        }
+
+        async fn head(&self) -> Result<Header, Error> {
+            unreachable!()
+        }
+
+        async fn finalized(&self) -> Result<Header, Error> {
+            unreachable!()
+        }
+
+        async fn header_by_hash(&self, _: B256) -> Result<Option<Header>, Error> {
+            unreachable!()
+        }
+
+        async fn run_code(&self, _: Bytes, _: Bytes, _: B256) -> Result<Bytes, Error> {
+            unreachable!()
+        }
+
+        async fn transaction_count(&self, _: Address) -> Result<u64, Error> {
+            unreachable!()
+        }
+
+        async fn balance(&self, _: Address) -> Result<U256, Error> {
+            unreachable!()
+        }
+
+        async fn prepare(
+            &self,
+            _: &dyn Signer,
+            _: &TransactionRequest,
+            _: u64,
+            _: u32,
+        ) -> Result<SignedTransaction, Error> {
+            unreachable!()
+        }
+
+        async fn send(&self, _: &SignedTransaction) -> Result<(), Error> {
+            unreachable!()
+        }
+
+        async fn receipt(&self, _: B256) -> Result<Option<Receipt>, Error> {
+            unreachable!()
+        }
+
+        fn heads(&self) -> watch::Receiver<Header> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn with_pruned_logs_the_cluster_starts_at_the_oldest_question_that_the_endpoint_has() {
+        let logs = vec![asked(10, 0, NOW + 1), asked(40, 1, NOW + 1), asked(90, 2, NOW + 1)];
+        for (first, expected) in [(0, 10), (11, 40), (40, 40), (41, 90), (101, 100)] {
+            let chain = Pruned { first, logs: logs.clone() };
+            let mut search = search();
+            let outcome = block_on(search.run(&chain, Address::ZERO));
+            assert_eq!(outcome.is_err_and(|error| error.is_pruned_logs()), first > 0, "the operator gets a warning");
+            let mut start = 100;
+            block_on(search.lower(&chain, Address::ZERO, &mut start)).unwrap();
+            assert_eq!(start, expected, "logs from block {first} on");
+        }
     }
 
     #[test]
