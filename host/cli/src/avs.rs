@@ -1,16 +1,18 @@
 //! `eigenshift avs`: join an AVS; list, add, pause, resume and remove the AVSs of a running node, and show their logs.
 
 use std::io::IsTerminal;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use eigenshift_api::logs::Page;
+use eigenshift_engine::status::AvsStatus;
 use eigenshift_env::Env;
 use eigenshift_node::{AvsEntry, Phase};
 use eigenshift_service::join::one_line;
 use eigenshift_types::AvsId;
 
-use crate::client::{AdminClient, NodeArgs};
+use crate::client::{AdminClient, NodeArgs, NodeClient};
 use crate::leaving::{self, Step};
 use crate::{CliError, join, overview};
 
@@ -92,7 +94,7 @@ pub(crate) enum StartError {
 }
 
 /// Interval between requests for an AVS's phase or for new log lines.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long `add` and `resume` wait for the AVS to start running. An AVS that waits for its cluster may need longer.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -102,9 +104,14 @@ pub async fn run(command: AvsCommand) -> Result<(), CliError> {
         AvsCommand::Join(args) => Box::pin(join::run(*args)).await,
         AvsCommand::Describe(args) => join::describe(*args).await,
         AvsCommand::List(args) => list(&args).await,
-        AvsCommand::Add(args) => start(&args.avs, add_operation(args.bootstrap)).await,
+        AvsCommand::Add(args) => {
+            if start(&args.avs, add_operation(args.bootstrap)).await? && args.bootstrap {
+                print_start_block(&args.avs.node.config, &args.avs.name).await;
+            }
+            Ok(())
+        }
         AvsCommand::Pause(args) => pause(&args.node, &args.name).await,
-        AvsCommand::Resume(args) => start(&args, "resume").await,
+        AvsCommand::Resume(args) => start(&args, "resume").await.map(drop),
         AvsCommand::Remove(args) => {
             let NameArgs { name, node } = args.avs;
             let path = format!("/v1/avs/{name}/remove?force={}", args.force);
@@ -154,12 +161,34 @@ pub const fn add_operation(is_bootstrap: bool) -> &'static str {
     if is_bootstrap { "add?found=true" } else { "add" }
 }
 
-/// Adds or resumes an AVS, and waits until it runs or fails.
-async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
+/// Adds or resumes an AVS, and waits until it runs or fails. Returns whether it is running.
+async fn start(args: &NameArgs, operation: &str) -> Result<bool, CliError> {
     let admin = AdminClient::new(&args.node.config)?;
     let avs = &args.name;
     let () = admin.post(&format!("/v1/avs/{avs}/{operation}"), &()).await?;
-    wait_until_started(&admin, avs).await.map(drop)
+    wait_until_started(&admin, avs).await
+}
+
+pub fn say_start_block(avs: &AvsId, block: u64) {
+    println!("{avs} answers no question from before block {block}");
+}
+
+/// Prints the start block of a cluster that the running node has just bootstrapped. The bootstrap has succeeded, so a
+/// failure to read the block is no error.
+pub async fn print_start_block(config: &Path, avs: &AvsId) {
+    let Ok(node) = NodeClient::new(config) else { return };
+    let clock = Env::real().clock;
+    let deadline = clock.monotonic() + START_TIMEOUT;
+    while let Ok(status) = node.get::<AvsStatus>(&format!("/v1/avs/{avs}/status")).await {
+        if let Some(block) = status.start_block {
+            say_start_block(avs, block);
+        }
+        // The settings come with the cluster's first entry.
+        if status.settings.is_some() || clock.monotonic() >= deadline {
+            return;
+        }
+        clock.sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Waits until a starting AVS runs or fails, and prints the outcome. Returns whether it is running.

@@ -8,7 +8,7 @@ use eigenshift_engine::status::AvsStatus;
 use eigenshift_types::{B256, ClusterId};
 
 use crate::CliError;
-use crate::avs::wait_until_started;
+use crate::avs::{print_start_block, wait_until_started};
 use crate::client::AvsArgs;
 
 #[derive(Args, Debug)]
@@ -59,6 +59,10 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let cluster = status.cluster_id;
     println!("this node is in the successor: cluster {cluster}, epoch {epoch}");
+    // Only the new ledger has the final start block of a captured cluster's successor.
+    if captured.is_some() {
+        print_start_block(&args.avs.node.config, &avs).await;
+    }
     let section = node.section(&avs)?;
     if section.cluster_id.is_some() {
         println!("in your configuration, set cluster-id = \"{cluster}\"");
@@ -87,7 +91,7 @@ fn print_start(CapturedStart { terms, bundle, start_block }: &CapturedStart) {
     );
 }
 
-fn print_open_questions(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {
+fn print_open_questions(OpenAtLoss { are_answered, count, oldest, start_block }: &OpenAtLoss) {
     let consequence = if *are_answered {
         "The successor answers them, unless the contract has an answer or their deadline has passed. An operator that has lost its signing guard may sign one again"
     } else {
@@ -97,5 +101,8 @@ fn print_open_questions(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss)
     oldest.iter().for_each(|(question, tx)| println!("  question {question:<14} transaction {tx}"));
     if *count > oldest.len() {
         println!("  and {} later ones", count - oldest.len());
+    }
+    if let Some(block) = start_block {
+        println!("the successor answers no question from before block {block}");
     }
 }

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use clap::Args;
 use eigenshift_env::Env;
 use eigenshift_env::real::termination;
-use eigenshift_node::{Logs, NodeError};
+use eigenshift_node::{Logs, Node, NodeError};
 use eigenshift_plugin::{Compiler, compile};
 use eigenshift_service::{Reloader, Running, ServiceError, Startup, config};
 use eigenshift_types::AvsId;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::avs::{POLL_INTERVAL, say_start_block};
 use crate::shutdown::Shutdown;
 use crate::{CliError, systemd};
 
@@ -40,7 +41,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let hangups = signal(SignalKind::hangup()).map_err(RunError::Signals)?;
     // Start before decrypting the keys: with many AVSs, that takes longer than the watchdog timeout.
     systemd::start_watchdog();
-    let startup = Startup::read(&args.config)?.bootstrap(args.bootstrap)?;
+    let startup = Startup::read(&args.config)?.bootstrap(args.bootstrap.clone())?;
     let section = &startup.config().node;
     let logs = Logs::default();
     let filter = section.log.as_deref().unwrap_or("info");
@@ -56,6 +57,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         why = serving => Some(why),
         () = shutdown.begun() => None,
         () = reload_on_hangups(hangups, reloader.as_ref()) => None,
+        () = print_start_blocks(&node, args.bootstrap) => None,
     };
     if matches!(exit_error, Some(ServiceError::Fatal(_))) {
         shutdown.begin();
@@ -64,6 +66,24 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         shutdown.stop(&Env::real(), node, exit_error.is_none(), termination()).await;
     }
     exit_error.map_or(Ok(()), |why| Err(why.into()))
+}
+
+/// Prints the start block of each of these AVSs once its cluster exists. Never returns.
+async fn print_start_blocks(node: &Node, mut avss: Vec<AvsId>) {
+    let clock = Env::real().clock;
+    let start_block =
+        |avs: &AvsId| node.running(avs)?.read(|state| state.cluster.as_ref().map(|cluster| cluster.start_block));
+    while !avss.is_empty() {
+        clock.sleep(POLL_INTERVAL).await;
+        avss.retain(|avs| {
+            let Some(block) = start_block(avs) else { return true };
+            let avs = avs.clone();
+            // Output that nobody reads must not block the node.
+            let _ = std::thread::Builder::new().name("output".to_owned()).spawn(move || say_start_block(&avs, block));
+            false
+        });
+    }
+    std::future::pending().await
 }
 
 /// Reloads the clients of applications at each SIGHUP. Never returns.

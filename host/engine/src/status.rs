@@ -457,6 +457,10 @@ pub struct AvsStatus {
     pub members: Vec<MemberStatus>,
     /// None before the cluster's first entry is applied.
     pub settings: Option<Settings>,
+    /// The cluster answers no question from before this block. Absent before its first entry is applied, and from nodes of release 0.5
+    /// and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_block: Option<u64>,
     /// Nodes of release 0.5 and earlier do not report this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terms: Option<TermsStatus>,

@@ -178,7 +178,10 @@ impl Joining<'_> {
                     if let Some(operation) = operation {
                         let () = admin.post(&format!("/v1/avs/{id}/{operation}"), &()).await?;
                     }
-                    return avs::wait_until_started(&admin, id).await.map(drop);
+                    if avs::wait_until_started(&admin, id).await? && self.is_bootstrap {
+                        avs::print_start_block(self.config, id).await;
+                    }
+                    return Ok(());
                 }
                 Err(CliError::Client(ClientError::NoReply { .. })) => {}
                 Err(error) => return Err(error),

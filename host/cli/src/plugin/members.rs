@@ -24,6 +24,7 @@ pub(crate) struct View {
     pub cluster_id: ClusterId,
     pub members: Vec<MemberView>,
     pub settings: Option<SettingsView>,
+    pub start_block: Option<u64>,
     pub publisher_threshold: Option<u32>,
     pub bundles: BundlesStatus,
     #[serde(default)]

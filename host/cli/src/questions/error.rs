@@ -7,11 +7,11 @@ pub(crate) enum LookupError {
     #[error(
         "the cluster knows no question {name} ({members}). Its event may not be confirmed yet, or wait in the backlog \
          (`eigenshift task questions` says why); the plugin may not subscribe to it, or ignore it; it may be older \
-         than the cluster's `start-block`; or it ended too long ago. An index finds only questions with a task: \
-         try the transaction's hash. To see what the plugin does with a transaction, set RPC_URL to an endpoint of \
+         than the cluster's `start-block` ({start}); or it ended too long ago. An index finds only questions with a \
+         task: try the transaction's hash. To see what the plugin does with a transaction, set RPC_URL to an endpoint of \
          the AVS's chain, and run this in the plugin's project:\n{replay}"
     )]
-    UnknownQuestion { name: String, members: String, replay: String },
+    UnknownQuestion { name: String, members: String, start: String, replay: String },
     /// The members that replied run release 0.3 or earlier, which has no search.
     #[error("searching needs a node of release 0.4 or later: omit --search, --cause and --offset")]
     NoSearch,

@@ -46,7 +46,8 @@ pub(super) async fn run(args: &ExplainArgs) -> Result<(), CliError> {
         };
         let members = agreement.as_ref().map_or("says this node".to_owned(), Agreement::summary);
         let replay = replay.of_transaction(tx);
-        return Err(LookupError::UnknownQuestion { name: subject.to_string(), members, replay }.into());
+        let start = source.start_block().map_or("unknown".to_owned(), |block| block.to_string());
+        return Err(LookupError::UnknownQuestion { name: subject.to_string(), members, start, replay }.into());
     };
     let commands = replay.of_story(&story);
     if args.json {

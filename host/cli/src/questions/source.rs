@@ -98,6 +98,12 @@ impl Source {
         Ok((reply, Some(agreement)))
     }
 
+    /// The start block that most members report. Nodes of release 0.5 and earlier report none.
+    pub(super) fn start_block(&self) -> Option<u64> {
+        let blocks: Vec<u64> = self.members.iter().filter_map(|(_, view)| view.start_block).collect();
+        most_common(&blocks).copied()
+    }
+
     /// The ids of the source chains that most members read.
     pub(super) fn source_chains(&self) -> Vec<u64> {
         let ids = |view: &View| view.source_chains.iter().take(MAX_SOURCE_CHAINS).map(|chain| chain.id).collect();

@@ -172,7 +172,8 @@ async fn extra_long_ten_avss_with_full_limits_fit_the_budget_of_a_node_with_4_gi
     for number in 0..10 {
         let mut guest = filling_memory("(call $block (call $after (i64.const 2000000000)))");
         guest.manifest += &format!("time = \"{}\"\n[runtime]\nreuse-calls = 10000\n", ["10s", "1m"][number % 2]);
-        rig.add(&format!("full-{number}"), &guest.bundle()).success();
+        let said = rig.add(&format!("full-{number}"), &guest.bundle()).success();
+        assert!(said.contains("answers no question from before block ") || said.contains("still starting"), "{said}");
     }
     for task in 0..10 * BACKLOG {
         rig.send(&format!("full-{}", task % 10));

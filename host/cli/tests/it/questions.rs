@@ -283,6 +283,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     let url = workspace.url(bootstrap_node);
     let id = said.split_once("--cluster-id ").unwrap().1[..66].to_owned();
     assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
+    assert!(said.contains("the successor answers no question from before block "), "{said}");
     let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).success();
     assert!(said.contains(&id), "{said}");
     for number in [1, 2] {

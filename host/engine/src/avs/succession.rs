@@ -68,6 +68,9 @@ pub struct OpenAtLoss {
     /// The oldest open questions, each as `BLOCK:LOG_INDEX` with the hash of the transaction that emitted the event.
     #[cfg_attr(feature = "openapi", schema(value_type = Vec<Vec<String>>))]
     pub oldest: Vec<(String, B256)>,
+    /// The successor answers no question from before this block. Nodes of release 0.5 and earlier do not report this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_block: Option<u64>,
 }
 
 pub(super) fn recovery_error(why: impl std::fmt::Display) -> RequestError {
@@ -289,6 +292,7 @@ impl AvsHandle {
             let positions = plan.queue.waiting.keys().map(|id| id.position).chain(plan.queue.cursor);
             plan.start_block = positions.map(|position| position.block).fold(plan.start_block, u64::min);
         }
+        open.start_block = Some(plan.start_block);
         Ok((plan, open))
     }
 

@@ -208,6 +208,7 @@ impl AvsHandle {
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
             // The operator may copy them into a proposal, and they may have changed since `terms` was read.
             settings: state.settings.clone().inspect(|shown| drop(ctx.authority.pins.disputes(&shown.into()))),
+            start_block: state.cluster.as_ref().map(|cluster| cluster.start_block),
             terms,
             publisher_threshold: state.publisher_threshold,
             settings_revision: state.settings_revision,

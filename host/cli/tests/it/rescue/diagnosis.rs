@@ -73,6 +73,8 @@ pub async fn find_and_replay_the_panic(team: &Team) -> B256 {
     let unknown = B256::repeat_byte(7).to_string();
     let said = failed(&task(team, &["explain", &unknown]), "question-not-found");
     assert!(said.trim_end().ends_with(&format!("--tx {unknown}")), "{said}");
+    let start_block = said.split_once("`start-block` (").unwrap().1;
+    assert!(start_block.starts_with(|first: char| first.is_ascii_digit()), "{said}");
     tx.parse().unwrap()
 }
 
