@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine::avs::unlock::{Unlock, UnlockScope};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Closing;
@@ -278,6 +279,21 @@ pub async fn answers_soon(checker: &Checker, rule: &'static str) {
     sleep(Duration::from_secs(15).saturating_sub(start.elapsed())).await;
 }
 
+/// These operators run `task unlock --lost-guard` whenever their nodes ask for it.
+async fn unlock_lost_guards(cluster: Arc<Cluster>, operators: Vec<u64>) {
+    let scope = UnlockScope::LostGuard;
+    loop {
+        sleep(Duration::from_secs(2)).await;
+        for number in &operators {
+            let Some(avs) = cluster.operator(*number).handle() else { continue };
+            if avs.blocked_questions().iter().any(|blocked| blocked.scope == Some(scope)) {
+                let unlocked = avs.unlock(Unlock { scope, accept_two_answers: true }).await;
+                tracing::info!("operator {number} unlocks: {:?}", unlocked.map(|unlocked| unlocked.total));
+            }
+        }
+    }
+}
+
 /// Some operators lose their disks while questions are open. With `may_lag`, one survivor may have missed the last answers.
 async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, lost: usize, may_lag: bool) {
     let mut operators: Vec<&Operator> = cluster.operators.iter().collect();
@@ -314,6 +330,7 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
     let late = victims.last().map(|victim| victim.number).filter(|_| is_late);
     late.iter().for_each(|late| isolate(cluster, *late, 0, true));
     cluster.truth.begin_successor();
+    tokio::spawn(unlock_lost_guards(Arc::clone(cluster), victims.iter().map(|victim| victim.number).collect()));
     let skipped =
         cluster.recover(bootstrap_node, RecoverRequest::default()).await.open.filter(|open| !open.are_answered);
     if let Some(skipped) = skipped {

@@ -291,6 +291,13 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         workspace.set(number, "cluster-id", id.clone());
         operators.insert(number, workspace.start(number));
     }
+    // Three of the four operators suffice, so one unlock does.
+    let preview = ["task", "unlock", "--lost-guard"];
+    let covers_both = async || workspace.command(1, &preview).out.contains("unlocks 2 questions").then_some(());
+    workspace.until("the open questions need an unlock", covers_both).await;
+    let unlock = "eigenshift task unlock --lost-guard --accept-two-answers";
+    workspace.command(1, &unlock.split(' ').skip(1).collect::<Vec<_>>()).success();
+    done.insert(unlock.to_owned());
     let page = std::fs::read_to_string(root().join("docs/how-to/recover-a-cluster.md")).unwrap();
     assert_eq!(BTreeSet::from_iter(shell_commands(&page)), done);
 

@@ -169,7 +169,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let guard_path = options.guard;
     let guard_service = service.clone();
     let fresh = options.fresh;
-    let open_file = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
+    let head = Some(options.chain.heads().borrow().block.number).filter(|_| identity.epoch.0 > 0);
+    let open_file = move || Guard::open_at(&guard_env, &guard_path, owner, guard_service, fresh, head);
     let guard = io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??;
     if !group.check_guard(guard.writes()).await {
         return Err(GuardError::Reverted.into());

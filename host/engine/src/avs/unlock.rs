@@ -18,7 +18,7 @@ use crate::rpc::requests::{RequestCode, RequestError};
 use crate::signing::guard::blocked::Blocker;
 use crate::signing::guard::locks::{Permit, Question, Stored};
 use crate::signing::guard::{Guard, GuardError, SignedResponse};
-use crate::tasks::signer::lock_status::has_lost_guard;
+use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::inquiry;
 
 /// Each listed question costs a plugin call.
@@ -257,6 +257,7 @@ impl AvsHandle {
         let ctx = &self.ctx;
         let is_lost =
             |first_attempt: u64| has_lost_guard(state, ctx.identity.node, ctx.guard.predecessor, first_attempt);
+        let is_older = |id: QuestionId| predates_guard(state, ctx.guard.created_at_block, id.position.block);
         let open = state.tasks.values().filter(|task| task.is_live() || state.queue.waiting_for(task).is_some());
         let with_task = open.map(|task| Candidate {
             name: name_of(task),
@@ -266,7 +267,7 @@ impl AvsHandle {
             has_waited: task.created_at != task.first_created_at
                 || QuestionId::of_task(task).is_some_and(|id| state.queue.waiting.contains_key(&id)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
-            has_lost_guard: is_lost(task.first_created_at),
+            has_lost_guard: is_lost(task.first_created_at) || QuestionId::of_task(task).is_some_and(is_older),
         });
         let has_tables = state.settings.as_ref().is_some_and(|settings| settings.registry.tables().is_some());
         let deferred = state.queue.waiting.iter().filter(|(_, waiting)| waiting.task.is_none());
@@ -277,7 +278,7 @@ impl AvsHandle {
             table_time: has_tables.then_some(0),
             has_waited: true,
             is_certified: false,
-            has_lost_guard: waiting.former.is_some_and(|former| is_lost(former.first_created_at)),
+            has_lost_guard: waiting.former.is_some_and(|former| is_lost(former.first_created_at)) || is_older(*id),
         });
         with_task.chain(without_task).collect()
     }

@@ -200,6 +200,9 @@ pub struct Guard {
     writes: watch::Sender<u64>,
     /// The node from which the owner has inherited this guard, if that node [sealed](Self::seal) it.
     pub predecessor: Option<Owner>,
+    /// The chain's head when the file was created, if that was in a successor cluster. The guard does not know what its operator signed
+    /// in the predecessor.
+    pub(crate) created_at_block: Option<u64>,
     pub(crate) blocked: Arc<Blocked>,
 }
 
@@ -207,11 +210,24 @@ impl Guard {
     /// Opens the guard of `owner`. Creates the file only if `fresh` is true, which means that the node has just become a member. After an
     /// error the node must not sign.
     pub fn open(env: &Env, path: &Path, owner: Owner, service: Service, fresh: bool) -> Result<Self, GuardError> {
+        Self::open_at(env, path, owner, service, fresh, None)
+    }
+
+    /// Like [`Self::open`]. A file that this call creates stores `head` as [`Self::created_at_block`].
+    pub(crate) fn open_at(
+        env: &Env,
+        path: &Path,
+        owner: Owner,
+        service: Service,
+        fresh: bool,
+        head: Option<u64>,
+    ) -> Result<Self, GuardError> {
         if !fresh && !exists(env, path)? {
             return Err(GuardError::Missing);
         }
         let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
         let mut predecessor: Option<Owner> = None;
+        let mut created_at_block: Option<u64> = None;
         let mut writes = 0;
         database.write(|write| {
             writes = count::read(write)?;
@@ -230,8 +246,14 @@ impl Guard {
                 }
                 None if fresh => {
                     owners.insert("owner", frame::encode(VERSION, &owner).as_slice()).map_err(storage)?;
+                    if let Some(head) = head {
+                        owners.insert("created at", frame::encode(VERSION, &head).as_slice()).map_err(storage)?;
+                    }
                 }
                 None => return Err(GuardError::Missing),
+            }
+            if let Some(record) = owners.get("created at").map_err(storage)? {
+                created_at_block = Some(frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)?);
             }
             Ok(None)
         })?;
@@ -242,6 +264,7 @@ impl Guard {
             unlocks: watch::Sender::new(()),
             writes: watch::Sender::new(writes),
             predecessor,
+            created_at_block,
             blocked: Arc::default(),
         })
     }

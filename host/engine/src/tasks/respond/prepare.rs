@@ -16,7 +16,7 @@ use crate::diagnosis::findings::Step;
 use crate::logic::signer::SignError;
 use crate::signing::guard::SignedResponse;
 use crate::signing::guard::blocked::Blocker;
-use crate::tasks::signer::lock_status::has_lost_guard;
+use crate::tasks::signer::lock_status::{has_lost_guard, predates_guard};
 use crate::tasks::validate::check::check_not_barred;
 use crate::tasks::validate::view::ClusterView;
 
@@ -30,8 +30,11 @@ impl Responder {
             ClusterView { ctx, creator: Some(creator), authors: observes.then(|| self.observing.note_task(task)) };
         let attempt = ctx.authority.attempt(&candidate, &cluster).await?;
         let node = ctx.identity.node;
-        let has_lost_guard =
-            ctx.ledger.read(|state| has_lost_guard(state, node, ctx.guard.predecessor, task.first_created_at));
+        let has_lost_guard = ctx.ledger.read(|state| {
+            let is_older = |id: QuestionId| predates_guard(state, ctx.guard.created_at_block, id.position.block);
+            has_lost_guard(state, node, ctx.guard.predecessor, task.first_created_at)
+                || QuestionId::of_task(task).is_some_and(is_older)
+        });
         let signed = match attempt.action() {
             Action::Answer => self.sign_new(task, &attempt, has_lost_guard).await?,
             Action::Repeat => Box::pin(self.repeat(task, &attempt)).await?,

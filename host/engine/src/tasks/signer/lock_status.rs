@@ -1,6 +1,6 @@
 //! What this operator's signing guard allows for a question's next attempt.
 
-use eigenshift_ledger::{State, Task};
+use eigenshift_ledger::{Member, State, Task};
 use eigenshift_types::{B256, Certificate, NodeId};
 
 use crate::context::AvsContext;
@@ -49,11 +49,36 @@ pub(crate) fn has_lost_guard(state: &State, node: NodeId, predecessor: Option<Ow
     first_attempt <= inherited.map_or(member.joined_at, |last| last.joined_at)
 }
 
+/// Whether this operator may have answered a question of this block in a successor's predecessor, without its guard knowing.
+/// `created_at_block` is that of the guard. Before ledger version 5, no unlock could waive this rule, so it does not apply.
+pub(crate) fn predates_guard(state: &State, created_at_block: Option<u64>, block: u64) -> bool {
+    // Later questions are the successor's own, so an operator that joins much later signs them. A third of the members cannot backdate it.
+    let predates_successor = || {
+        let mut joins: Vec<u64> = state.members.values().map(Member::join_block).collect();
+        joins.sort_unstable();
+        joins.get(joins.len() / 3).is_none_or(|joined| block <= *joined)
+    };
+    created_at_block.is_some_and(|created| block <= created) && state.rules().locks_answers() && predates_successor()
+}
+
 #[cfg(test)]
 mod tests {
     use eigenshift_testing::ledger::Sim;
 
     use super::*;
+
+    #[test]
+    fn a_guard_that_was_created_in_a_successor_does_not_cover_the_predecessors_questions() {
+        let mut state = Sim::with(|settings| settings.ledger_version = 5).state().clone();
+        // The first member has backdated its join.
+        for (member, block) in state.members.values_mut().zip([0, 100, 101, 900]) {
+            member.pinned_block = Some(block);
+        }
+        assert!(predates_guard(&state, Some(900), 100));
+        assert!(!predates_guard(&state, Some(900), 500), "it was asked in the successor");
+        assert!(!predates_guard(&state, Some(50), 51), "the guard is from an earlier successor");
+        assert!(!predates_guard(&state, None, 1), "the guard is from a first cluster");
+    }
 
     #[test]
     fn only_the_guard_of_the_node_that_left_last_covers_earlier_questions() {

@@ -143,6 +143,20 @@ fn an_inherited_guard_names_its_former_owner_only_if_that_node_sealed_it() {
 }
 
 #[test]
+fn a_guard_keeps_the_block_of_its_creation_and_an_inherited_one_gets_none() {
+    let service = Service { avs: "avs".parse().unwrap(), chain_id: 1, service_manager: Address::ZERO };
+    for first in [None, Some(7)] {
+        let env = Env::simulated(&World::default(), 1);
+        let created = |node: u64, head: Option<u64>| {
+            Guard::open_at(&env, Path::new(PATH), owner(node), service.clone(), true, head).unwrap().created_at_block
+        };
+        assert_eq!([created(1, first), created(1, Some(8))], [first; 2]);
+        Guard::pass_on(&env, Path::new(PATH), owner(1), owner(2)).unwrap();
+        assert_eq!(created(2, Some(9)), first);
+    }
+}
+
+#[test]
 fn pruning_a_flagged_index_deletes_its_lock_and_blocks_no_newer_task() {
     let (_env, guard) = new_guard();
     let old = request(1, CLUSTER_INDEX_FLAG | 3);
