@@ -300,6 +300,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         shadows: Shadows::new(),
         reason: Mutex::default(),
         failure: Mutex::default(),
+        readings: Mutex::default(),
     });
     let aggregation_options = eigenshift_aggregation::Options {
         concurrency: env.threads.cores(),

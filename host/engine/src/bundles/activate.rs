@@ -18,7 +18,7 @@ use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::rollback::RollbackView;
 use super::shadow::{Shadows, Verdict};
-use super::sources::{check_former_lags, obstacle};
+use super::sources::{add_readings, check_former_lags, obstacle};
 use super::trial::{History, reason, rollback_target};
 use super::{Bundles, MAX_REASON_CHARS, is_revoked, last_approved, proposed, wanted};
 use crate::chain::operator_sets::Scope;
@@ -269,6 +269,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     let mut history: History = file.read().await.unwrap_or_default();
     ctx.authority.trust.lock().configured.extend(&history.configured);
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
+    driver.bundles.readings.lock().clone_from(&history.readings);
     let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
     // ledger may not change after that for a long time.
@@ -297,7 +298,11 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
-            Some((digest, loaded)) = driver.loads.next() => driver.loaded(digest, loaded),
+            Some((digest, loaded)) = driver.loads.next() => {
+                driver.loaded(digest, loaded);
+                // A bundle may load only after its activation, and the history needs its lags.
+                recorded_activations = None;
+            }
             () = ctx.env.clock.sleep(backoff.next_delay()), if !all_done => {}
         }
     }
@@ -313,6 +318,8 @@ async fn update_history(bundles: &Bundles, history: &mut History, file: &JsonFil
         history.configured.retain(|digest| state.publications.contains_key(digest));
     });
     ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
+    add_readings(bundles, &mut history.readings).await;
+    bundles.readings.lock().clone_from(&history.readings);
     if *history != before
         && let Err(why) = file.write(history).await
     {

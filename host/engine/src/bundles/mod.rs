@@ -57,6 +57,8 @@ pub(crate) struct Bundles {
     pub reason: Mutex<Option<String>>,
     /// The active bundle's latest failure. The ledger discards it when another bundle is activated.
     pub failure: Mutex<Option<String>>,
+    /// A copy from this node's version history.
+    pub readings: Mutex<sources::Readings>,
 }
 
 impl Bundles {

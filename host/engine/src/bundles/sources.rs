@@ -1,11 +1,12 @@
 //! The rules that source chains, task indexes and long calls add to the replacement of a bundle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_ledger::state::CLUSTER_INDEX_FLAG;
 use eigenshift_ledger::{Rules, State, Task, TriggerId};
 use eigenshift_types::{B256, CollectTree, TaskIndex};
+use serde::{Deserialize, Serialize};
 
 use super::Bundles;
 use crate::chain::feed::bounds;
@@ -97,11 +98,14 @@ fn last_cluster_index(state: &State, numbering: Option<Numbering>) -> Option<Tas
 }
 
 /// How a bundle reads one source chain's events.
-#[derive(Clone, Copy)]
-struct Reading {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Reading {
     lag: Duration,
     first_block: u64,
 }
+
+/// How the bundles that have been active read their source chains, by chain id. It never shrinks, and few bundles add to it.
+pub(super) type Readings = BTreeMap<u64, BTreeSet<Reading>>;
 
 /// Whether a bundle may read events that an earlier one has read with another lag.
 #[derive(Debug, PartialEq, Eq)]
@@ -141,6 +145,20 @@ async fn reading(bundles: &Bundles, digest: B256, chain_id: u64) -> Option<Readi
     Some(Reading { lag: events.lag, first_block })
 }
 
+/// Adds the loaded bundles that are or were active.
+pub(super) async fn add_readings(bundles: &Bundles, readings: &mut Readings) {
+    let ctx = &bundles.ctx;
+    let (active, mut digests) = ctx.ledger.read(|state| (state.bundle, state.former_bundles.clone()));
+    digests.push_back(active);
+    for digest in digests {
+        let lags = ctx.versions.get(digest).map(|logic| lags(logic.as_ref())).unwrap_or_default();
+        for chain_id in lags.into_keys() {
+            let found = reading(bundles, digest, chain_id).await;
+            readings.entry(chain_id).or_default().extend(found);
+        }
+    }
+}
+
 /// Refuses a bundle whose sweep would find answered events under new ids, because an earlier bundle had another `lag`.
 /// [`obstacle`] reports the refusal from then on.
 pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
@@ -150,7 +168,8 @@ pub(super) async fn check_former_lags(bundles: &Bundles, digest: B256) -> Result
     digests.push_back(active);
     for chain in logic.source_chains() {
         let Some(new) = reading(bundles, digest, chain.id()).await else { continue };
-        let mut earlier = Vec::new();
+        let mut earlier: Vec<Reading> =
+            bundles.readings.lock().get(&chain.id()).into_iter().flatten().copied().collect();
         for former in &digests {
             earlier.extend(reading(bundles, *former, chain.id()).await);
         }
@@ -191,6 +210,18 @@ pub(super) async fn are_readable(ctx: &AvsContext, digest: B256, time: u64) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bundles::trial::History;
+
+    #[test]
+    fn a_former_lag_outlasts_its_bundle_and_a_restart() {
+        let old = Reading { lag: Duration::from_secs(7), first_block: 0 };
+        let mut history = History::default();
+        history.readings.entry(10).or_default().insert(old);
+        history.update(&State::default());
+        let restored: History = serde_json::from_slice(&serde_json::to_vec(&history).unwrap()).unwrap();
+        let earlier: Vec<Reading> = restored.readings[&10].iter().copied().collect();
+        assert_eq!(overlap(Reading { lag: Duration::from_secs(8), ..old }, &earlier), Overlap::Yes);
+    }
 
     #[test]
     fn a_new_lag_needs_unread_blocks_and_the_old_lag_cannot_return() {

@@ -10,6 +10,8 @@ use eigenshift_ledger::state::first_index;
 use eigenshift_types::B256;
 use serde::{Deserialize, Serialize};
 
+use super::sources::Readings;
+
 /// Number of tasks before the upgrade that form the baseline.
 pub(super) const BASELINE_TASKS: usize = 128;
 
@@ -52,6 +54,9 @@ pub(super) struct History {
     /// configures another one, whoever signed them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub configured: BTreeSet<B256>,
+    /// The ledger and the disk keep only the latest versions, but a new one must respect the `lag` of all.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub readings: Readings,
 }
 
 impl History {
