@@ -70,7 +70,7 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         mapping(uint24 id => FeePrices) prices;
     }
 
-    /// @notice The sender of an answer got `amount` wei, as a transfer or else as a credit.
+    /// @notice The sender of an answer or sponsored question got `amount` wei, as a transfer or else as a credit.
     event Refunded(uint32 indexed index, address indexed sender, uint256 amount);
     /// @notice The question expired, and its payer got the fee back, as a transfer or else as a credit.
     event Reclaimed(uint32 indexed index, address indexed payer, uint256 amount);
@@ -116,6 +116,8 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     uint256 private constant DELEGATE_GAS = 2400;
     /// @dev Covers the end of an answer with three new credits, and `AvsBase`'s own margin for the callback.
     uint256 private constant SETTLEMENT_GAS = 130_000;
+    /// @dev What `refundsAsker` uses outside its measurement, with the transfer.
+    uint256 private constant ASK_REFUND_GAS = 12_000;
 
     address private immutable _firstOwner;
 
@@ -124,6 +126,14 @@ abstract contract Fees is AvsBase, ReceiptMeter {
     modifier onlyOwner() {
         _requireFeesOwner();
         _;
+    }
+
+    /// @dev For an external function that calls `_askSponsored`. The sponsorship refunds its gas to a listed sender.
+    modifier refundsAsker() {
+        uint256 startGas = gasleft();
+        uint32 index = count();
+        _;
+        if (count() > index && isRefundable(msg.sender)) _refundAsker(index, startGas);
     }
 
     /// @param checker must be deployed already
@@ -423,6 +433,23 @@ abstract contract Fees is AvsBase, ReceiptMeter {
         state.sponsoredToday = uint128(today);
         _debit(address(this), amount);
         return (address(this), amount);
+    }
+
+    /// @dev Pays what the sponsorship has left, so that the question stands. As for an answer, no branch depends on the
+    /// price.
+    function _refundAsker(uint32 index, uint256 startGas) private {
+        FeesStorage storage state = _feesStorage();
+        Terms memory current = terms();
+        uint256 limit = state.sponsoredPerDay;
+        uint256 left = _min(limit - _min(limit, state.sponsoredToday), credits(address(this)));
+        // An account with code can make many calls in one transaction.
+        uint256 intrinsicGas = msg.sender == tx.origin && msg.sender.code.length == 0 ? MIN_ANSWER_GAS : 0;
+        uint256 gasUsed = _min(intrinsicGas + ASK_REFUND_GAS + startGas - gasleft(), current.answerGas);
+        uint256 refund = _min(gasUsed * _min(tx.gasprice, block.basefee + current.maxTip) + 1, left);
+        if (refund == 0) return;
+        _drawSponsorship(refund);
+        emit Refunded(index, msg.sender, refund);
+        if (!_transfer(msg.sender, refund, 0)) _credit(msg.sender, refund);
     }
 
     /// @dev Keeps a `msg.value` that is counted twice from being paid out of other people's escrows.

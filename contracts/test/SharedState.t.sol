@@ -52,7 +52,7 @@ contract StateService is AvsBase, SharedState {
 contract SponsoredStateService is Fees, SharedState {
     constructor(ICertificateChecker checker) Fees(checker, msg.sender) {}
 
-    function advance() external {
+    function advance() external refundsAsker {
         _askSponsored(_beginStep(responseWindow()));
     }
 
@@ -265,6 +265,27 @@ contract SharedStateFeesTest is SharedStateKit {
         vm.revertToState(snapshot);
         paid.setFeePrices(Fees.FeePrices({gasPerByte: 0, extraGas: 120_001, dataFeePerByte: 0, nonrefundable: 0}));
         vm.assertEq(_refundedStep(0), refund + 120_000 * GAS_PRICE);
+    }
+
+    function test_theSponsorshipRefundsAListedSenderOfAdvance() public {
+        StateService service = avs;
+        // A transaction's recipient is warm.
+        vm.assertTrue(address(service).code.length > 0);
+        vm.prank(SENDER, SENDER);
+        uint256 startGas = gasleft();
+        service.advance();
+        uint256 cost = (21_000 + startGas - gasleft()) * GAS_PRICE;
+        uint256 refund = SENDER.balance - 1;
+        vm.assertTrue(refund <= cost && refund > cost - 2000 * GAS_PRICE);
+        vm.assertEq(paid.credits(address(paid)), 1 ether - paid.escrowed(0) - refund);
+        vm.assertEq(paid.reserved(), address(paid).balance);
+    }
+
+    function test_theRefundOfAdvanceStaysWithinTheDailyLimit() public {
+        paid.sponsor(uint128(paid.fee(0)) + 5);
+        vm.prank(SENDER, SENDER);
+        avs.advance();
+        vm.assertEq(SENDER.balance, 1 + 5);
     }
 
     function test_anExhaustedSponsorshipStopsNewStepsButNotTheOpenOne() public {
