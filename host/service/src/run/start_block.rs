@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use alloy_primitives::{Address, B256};
-use alloy_sol_types::{SolCall, SolEvent, sol};
+use alloy_primitives::Address;
+use alloy_sol_types::SolEvent;
+use eigenshift_chain::avs_base::{Answered, Asked, countCall, maxCallbackGasCall};
+use eigenshift_chain::calls::try_call;
 use eigenshift_chain::source::search::header;
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
 use eigenshift_env::Env;
@@ -17,23 +19,6 @@ use eigenshift_plugin::manifest::Trigger;
 use eigenshift_types::{Bundle, EventLog};
 
 use crate::config::AvsConfig;
-
-sol! {
-    struct Question {
-        uint32 index;
-        uint32 createdBlock;
-        uint64 deadline;
-        address consumer;
-        uint32 callbackGas;
-        bytes request;
-    }
-
-    event Asked(uint32 indexed index, Question question);
-    event Answered(uint32 indexed index, bytes response);
-
-    function count() returns (uint32);
-    function maxCallbackGas() returns (uint32);
-}
 
 const PAGE_BLOCKS: u64 = 1_000;
 /// The cluster reads questions in chain order, so each earlier one delays the new ones.
@@ -96,14 +81,6 @@ fn lowest_start(triggers: &[Trigger], contract: Address, head: u64) -> u64 {
     triggers.iter().map(lowest).max().unwrap_or(0)
 }
 
-/// `None` if the contract has no such function.
-async fn call<C: SolCall>(chain: &dyn Chain, contract: Address, call: C, at: B256) -> Result<Option<C::Return>, Error> {
-    match chain.call(contract, call.abi_encode().into(), at).await {
-        Err(error) if !error.is_deterministic() => Err(error),
-        output => Ok(output.ok().and_then(|output| C::abi_decode_returns_validate(&output).ok())),
-    }
-}
-
 /// Reads an `AvsBase`'s events backwards, so that what it has found stays valid if the endpoint lacks older blocks.
 struct Search {
     head: Header,
@@ -124,8 +101,8 @@ impl Search {
 
     async fn run(&mut self, chain: &dyn Chain, contract: Address) -> Result<(), Error> {
         let at = self.head.block.hash;
-        let is_base = call(chain, contract, maxCallbackGasCall {}, at).await?.is_some();
-        if !is_base || call(chain, contract, countCall {}, at).await?.unwrap_or(0) == 0 {
+        let is_base = try_call(chain, contract, maxCallbackGasCall {}, at).await?.is_some();
+        if !is_base || try_call(chain, contract, countCall {}, at).await?.unwrap_or(0) == 0 {
             return Ok(());
         }
         let mut to = self.head.block.number;
@@ -187,14 +164,16 @@ impl Search {
     async fn is_answerable(&self, chain: &dyn Chain, contract: Address, block: u64) -> Result<bool, Error> {
         let asked = header(chain, block).await?;
         Ok(asked.timestamp > self.overdue_until
-            && call(chain, contract, countCall {}, asked.block.hash).await?.is_some())
+            && try_call(chain, contract, countCall {}, asked.block.hash).await?.is_some())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use alloy_primitives::B256;
     use alloy_primitives::{Bytes, U256};
     use async_trait::async_trait;
+    use eigenshift_chain::avs_base::Question;
     use eigenshift_chain::{Receipt, SignedTransaction, Signer, TransactionRequest};
     use eigenshift_types::BlockRef;
     use futures::executor::block_on;
