@@ -120,6 +120,8 @@ function status(members = 4) {
         { diagnosis: DIAGNOSES.working, count: 1, oldest: "70000:0", oldest_age_seconds: 1 },
       ],
     },
+    tally: [],
+    chain_time: 1000,
     head: { number: 70_002 },
     head_age_ms: 2000,
     endpoints: [

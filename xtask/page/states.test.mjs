@@ -123,6 +123,21 @@ export async function testViews(context, url) {
     assert.doesNotMatch(await tab.text("main"), /is rolled back|on trial/i);
   });
 
+  await check("the tally shows a contract's counts, missed questions and error", "", { replies: incident() }, async (tab) => {
+    const counts = { contract: hash(7, 40), block: 9, asked: 9, answered: 4, open: 3, expired: 2, oldest_open_time: 930 };
+    const report = (changes) =>
+      Object.assign(tab.replies, incident({ edit: (status) => (status.tally = [{ ...counts, ...changes }]) }));
+    await tab.has("#operators");
+    assert.deepEqual(await tab.all("#tally"), []);
+
+    report({ unchecked: 0, missed: [], error: null });
+    await tab.shows("#tally", "9 asked, 4 answered, 3 open, 2 expired", "70 s old");
+    assert.doesNotMatch(await tab.text("#tally"), /unchecked|missed|cannot/);
+
+    report({ unchecked: 5, missed: [{ cause: "filtered", count: 3, indexes: [[6, 7]] }], error: "no reply" });
+    await tab.shows("#tally", "5 unchecked", "3 missed (filtered): 6-7, …", "no reply");
+  });
+
   await check("shared state shows its size, its copies, and what this node lacks", "", { replies: incident() }, async (tab) => {
     const card = "#shared-state";
     const report = (changes, members) =>

@@ -1,7 +1,7 @@
 // The dashboard of one AVS: its headline and key figures, and the layout of the other parts.
 import { avsPath, get, usePoll } from "./api.js";
 import { Activity } from "./chart.js";
-import { Endpoints, Operators, Proposals, SharedState } from "./cluster.js";
+import { Endpoints, Operators, Proposals, SharedState, Tallies } from "./cluster.js";
 import { Groups } from "./diagnosis.js";
 import { age, capitalized, clock, count, plural, splitHeadline, version } from "./format.js";
 import { html } from "./preact.js";
@@ -56,6 +56,7 @@ function Dashboard({ avs, poll, filters, problem }) {
       <div class="columns">
         <${Questions} avs=${avs} groups=${status.questions.groups} filters=${filters} filter=${filter} />
         <div class="stack">
+          <${Tallies} status=${status} />
           <${Rollout} status=${status} />
           <${SharedState} status=${status} />
           <${Operators} status=${status} />

@@ -1,15 +1,38 @@
-// The cluster around the questions: operators, shared state, chain endpoints and proposed settings.
-import { age, bytes, capitalized, duration, isHash, nodeList, plural, printable } from "./format.js";
+// The cluster around the questions: the contracts' tally, operators, shared state, chain endpoints and proposed settings.
+import { age, bytes, capitalized, count, duration, isHash, nodeList, plural, printable } from "./format.js";
 import { html } from "./preact.js";
 import { Card, Copyable, Icon, Meter, Notice, Quote, ShortHex, ShortList } from "./widgets.js";
 
-/** @import { Endpoint, Member, ProposedSettings, StateStatus, Status } from "./types.js" */
+/** @import { Endpoint, Member, ProposedSettings, StateStatus, Status, Tally } from "./types.js" */
 
 const VISIBLE_MEMBERS = 8;
 /** Healthy members reply to each heartbeat, so shorter silences are noise. */
 const NOTABLE_SILENCE_MS = 2000;
 /** The engine's `StateStatus::MIN_COPIES`. */
 const MIN_COPIES = 3;
+
+/** @param {{ status: Status }} props */
+export function Tallies({ status: { tally, chain_time } }) {
+  /** @param {Tally["missed"][number]} missed */
+  const warning = ({ cause, count: size, indexes }) => {
+    const runs = indexes.map(([first, last]) => (first === last ? first : `${first}-${last}`));
+    const more = size > indexes.reduce((sum, [first, last]) => sum + last - first + 1, 0) ? ", …" : "";
+    return html`<p class="note bad">${count(size)} missed (${cause}): ${runs.join(", ")}${more}</p>`;
+  };
+  /** @param {Tally} entry */
+  const item = ({ contract, block, asked, answered, open, expired, unchecked, oldest_open_time, missed, error }) => {
+    const counts = Object.entries({ asked, answered, open, expired, ...(unchecked > 0 && { unchecked }) });
+    // The block is 0 until a count has succeeded.
+    return html`<li key=${contract}><div>
+      <div class="line"><b>Contract</b> <${ShortHex} value=${contract} /></div>
+      ${block > 0 && html`<p>${counts.map(([state, size]) => `${count(size)} ${state}`).join(", ")}</p>`}
+      ${oldest_open_time !== null && html`<p class="note">The oldest open one is ${age(Math.max(chain_time - oldest_open_time, 0))} old</p>`}
+      ${missed.map(warning)}
+      ${error && html`<p class="note bad">This node cannot count its questions now.</p><${Quote} text=${error} />`}
+    </div></li>`;
+  };
+  return tally.length > 0 && html`<${Card} id="tally" title="Tally"><ul class="rows">${tally.map(item)}</ul><//>`;
+}
 
 /** @param {{ status: Status }} props */
 export function Operators({ status }) {

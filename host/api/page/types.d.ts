@@ -110,6 +110,19 @@ export interface StateStatus {
   problem: string | null;
 }
 
+export interface Tally {
+  contract: Hex;
+  block: number;
+  asked: number;
+  answered: number;
+  open: number;
+  expired: number;
+  unchecked: number;
+  oldest_open_time: number | null;
+  missed: { cause: string; count: number; indexes: [number, number][] }[];
+  error: string | null;
+}
+
 export interface Status {
   node: number;
   leader: number | null;
@@ -126,6 +139,8 @@ export interface Status {
     headline: Headline;
     groups: DiagnosisGroup[];
   };
+  tally: Tally[];
+  chain_time: number;
   head: { number: number };
   head_age_ms: number;
   endpoints: Endpoint[];

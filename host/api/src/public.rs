@@ -21,6 +21,7 @@ use eigenshift_engine::status::{
 };
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{B256, Certificate, NodeId, TaskIndex};
+use futures::future::join;
 use http::header;
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -175,9 +176,16 @@ impl Drop for Turn {
     }
 }
 
-/// Runs a health check and attaches the report to the request.
-async fn with_health_report(State(public): State<Public>, mut request: Request, next: Next) -> Response {
-    let report = public.checker.check().await;
+/// Runs a health check and attaches the report to the request. If the path names an AVS, its tally is refreshed too. That costs RPC
+/// requests, so `/metrics` and the health check itself must not do it.
+async fn with_health_report(State(public): State<Public>, avs: AvsPath, mut request: Request, next: Next) -> Response {
+    let avs = avs.ok().and_then(|avs| public.avss.get(&avs).ok());
+    let tally = async {
+        if let Some(avs) = &avs {
+            avs.refresh_tally().await;
+        }
+    };
+    let (report, ()) = join(public.checker.check(), tally).await;
     request.extensions_mut().insert(report);
     next.run(request).await
 }

@@ -6,7 +6,10 @@ use clap::Args;
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::answers::reasons;
 use eigenshift_engine::describe_clock_skew;
-use eigenshift_engine::status::{AvsStatus, Cause, PendingStatus, SpendingStatus, StateStatus, TaskStatus};
+use eigenshift_engine::status::{
+    AvsStatus, Cause, PendingStatus, SpendingStatus, StateStatus, TallyStatus, TaskStatus,
+};
+use eigenshift_service::diagnosis::{describe_counts, excerpt};
 use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
 use crate::CliError;
@@ -67,6 +70,20 @@ fn print_state(state: &StateStatus) {
     println!("  held by {}", if holders.is_empty() { "no member that replies".to_owned() } else { holders.join(", ") });
     if let Some(why) = &state.problem {
         println!("  PROBLEM: {why}");
+    }
+}
+
+fn print_tally(tally: &TallyStatus, now: u64) {
+    println!("\ntally of contract {}", tally.contract);
+    // The block is 0 until a count has succeeded.
+    if tally.block > 0 {
+        println!("  at block {}: {}", tally.block, describe_counts(tally, now));
+    }
+    for missed in &tally.missed {
+        println!("  MISSED ({}) {missed}", missed.cause.name());
+    }
+    if let Some(error) = &tally.error {
+        println!("  CANNOT COUNT: {}", excerpt(error));
     }
 }
 
@@ -170,6 +187,9 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskInde
         println!("no member is healthy enough to lead, so leadership stays where it is; fix one of the members");
     }
     crate::settings::print_proposals(status);
+    for tally in &status.tally {
+        print_tally(tally, status.chain_time);
+    }
     crate::questions::print(&status.questions);
     println!("\ntasks: {} open, {} ended; the newest:", status.live_tasks, status.ended_tasks);
     for task in tasks {

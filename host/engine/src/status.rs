@@ -481,6 +481,12 @@ pub struct AvsStatus {
     pub ended_tasks: usize,
     #[serde(default)]
     pub questions: QuestionsStatus,
+    /// One entry for each contract that is an `AvsBase`. Nodes of release 0.5 and earlier do not report this.
+    #[serde(default)]
+    pub tally: Vec<TallyStatus>,
+    /// The timestamp that a block would have now, in Unix seconds. Nodes of release 0.5 and earlier do not report this.
+    #[serde(default)]
+    pub chain_time: u64,
     /// Events on this node since it started, as `event/code`.
     pub counters: BTreeMap<String, u64>,
     /// Why this node stopped applying entries, if it did.

@@ -2,7 +2,7 @@
 //!
 //! Each function returns a heading, followed by its details. All lines are bounded, printable ASCII.
 
-use eigenshift_engine::status::{Diagnosis, DiagnosisGroup, Party};
+use eigenshift_engine::status::{Diagnosis, DiagnosisGroup, Party, TallyStatus};
 use eigenshift_release::descriptor::printable;
 use eigenshift_types::NodeId;
 
@@ -44,6 +44,16 @@ pub fn describe_group(group: &DiagnosisGroup) -> Vec<String> {
     let name = oldest.as_deref().map_or(String::new(), |name| format!(", {},", excerpt(name)));
     let heading = format!("{count} {state}: {}; the oldest{name} is {oldest_age_seconds} s old", title(diagnosis));
     with_details(heading, diagnosis)
+}
+
+/// A contract's counts in one line. `now` is a block timestamp.
+#[must_use]
+pub fn describe_counts(tally: &TallyStatus, now: u64) -> String {
+    let TallyStatus { asked, answered, open, expired, unchecked, .. } = *tally;
+    let unchecked = if unchecked == 0 { String::new() } else { format!(", {unchecked} unchecked") };
+    let age = tally.oldest_open_time.map(|time| now.saturating_sub(time));
+    let oldest = age.map_or(String::new(), |age| format!("; the oldest open one is {age} s old"));
+    format!("{asked} asked, {answered} answered, {open} open, {expired} expired{unchecked}{oldest}")
 }
 
 fn with_details(heading: String, diagnosis: &Diagnosis) -> Vec<String> {
@@ -100,6 +110,17 @@ mod tests {
                 "who must act: the operators of nodes 1, 2",
                 "next step: x",
             ]
+        );
+    }
+
+    #[test]
+    fn counts_mention_unchecked_questions_and_the_oldest_only_if_there_are_any() {
+        let closed = TallyStatus { asked: 5, answered: 4, expired: 1, ..TallyStatus::default() };
+        assert_eq!(describe_counts(&closed, 100), "5 asked, 4 answered, 0 open, 1 expired");
+        let open = TallyStatus { asked: 10, open: 2, unchecked: 3, oldest_open_time: Some(30), ..closed };
+        assert_eq!(
+            describe_counts(&open, 100),
+            "10 asked, 4 answered, 2 open, 1 expired, 3 unchecked; the oldest open one is 70 s old"
         );
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::Env;
 use eigenshift_types::AvsId;
-use futures::future::join;
+use futures::future::join3;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -35,7 +35,7 @@ impl Check {
                 let found = avs.problems().await;
                 sender.send_replace(Some(found));
             };
-            join(check, avs.refresh_diagnosis()).await;
+            join3(check, avs.refresh_diagnosis(), avs.refresh_tally()).await;
         });
         Self { started_at: env.clock.monotonic(), problems }
     }

@@ -190,6 +190,8 @@ impl AvsHandle {
         let head_age_ms = millis(self.health.own.lock().head_age(now));
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();
+        let tally = self.tally();
+        let chain_time = self.chain_time();
         let source_chains = self.source_chains();
         let shared_map = self.shared_map.status();
         let terms = Some(terms::status(ctx));
@@ -219,6 +221,8 @@ impl AvsHandle {
             ended_tasks: state.ended.len(),
             counters: counters.iter().map(|((event, code), count)| (format!("{event}/{code}"), *count)).collect_tree(),
             questions,
+            tally,
+            chain_time,
             halted,
             spending,
             head: ctx.chain.heads().borrow().block,
