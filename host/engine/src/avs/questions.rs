@@ -191,6 +191,7 @@ impl AvsHandle {
         let ignored = counts.filter(|((event, _), _)| *event == Counter::EventIgnored.name());
         let ignored_events: u64 = ignored.map(|(_, count)| count).sum();
         let active_why = self.bundles.reason.lock().clone();
+        let tally = self.tally();
         self.read(|state| {
             let (backlog, asked_at) = self.backlog.size(state);
             let mut examiner = Examiner::new(self, state, &local);
@@ -215,8 +216,14 @@ impl AvsHandle {
             });
             let groups = groups.sorted();
             let outage = outage.map(|outage| outage.fault.cause);
-            let situation =
-                Situation { groups: &groups, is_halted, outage, last_answer_seconds_ago, last_loss_seconds_ago };
+            let situation = Situation {
+                groups: &groups,
+                tally: &tally,
+                is_halted,
+                outage,
+                last_answer_seconds_ago,
+                last_loss_seconds_ago,
+            };
             let first = survey.open.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let durable = &state.queue.durable;
             let (running, queued) = self.ctx.long_calls.counts();
