@@ -554,6 +554,7 @@ async fn a_node_reports_a_degraded_cluster_without_leaking_secrets() {
     };
     let said = workspace.until("the doctor finds nothing bad", is_healthy).await;
     assert!(said.contains("the operator is registered") && said.contains("reaches this node"), "{said}");
+    assert!(said.contains("note  price-oracle tally: the service manager is not an AvsBase"), "{said}");
 
     let gone = workspace.status(4).await.unwrap().node;
     // A stall may have marked the operator as down before.

@@ -1,5 +1,8 @@
-//! Checks whether the endpoints keep what an old question needs: its logs, and any state that the plugin reads.
+//! Checks whether the endpoints keep what an old question needs: its logs, and any state that the plugin reads. Also checks whether
+//! nodes can count the contract's questions.
 
+use eigenshift_chain::avs_base::maxCallbackGasCall;
+use eigenshift_chain::calls::try_call;
 use eigenshift_chain::registry::history::has_state;
 use eigenshift_chain::registry::table;
 use eigenshift_chain::{Chain, Error, Header, LogFilter};
@@ -23,6 +26,11 @@ pub(super) async fn check(operator: &Operator, settings: Option<&Settings>, dead
     findings.extend(check_table(operator, head).await);
     for finding in findings {
         report.add(&format!("{} history", operator.avs.id), finding);
+    }
+    // Other checks report an endpoint that fails.
+    if let Ok(None) = try_call(chain, operator.avs.service_manager, maxCallbackGasCall {}, head.block.hash).await {
+        let note = "the service manager is not an AvsBase, so nodes cannot check it for overlooked questions";
+        report.add(&format!("{} tally", operator.avs.id), Note(note.to_owned()));
     }
 }
 

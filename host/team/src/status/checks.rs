@@ -1,11 +1,11 @@
 //! Judges the facts. A failure keeps the AVS from working as launched; a warning is a risk that a team may accept.
 
 use eigenshift_engine::logic::observed::max_value_bytes;
-use eigenshift_service::diagnosis::enumerate;
+use eigenshift_service::diagnosis::{describe_counts, enumerate};
 use eigenshift_types::{Address, duration};
 use serde::Serialize;
 
-use super::facts::{Facts, OperatorFacts, OwnerKind, TableFacts};
+use super::facts::{Facts, OperatorFacts, OwnerKind, QuestionFacts, TableFacts};
 use super::schema::SchemaFacts;
 use crate::file::presets::is_standard_calculator;
 use crate::launch::FACTORY;
@@ -88,6 +88,7 @@ checklist! {
     "checker" => checker,
     "contract-owner" => contract_owner,
     "answers" => answers,
+    "questions" => questions,
     "schema" => schema,
     "fees" => fees,
     "refunds" => refunds,
@@ -206,6 +207,21 @@ fn answers(facts: &Facts) -> Outcome {
         "the contract is not based on AvsBase",
         "make sure that the digest covers the task, that repeated and late answers revert, and that each question calls `noteTable`",
     )
+}
+
+fn questions(facts: &Facts) -> Outcome {
+    let QuestionFacts { counts, error, chain_time, missed } = &facts.questions;
+    let text = match (counts, error) {
+        (Some(counts), _) => describe_counts(counts, *chain_time),
+        (None, Some(error)) => format!("cannot count them: {error}"),
+        (None, None) => "not counted without AvsBase, so nodes cannot check for overlooked questions".to_owned(),
+    };
+    // One member's word is not enough for a failure.
+    if !missed.is_empty() {
+        let fix = "see docs/operators/troubleshoot.md, \"Questions are missed\"";
+        return warning(format!("{text}; {}", enumerate(missed)), fix);
+    }
+    if error.is_some() { unchecked(text, "use another endpoint, or read the tally on a node's page") } else { ok(text) }
 }
 
 fn schema(facts: &Facts) -> Outcome {

@@ -1,8 +1,8 @@
 //! Reads a cluster's settings and members from the public listeners in its descriptor. Any member may be down, lagging or malicious.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use eigenshift_engine::status::AvsStatus;
+use eigenshift_engine::status::{AvsStatus, TallyStatus};
 use eigenshift_env::Env;
 use eigenshift_release::Descriptor;
 use eigenshift_release::descriptor::printable;
@@ -14,6 +14,9 @@ use futures::future::join_all;
 use super::facts::{Cluster, ClusterSettings, Member, Publishers};
 use super::schema::Structs;
 
+/// Bounds the reports of missed questions that one member adds.
+const MAX_MISSED_REPORTS: usize = 6;
+
 pub(super) type View = (ClusterSettings, Cluster);
 
 #[derive(Default)]
@@ -24,6 +27,8 @@ pub(super) struct Replies {
     pub plugin: Option<Structs>,
     /// Why the latest version was rolled back, if a member says that it was.
     pub rollback: Option<String>,
+    /// Each different report of missed questions, with the first member that sends it.
+    pub missed: Vec<String>,
     pub problems: Vec<String>,
 }
 
@@ -36,21 +41,28 @@ pub(super) async fn ask(env: &Env, descriptor: &Descriptor, service: &Service, r
     let mut plugins = Vec::new();
     let mut problems = Vec::new();
     let mut rollbacks = Vec::new();
+    let mut reporters = BTreeMap::new();
     for (url, result) in urls.into_iter().zip(results) {
         let plugin = result.as_ref().ok().and_then(|(_, status)| Structs::of_plugin(&status.bundles));
         let rollback = result.as_ref().ok().and_then(|(_, status)| status.questions.rollback.as_deref().map(printable));
+        let tally = result.iter().flat_map(|(_, status)| &status.tally);
+        let warnings: Vec<String> = tally.flat_map(TallyStatus::warnings).take(MAX_MISSED_REPORTS).collect();
         match result.map(|(_, status)| view(&status, service, registry, descriptor.cluster_id)) {
             Ok(Some(view)) => {
                 views.push((url.as_str(), view));
                 plugins.extend(plugin);
                 rollbacks.extend(rollback);
+                for warning in warnings {
+                    reporters.entry(warning).or_insert(url);
+                }
             }
             Ok(None) => problems.push(printable(&format!("{url} serves another cluster, or has not joined yet"))),
             Err(JoinError::NoMember(why)) => problems.push(printable(&format!("{url} sends no status: {why}"))),
             Err(error) => problems.push(printable(&format!("{url} sends no status: {error}"))),
         }
     }
-    Replies { plugin: most_common(&plugins).cloned(), rollback: rollbacks.pop(), ..majority(&views, problems) }
+    let missed = reporters.into_iter().map(|(warning, url)| printable(&format!("{url} says that {warning}"))).collect();
+    Replies { plugin: most_common(&plugins).cloned(), rollback: rollbacks.pop(), missed, ..majority(&views, problems) }
 }
 
 fn view(status: &AvsStatus, service: &Service, registry: Registry, cluster_id: Option<ClusterId>) -> Option<View> {
@@ -84,5 +96,5 @@ pub(super) fn majority(views: &[(&str, View)], mut problems: Vec<String>) -> Rep
     for (url, _) in views.iter().filter(|(_, view)| Some(view) != chosen) {
         problems.push(printable(&format!("{url} reports other settings or members than the rest")));
     }
-    Replies { view: chosen.cloned(), plugin: None, rollback: None, problems }
+    Replies { view: chosen.cloned(), problems, ..Replies::default() }
 }

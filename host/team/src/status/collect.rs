@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use eigenshift_chain::registry::slashing::Slashing;
 use eigenshift_chain::{Chain, Error, EthereumChain};
+use eigenshift_engine::count_questions;
 use eigenshift_env::files::{FileError, file_error, read_bounded};
 use eigenshift_ledger::Settings;
 use eigenshift_release::Descriptor;
@@ -16,12 +18,16 @@ use eigenshift_types::{Address, B256, Quorums, Service};
 
 use super::cluster::{self, Replies};
 use super::facts::{
-    ClusterSettings, ContractFacts, DescriptorFacts, Facts, OperatorFacts, Owner, OwnerKind, Publishers, TableFacts,
+    ClusterSettings, ContractFacts, DescriptorFacts, Facts, OperatorFacts, Owner, OwnerKind, Publishers, QuestionFacts,
+    TableFacts,
 };
 use crate::abi::Fees;
 use crate::calls as abi;
 use crate::operators::snapshot::{Newest, Snapshot, probe};
 use crate::{Lock, Team, TeamError, launch};
+
+/// A count reads the logs of a whole response window, which takes many pages on a fast chain.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reads the state of a launched AVS. `descriptor` defaults to the file that the launch writes.
 #[eigenshift_env::boxed]
@@ -32,7 +38,7 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
     let path = descriptor.map_or_else(|| launch::descriptor_path(team), Path::to_owned);
     let descriptor = tokio::task::block_in_place(|| read_descriptor(&path));
     let service = Service { avs: file.id.clone(), chain_id: file.chain_id, service_manager: snapshot.service_manager };
-    let Replies { view, plugin, rollback, problems } = match &descriptor {
+    let Replies { view, plugin, rollback, missed, problems } = match &descriptor {
         Ok(descriptor) => cluster::ask(&team.env, descriptor, &service, snapshot.registry()).await,
         Err(_) => Replies::default(),
     };
@@ -81,7 +87,20 @@ pub async fn collect(team: &Team, descriptor: Option<&Path>) -> Result<Facts, Te
         cluster,
         member_problems: problems,
         rollback,
+        // Last, because the endpoint may prune the snapshot's state during a slow count.
+        questions: questions(&snapshot, missed).await,
     })
+}
+
+async fn questions(snapshot: &Snapshot<'_>, missed: Vec<String>) -> QuestionFacts {
+    let team = snapshot.team;
+    let count = count_questions(&team.chain, snapshot.service_manager);
+    let (counts, error) = match team.env.timeout(COUNT_TIMEOUT, count).await {
+        Some(Ok(counts)) => (counts, None),
+        Some(Err(error)) => (None, Some(printable(&error.to_string()))),
+        None => (None, Some(format!("it takes more than {} seconds", COUNT_TIMEOUT.as_secs()))),
+    };
+    QuestionFacts { counts, error, chain_time: snapshot.head.timestamp, missed }
 }
 
 fn read_descriptor(path: &Path) -> Result<Descriptor, FileError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use eigenshift_engine::status::TallyStatus;
 use eigenshift_service::authority::Authority;
 use eigenshift_types::{Address, NodeId, Quorums, RegistryKind, Stake};
 use serde::Serialize;
@@ -18,6 +19,7 @@ pub struct Facts {
     /// The table checker, or this project's registry.
     pub checker: Address,
     pub contract: ContractFacts,
+    pub questions: QuestionFacts,
     pub schema: SchemaFacts,
     /// Who can slash, in words. Empty for `operator-registry`.
     pub slashing: Vec<String>,
@@ -74,6 +76,18 @@ pub struct ContractFacts {
     /// Whether it has the functions of `AvsBase`.
     pub has_base: bool,
     pub has_fees: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct QuestionFacts {
+    /// Read from the contract. `None` if it is not an `AvsBase`, or if the count has failed.
+    pub counts: Option<TallyStatus>,
+    /// Why the count has failed.
+    pub error: Option<String>,
+    /// The newest block's timestamp, in Unix seconds.
+    pub chain_time: u64,
+    /// One line for each different report of missed questions by a member.
+    pub missed: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]

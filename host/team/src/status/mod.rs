@@ -12,6 +12,6 @@ pub use checks::{CHECKS, Finding, Verdict, judge};
 pub use collect::collect;
 pub use facts::{
     Cluster, ClusterSettings, ContractFacts, DescriptorFacts, Facts, Member, OperatorFacts, Owner, OwnerKind,
-    Publishers, TableFacts,
+    Publishers, QuestionFacts, TableFacts,
 };
 pub use schema::{SchemaFacts, Structs};

@@ -72,6 +72,7 @@ fn ready() -> Facts {
             has_base: true,
             has_fees: true,
         },
+        questions: QuestionFacts::default(),
         schema: SchemaFacts {
             deployed: structs(1, "a"),
             artifact: Some(structs(1, "a")),
@@ -130,6 +131,8 @@ const CASES: &[Case] = &[
     (|f| f.contract.owner = Some(account(9)), &[("contract-owner", Warning)]),
     (|f| f.contract.owner = None, &[("contract-owner", CheckYourself)]),
     (|f| f.contract.has_base = false, &[("answers", CheckYourself)]),
+    (|f| f.questions.error = Some("no reply".to_owned()), &[("questions", CheckYourself)]),
+    (|f| f.questions.missed.push("3-5".to_owned()), &[("questions", Warning)]),
     (|f| f.schema.deployed = structs(2, ""), &[("schema", Failure)]),
     (|f| f.schema.plugin = Some(structs(0, "a")), &[("schema", Failure)]),
     (|f| f.schema.artifact = Some(structs(2, "b")), &[("schema", Failure)]),

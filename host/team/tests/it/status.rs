@@ -135,6 +135,8 @@ async fn a_stale_artifact_is_not_launched_and_changed_structs_fail_the_checklist
     write("contracts/FlightDelay.sol", &source);
     launch::run(&team, &delivery).await.unwrap();
     expect(&team, folder, &[("schema", Warning)]).await;
+    let questions = collect(&team, Some(folder)).await.unwrap().questions;
+    assert_eq!(questions.counts.as_ref().map(|counts| counts.asked), Some(0), "{questions:?}");
     write(
         "artifact.json",
         &artifact.replace("\"note\"", "\"remark\"").replace("\"bytecode\": \"0x", "\"bytecode\": \"0x5b"),
