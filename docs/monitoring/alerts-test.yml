@@ -503,3 +503,48 @@ tests:
             exp_annotations:
               summary: "The shared map of y is more than 90 % full"
               description: "Contact the AVS's team. Once the map is full, steps stop until the team raises `state.bytes` or removes entries. The limit of 250,000 keys cannot be raised."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_tally_missed{avs="x",instance="a",contract="0x1",cause="filtered"}'
+        values: 0 2
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: EigenShiftQuestionsMissed
+      - eval_time: 1m
+        alertname: EigenShiftQuestionsMissed
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a", contract: "0x1", cause: "filtered"}
+            exp_annotations:
+              summary: "a finds questions of x that nobody is answering: filtered"
+              description: "`eigenshift status` and the log name their indexes, and the remedy. Act before their deadline. If the plugin ignores them on purpose, silence the cause `ignored`."
+  - interval: 1m
+    input_series:
+      # b recovers after three minutes.
+      - series: 'eigenshift_events_total{avs="x",instance="a",event="tally-failure",code="chain"}'
+        values: 1+2x20
+      - series: 'eigenshift_events_total{avs="x",instance="b",event="tally-failure",code="chain"}'
+        values: 1 3 5 7x17
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: EigenShiftTallyFails
+      - eval_time: 16m
+        alertname: EigenShiftTallyFails
+        exp_alerts:
+          - exp_labels: {avs: "x", instance: "a"}
+            exp_annotations:
+              summary: "a has been unable to count the questions of x for 15 minutes"
+              description: "Missed questions go unnoticed meanwhile. The log shows the error. Check the endpoints in `rpc`."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_early_evictions_total{avs="x",instance="a",reason="ledger-full"}'
+        values: 0 0 1
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EigenShiftEarlyEviction
+      - eval_time: 2m
+        alertname: EigenShiftEarlyEviction
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "Tasks of x were released before their answers were final"
+              description: "The ledger is half full or short of operator sets, so a reorg could lose an answer. Check whether the chain finalizes blocks, and whether the endpoints in `rpc` report that."

@@ -65,6 +65,22 @@ groups:
         annotations:
           summary: "Questions of {{ $labels.avs }} are stuck: {{ $labels.cause }}. Who must act: {{ $labels.party }}"
           description: "`eigenshift task questions` shows the error, the next step and the nodes concerned. Send that to those who must act."
+      - alert: EigenShiftQuestionsMissed
+        expr: eigenshift_tally_missed > 0
+        annotations:
+          summary: "{{ $labels.instance }} finds questions of {{ $labels.avs }} that nobody is answering: {{ $labels.cause }}"
+          description: "`eigenshift status` and the log name their indexes, and the remedy. Act before their deadline. If the plugin ignores them on purpose, silence the cause `ignored`."
+      - alert: EigenShiftTallyFails
+        expr: sum by (avs, instance) (increase(eigenshift_events_total{event="tally-failure"}[5m])) > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} has been unable to count the questions of {{ $labels.avs }} for 15 minutes"
+          description: "Missed questions go unnoticed meanwhile. The log shows the error. Check the endpoints in `rpc`."
+      - alert: EigenShiftEarlyEviction
+        expr: sum by (avs) (increase(eigenshift_early_evictions_total[15m])) > 0
+        annotations:
+          summary: "Tasks of {{ $labels.avs }} were released before their answers were final"
+          description: "The ledger is half full or short of operator sets, so a reorg could lose an answer. Check whether the chain finalizes blocks, and whether the endpoints in `rpc` report that."
       - alert: EigenShiftIntakePaused
         expr: max by (avs) (max_over_time(eigenshift_questions_intake_paused[2m])) > 0
         annotations:

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use eigenshift_engine::counters::Counter;
-use eigenshift_engine::status::{AvsStatus, Cause, Party, StateStatus};
+use eigenshift_engine::status::{AvsStatus, Cause, MissCause, Party, StateStatus};
 use eigenshift_engine::times::{BOUNDS, Step};
 use eigenshift_engine::{AvsHandle, RequestTotals};
 use eigenshift_types::logic::{Usage, UsageTotals};
@@ -118,7 +118,13 @@ const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
 ];
 
 /// Events with a metric of their own: counter, metric name, help text and label.
-const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 7] = [
+const DEDICATED_EVENT_METRICS: [(Counter, &str, &str, &str); 8] = [
+    (
+        Counter::EarlyEviction,
+        "early_evictions",
+        "Times that this voter released tasks before their answers were final",
+        "reason",
+    ),
     (Counter::Loss, "transaction_losses", "Transactions that cost their sender more than came back", "reason"),
     (Counter::TriggerGivenUp, "triggers_given_up", "Slots and requests that ended without a result", "kind"),
     (Counter::Reorg, "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across"),
@@ -248,6 +254,7 @@ impl Collector for NodeMetrics {
             endpoints,
         )?;
         source_chains(encoder, &statuses, *now)?;
+        tally(encoder, &statuses)?;
         let signers = statuses.iter().flat_map(|([avs], status)| {
             status
                 .signers
@@ -329,6 +336,40 @@ fn source_chains(
     gauge(encoder, "source_chain_head_age_seconds", help, ages.into_iter())?;
     let help = "Whether questions and reads of a source chain wait for its next block or its endpoint";
     gauge(encoder, "source_chain_waiting", help, waits.into_iter())
+}
+
+/// Encodes what the contracts say about their questions.
+fn tally(encoder: &mut DescriptorEncoder<'_>, statuses: &[(Labels<1>, AvsStatus)]) -> fmt::Result {
+    let mut asked = Vec::new();
+    let mut states = Vec::new();
+    let mut ages = Vec::new();
+    let mut missed = Vec::new();
+    for ([avs], status) in statuses {
+        // The block is 0 until a count has succeeded.
+        for tally in status.tally.iter().filter(|tally| tally.block > 0) {
+            let contract = ("contract", tally.contract.to_string());
+            let with = |label: &'static str, value: &str| [avs.clone(), contract.clone(), (label, value.to_owned())];
+            let counts = [
+                ("answered", tally.answered),
+                ("open", tally.open),
+                ("expired", tally.expired),
+                ("unchecked", tally.unchecked),
+            ];
+            states.extend(counts.map(|(state, count)| (with("state", state), u64::from(count))));
+            for cause in MissCause::ALL {
+                let count = tally.missed.iter().find(|found| found.cause == *cause).map_or(0, |found| found.count);
+                missed.push((with("cause", cause.name()), u64::from(count)));
+            }
+            let age = tally.oldest_open_time.map_or(0, |time| status.chain_time.saturating_sub(time));
+            ages.push(([avs.clone(), contract.clone()], age));
+            asked.push(([avs.clone(), contract], u64::from(tally.asked)));
+        }
+    }
+    gauge(encoder, "tally_asked", "Questions that the contract has", asked.into_iter())?;
+    gauge(encoder, "tally_questions", "The contract's questions, by state", states.into_iter())?;
+    let help = "Time since the block of the contract's oldest open question, or 0";
+    gauge(encoder, "tally_oldest_open_age_seconds", help, ages.into_iter())?;
+    gauge(encoder, "tally_missed", "Open questions that the cluster has missed, by cause", missed.into_iter())
 }
 
 /// Encodes the duration histograms of the task steps.
