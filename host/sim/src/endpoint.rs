@@ -39,6 +39,8 @@ pub struct Missing {
     pub old_state: bool,
     /// It has pruned the logs before this block.
     pub logs_before: u64,
+    /// It silently omits the logs from the first of these blocks until before the second.
+    pub logs_between: (u64, u64),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -330,7 +332,9 @@ impl Chain for Endpoint {
         if to < filter.from {
             return Ok(Vec::new());
         }
-        let logs = self.chain.logs(&LogFilter { to, ..filter.clone() }).await?;
+        let mut logs = self.chain.logs(&LogFilter { to, ..filter.clone() }).await?;
+        let (first, end) = self.missing.lock().logs_between;
+        logs.retain(|log| !(first..end).contains(&log.block.number));
         let max = *self.max_logs.lock();
         if logs.len() > max && filter.from < to {
             return Err(Error::TooLarge { max, unit: "logs" });

@@ -25,6 +25,7 @@ use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
 use crate::notes::{Folder, Host};
 use crate::observer::ObserverMode;
 use crate::releases::Plugin;
+use crate::tally;
 
 /// The correct price for a task.
 pub fn price(task: TaskIndex) -> u64 {
@@ -234,6 +235,8 @@ pub struct Versions {
     pub plugin: Option<Plugin>,
     /// If set, the bundles stand for the releases of `notes`.
     pub notes: Option<Arc<Host>>,
+    /// If set, every bundle stands for this logic.
+    pub tally: Option<tally::Plugin>,
 }
 
 /// While this file exists, the operator lacks a secret that all versions but the first one need.
@@ -295,6 +298,9 @@ impl BundleStore for Versions {
         }
         if let Some(folder) = self.folder(digest, false) {
             return Ok(folder);
+        }
+        if let Some(plugin) = &self.tally {
+            return Ok(Arc::new(tally::Plugin { digest, ..plugin.clone() }));
         }
         if let Some(plugin) = &self.plugin {
             return Ok(Arc::new(plugin.load(digest)));

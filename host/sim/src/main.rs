@@ -15,6 +15,7 @@
 //! - `slow`: calls that take minutes. `slow_service`: the web service that they wait for.
 //! - `state`: shared state, with faults, changes and attacks. `notes`: the AVS for that.
 //! - `providers`: JSON-RPC endpoints that give wrong replies. `reads`: the real client's reads from them, and their judge.
+//! - `tally`: questions that a plugin or an endpoint hides, and an answer that a late reorg drops.
 //! - `captured`: a leader overwrites the other nodes' ledgers.
 //! - `batches`: the settings and the summary of a run with `--batch`, and the scenarios about batches.
 //! - `fees`: the operators' limits, the faults of `--fees`, and their scenarios. `replacements`: checks repricing.
@@ -75,6 +76,7 @@ mod state;
 mod statements;
 mod storm;
 mod tables;
+mod tally;
 mod traffic;
 mod truth;
 mod unsteady;
@@ -126,6 +128,8 @@ struct Options {
     state: Option<state::Plan>,
     /// If set, a leader overwrites the ledgers. The text is the arguments that select the plan.
     captured: Option<(String, captured::Plan)>,
+    /// If set, the run is this scenario about lost questions.
+    tally: Option<(&'static str, tally::Case)>,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// If set, the run only counts round trips, in this rotation mode.
@@ -201,6 +205,10 @@ fn options() -> Option<Options> {
                     options.captured = Some((format!("--scenario {name}"), captured::Plan::of(script)));
                     continue;
                 }
+                options.tally = tally::SCENARIOS.into_iter().find(|(known, _)| *known == name);
+                if options.tally.is_some() {
+                    continue;
+                }
                 if name == state::ATTACK_SCENARIO {
                     has_state = true;
                     options.adversary = true;
@@ -267,7 +275,7 @@ fn options() -> Option<Options> {
     if !(3..=max_nodes).contains(&options.nodes) {
         return None;
     }
-    if options.slow.is_some() || options.traffic {
+    if options.slow.is_some() || options.tally.is_some() || options.traffic {
         options.scheme = scheme.unwrap_or(Scheme::Ecdsa);
     }
     options.source_chain |= options.script.is_some_and(|name| name.starts_with(source_faults::SCENARIO_PREFIX));
@@ -408,6 +416,17 @@ async fn capture(options: &Options, how: &str, plan: captured::Plan) -> String {
     format!("{plan:?}\n{}", last_line(seed, &cluster.world, &summary))
 }
 
+/// Simulates one cluster that could lose questions. Returns what the run prints.
+async fn lose_questions(options: &Options, scenario: &str, case: tally::Case) -> String {
+    let seed = options.seed;
+    let scheme = if options.scheme == Scheme::Ecdsa { "" } else { " --scheme bls" };
+    let name = format!("cargo xtask sim --seed {seed} --scenario {scenario}{scheme} --verbose");
+    let cluster =
+        start_planned(options, name, case.cluster(), options.scheme, tally::OPERATORS, Truth::default()).await;
+    let summary = case.run(&cluster, &Dice::new(seed ^ 0xbad)).await;
+    last_line(seed, &cluster.world, &summary)
+}
+
 /// Simulates one cluster without faults. Returns its traffic.
 async fn count_traffic(options: &Options) -> String {
     let world = World::steady(traffic::ONE_WAY_DELAY);
@@ -427,6 +446,9 @@ async fn simulate(options: &Options) -> String {
     }
     if let Some((how, plan)) = &options.captured {
         return Box::pin(capture(options, how, *plan)).await;
+    }
+    if let Some((scenario, case)) = options.tally {
+        return Box::pin(lose_questions(options, scenario, case)).await;
     }
     if let Some(plan) = options.state {
         return Box::pin(share_state(options, plan)).await;

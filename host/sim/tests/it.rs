@@ -923,3 +923,24 @@ fn extra_long_seeds_with_slow_calls_are_deterministic() {
 fn delayed_questions_hold_up_no_other_and_count_as_no_failure() {
     passes("crowd-of-20-delayed");
 }
+
+#[test]
+fn questions_that_a_wrong_filter_hides_are_named_until_a_fix_answers_them() {
+    passes("tally-wrong-filter");
+}
+
+#[test]
+fn questions_that_a_wrong_is_answered_hides_are_named_until_a_fix_answers_them() {
+    passes_with(&["--scenario", "tally-wrong-is-answered", "--seed", "1"]);
+}
+
+#[test]
+fn questions_whose_logs_are_omitted_are_named_until_an_endpoint_serves_them() {
+    passes_with(&["--scenario", "tally-omitted-logs", "--seed", "2"]);
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_an_answer_that_a_reorg_drops_before_finality_is_sent_again_despite_later_tasks_and_restarts() {
+    passes("answer-dropped-before-finality");
+}

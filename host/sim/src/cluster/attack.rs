@@ -33,6 +33,16 @@ pub trait CustomAvs: std::fmt::Debug + Sync {
     fn logic(&self, cluster: &Cluster, operator: &Operator, env: &Env) -> Logic;
     fn adjust(&self, settings: &mut Settings);
     fn configure(&self, setup: &mut AvsSetup, cluster: &Cluster, operator: &Operator);
+
+    /// If set, the contract is that of `notes`, with this response window.
+    fn response_window(&self) -> Option<Duration> {
+        None
+    }
+
+    /// In blocks. `None` selects the usual depth.
+    fn finality_depth(&self) -> Option<u64> {
+        None
+    }
 }
 
 impl PartialEq for dyn CustomAvs {

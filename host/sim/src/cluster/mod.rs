@@ -261,9 +261,12 @@ impl Cluster {
             keys.push(set_up("keys", async { OperatorKeys::generate(&env, scheme) }).await);
         }
         let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), front_runner.address()]);
+        let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
+        let custom = attack.and_then(|attack| attack.custom);
+        let usual_depth = if kind == Kind::Shared { LATE_FINALITY_DEPTH } else { FINALITY_DEPTH };
         let options = EmbeddedOptions {
             block_interval: fees.block_interval,
-            finality_depth: if kind == Kind::Shared { LATE_FINALITY_DEPTH } else { FINALITY_DEPTH },
+            finality_depth: custom.and_then(|avs| avs.finality_depth()).unwrap_or(usual_depth),
             funded: accounts.collect(),
             ..EmbeddedOptions::default()
         };
@@ -282,13 +285,13 @@ impl Cluster {
         let (registry, certificate_checker) =
             set_up("the registry", registry::deploy(&by_owner, scheme, has_tables)).await;
         let submits = kind != Kind::Drawn || batch.is_some() || !dice.once_in(3);
-        let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
+        let step_window = attack.and_then(|attack| attack.state).map(|_| SHORT_EXPIRY);
         let service_manager = if has_source_chain {
             truth.expect_attacks();
             set_up("the contract", source_chain::deploy(&by_owner, certificate_checker)).await
-        } else if attack.is_some_and(|attack| attack.state.is_some()) {
+        } else if let Some(window) = custom.and_then(|avs| avs.response_window()).or(step_window) {
             truth.expect_attacks();
-            set_up("the contract", notes::deploy(&by_owner, certificate_checker, SHORT_EXPIRY)).await
+            set_up("the contract", notes::deploy(&by_owner, certificate_checker, window)).await
         } else if attack.is_some() {
             truth.expect_attacks();
             set_up("the contract", questions::deploy(&by_owner, certificate_checker)).await

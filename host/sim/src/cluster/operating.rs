@@ -78,7 +78,7 @@ impl Cluster {
         let join_mode = self.join_mode(operator, is_bootstrap_node, &self.settings);
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = self.oracle(operator, env, &chain);
-        let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None, notes: None });
+        let others = Arc::new(Versions { oracle: oracle.clone(), plugin: None, notes: None, tally: None });
         let logic = match self.attack {
             Some(Attack { custom: Some(avs), .. }) => avs.logic(self, operator, env),
             Some(Attack { state: Some(shape), .. }) => {
@@ -94,7 +94,8 @@ impl Cluster {
                     notebook: Arc::clone(&self.notebook),
                 });
                 let first = Arc::new(Folder::new(&host, oracle.digest, 0, false));
-                Logic::NativeVersions { first, others: Arc::new(Versions { oracle, plugin: None, notes: Some(host) }) }
+                let others = Arc::new(Versions { oracle, plugin: None, notes: Some(host), tally: None });
+                Logic::NativeVersions { first, others }
             }
             Some(Attack { manifest: Some(manifest), call_limits, .. }) => {
                 let plugin = Plugin {
@@ -113,7 +114,7 @@ impl Cluster {
                         env: env.clone(),
                     }),
                 };
-                let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()), notes: None });
+                let others = Arc::new(Versions { oracle, plugin: Some(plugin.clone()), notes: None, tally: None });
                 Logic::NativeVersions { first: Arc::new(plugin), others }
             }
             Some(Attack { style, observes, keys_by_task, reads_state, .. }) => {
