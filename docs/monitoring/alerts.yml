@@ -45,10 +45,10 @@ groups:
           summary: "Long calls of {{ $labels.avs }} have been queueing on {{ $labels.instance }} for 30 minutes"
           description: "Questions arrive faster than this node answers them. Check the service that the plugin calls, the CPU and memory of the node, and `max-concurrent-calls`."
       - alert: EigenShiftQuestionsGivenUp
-        expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow|answer-lost"}[15m])) > 0
+        expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow|answer-lost|expired"}[15m])) > 0
         annotations:
           summary: "Questions of {{ $labels.avs }} were closed without an answer: {{ $labels.reason }}"
-          description: "`eigenshift task questions` lists them; for `answer-lost`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
+          description: "`eigenshift task questions` lists them; for `answer-lost` and `expired`, the log does. For `rejected`, check the plugin: from ledger version 5, a fixed version reopens them. Otherwise their users must ask again. For `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
       - alert: EigenShiftQuestionsNeedYou
         expr: eigenshift_questions_stuck{party="this-operator"} > 0
         for: 5m

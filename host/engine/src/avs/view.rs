@@ -97,12 +97,10 @@ impl AvsHandle {
         self.queue.tally.status()
     }
 
-    /// Makes [`AvsHandle::tally`] current, unless it is only a few seconds old. Waits for at most a second.
+    /// Makes [`AvsHandle::tally`] current, unless it is only seconds old. Waits for at most a second.
     #[eigenshift_env::boxed]
     pub async fn refresh_tally(&self) {
-        if !self.tally().is_empty() {
-            self.queue.tally.refresh(&self.ctx, self.ctx.timeouts.audit_interval()).await;
-        }
+        self.queue.tally.refresh_status(&self.ctx).await;
     }
 
     #[must_use]

@@ -79,7 +79,7 @@ fn tally_gap(tally: &[TallyStatus], is_answering: bool) -> Option<(Progress, Str
     let total: u64 = all().map(|(_, missed)| u64::from(missed.count)).sum();
     let count = if total == 1 { "1 question".to_owned() } else { format!("{total} questions") };
     let party = match main.cause {
-        MissCause::NoEvent => "this node's operator",
+        MissCause::NoEvent | MissCause::Unknown => "this node's operator",
         MissCause::BeforeStart => "the users who asked",
         MissCause::Filtered | MissCause::Ignored | MissCause::CalledAnswered | MissCause::Forgotten => "the AVS's team",
     };

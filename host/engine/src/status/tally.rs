@@ -54,6 +54,9 @@ pub enum MissCause {
     Ignored,
     CalledAnswered,
     Forgotten,
+    /// A cause that only a later release knows.
+    #[serde(other)]
+    Unknown,
 }
 
 impl MissCause {
@@ -74,6 +77,7 @@ impl MissCause {
             Self::Filtered => "the plugin's event filters do not select `Asked`; the team must release a fix",
             Self::Ignored => "the plugin ignores them; the team must release a version that answers or rejects them",
             Self::CalledAnswered => "the plugin's `is-answered` contradicts the contract; the team must release a fix",
+            Self::Unknown => "see `eigenshift status` on that node",
             Self::Forgotten => {
                 "the cluster counts them as handled; a new plugin version may reopen them, or else they must be asked again"
             }
@@ -94,33 +98,28 @@ pub struct MissedQuestions {
 impl MissedQuestions {
     const MAX_RUNS: usize = 32;
 
-    /// `index` must be higher than the earlier ones.
-    pub(crate) fn add(&mut self, index: u32) {
-        self.count += 1;
-        let is_full = self.indexes.len() >= Self::MAX_RUNS;
-        match self.indexes.last_mut() {
-            Some([_, last]) if *last + 1 == index => *last = index,
-            _ if is_full => {}
-            _ => self.indexes.push([index; 2]),
+    /// `indexes` must ascend.
+    pub(crate) fn new(cause: MissCause, indexes: &[u32]) -> Self {
+        let runs = indexes.chunk_by(|index, next| index + 1 == *next).take(Self::MAX_RUNS);
+        let runs = runs.filter_map(|run| Some([*run.first()?, *run.last()?])).collect();
+        Self { cause, count: u32::try_from(indexes.len()).unwrap_or(u32::MAX), indexes: runs }
+    }
+
+    /// As in "3-7, 9 and 2 more".
+    pub(crate) fn names(&self) -> String {
+        let name = |[first, last]: &[u32; 2]| if first == last { first.to_string() } else { format!("{first}-{last}") };
+        let names = self.indexes.iter().map(name).collect::<Vec<_>>().join(", ");
+        let lengths = self.indexes.iter().map(|[first, last]| last.saturating_sub(*first).saturating_add(1));
+        match lengths.fold(self.count, u32::saturating_sub) {
+            0 => names,
+            unlisted => format!("{names} and {unlisted} more"),
         }
     }
 }
 
-/// As in "3-7, 9 and 2 more: the plugin ignores them; …".
 impl fmt::Display for MissedQuestions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut unlisted = self.count;
-        for (at, [first, last]) in self.indexes.iter().enumerate() {
-            write!(f, "{}{first}", if at == 0 { "" } else { ", " })?;
-            if last != first {
-                write!(f, "-{last}")?;
-            }
-            unlisted = unlisted.saturating_sub(last.saturating_sub(*first).saturating_add(1));
-        }
-        if unlisted > 0 {
-            write!(f, " and {unlisted} more")?;
-        }
-        write!(f, ": {}", self.cause.explanation())
+        write!(f, "{}: {}", self.names(), self.cause.explanation())
     }
 }
 
@@ -137,12 +136,8 @@ mod tests {
 
     #[test]
     fn missed_indexes_are_named_in_runs_of_bounded_number() {
-        let named = |indexes: &mut dyn Iterator<Item = u32>| {
-            let mut missed = MissedQuestions { cause: MissCause::Ignored, count: 0, indexes: Vec::new() };
-            indexes.for_each(|index| missed.add(index));
-            missed.to_string()
-        };
-        assert!(named(&mut [3, 4, 5, 9].into_iter()).starts_with("3-5, 9: the plugin ignores"));
-        assert!(named(&mut (0..200).step_by(2)).contains("60, 62 and 68 more: "));
+        let named = |indexes: &[u32]| MissedQuestions::new(MissCause::Ignored, indexes).to_string();
+        assert!(named(&[3, 4, 5, 9]).starts_with("3-5, 9: the plugin ignores"));
+        assert!(named(&Vec::from_iter((0..200).step_by(2))).contains("60, 62 and 68 more: "));
     }
 }

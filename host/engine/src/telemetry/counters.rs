@@ -88,7 +88,7 @@ impl Counter {
     pub fn initial_codes(self) -> Vec<&'static str> {
         match self {
             Self::Task => OUTCOME_NAMES.into(),
-            Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST]).collect(),
+            Self::Question => Closing::ALL.map(Closing::name).into_iter().chain([ANSWER_LOST, EXPIRED]).collect(),
             Self::EarlyEviction => vec![LEDGER_FULL],
             Self::Outvoted => vec!["step", "task"],
             Self::OwnResponse => vec!["in-certificate", "missed"],
@@ -103,6 +103,8 @@ impl Counter {
 /// The code of a question whose answer is in the ledger, but not on the finalized chain.
 pub(crate) const ANSWER_LOST: &str = "answer-lost";
 
+/// The code of a question that the contract no longer accepts an answer to, and that the ledger does not account for.
+pub(crate) const EXPIRED: &str = "expired";
 /// The code of tasks that a voter has released before their answers were final.
 pub(crate) const LEDGER_FULL: &str = "ledger-full";
 

@@ -95,7 +95,7 @@ pub struct ClusterConfig {
     /// Default: `round-robin`.
     /// Example: `rotation-order = "stake"`
     rotation_order: Option<Order>,
-    /// How many ended tasks the members keep in their state, 1 to 65536.
+    /// How many ended tasks the members keep in their state, 1 to 65536. They keep more while answers are not final.
     /// Default: `1024`.
     /// Example: `retention = 10000`
     retention: Option<u32>,

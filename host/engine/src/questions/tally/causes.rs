@@ -11,6 +11,7 @@ use eigenshift_types::{Address, BlockRef, Bytes, CollectTree, EventLog, Outcome}
 use super::book::Entry;
 use super::reader::Reader;
 use crate::chain::feed::{Event, Feed};
+use crate::context::AvsContext;
 use crate::context::blocks::polled_confirmed_number;
 use crate::questions::Queue;
 use crate::questions::state::Report;
@@ -18,6 +19,7 @@ use crate::status::{MissCause, MissedQuestions};
 use crate::tasks::errors::StepError;
 use crate::tasks::sources::assess::{Assessment, assess_or_refuse, find_event};
 use crate::tasks::sources::feeds::feeds;
+use crate::telemetry::counters::{Counter, EXPIRED};
 
 /// Questions about which one round asks the plugin.
 const MAX_ASSESSMENTS: usize = 1024;
@@ -77,7 +79,7 @@ pub(super) async fn examine(
     }
     let feeds = feeds(ctx).await?;
     let confirmed = polled_confirmed_number(ctx).await?;
-    let mut missed = BTreeMap::new();
+    let mut missed: BTreeMap<MissCause, Vec<u32>> = BTreeMap::new();
     let mut assessments = 0;
     let mut wanted = 0;
     for (index, entry) in suspects {
@@ -96,13 +98,13 @@ pub(super) async fn examine(
             }
         }
         if let Some(cause) = entry.cause {
-            missed.entry(cause).or_insert(MissedQuestions { cause, count: 0, indexes: Vec::new() }).add(index);
+            missed.entry(cause).or_default().push(index);
         }
         if holds_cursor(entry, start, cursor, sweeps) {
             found.hold = found.hold.or(Some(entry.position().max(cursor)));
         }
     }
-    found.missed = missed.into_values().collect();
+    found.missed = missed.iter().map(|(cause, indexes)| MissedQuestions::new(*cause, indexes)).collect();
     Ok(found)
 }
 
@@ -111,6 +113,24 @@ pub(super) async fn examine(
 fn holds_cursor(entry: &Entry, start: Position, cursor: Position, sweeps: bool) -> bool {
     let last = entry.id.map_or(Position { block: *entry.blocks.end(), log_index: u32::MAX }, |id| id.position);
     last >= cursor.max(start) && !(sweeps && entry.cause == Some(MissCause::Ignored))
+}
+
+/// Raises an alert for the questions that have expired unaccounted for. They may never have been named: the node may
+/// have been down, or the response window may be shorter than a round.
+pub(super) async fn report_expired(ctx: &AvsContext, contract: Address, expired: &[(u32, Option<QuestionId>)]) {
+    if expired.is_empty() {
+        return;
+    }
+    let feeds = feeds(ctx).await.unwrap_or_default();
+    let is_wanted = |id: &Option<QuestionId>| !id.is_some_and(|id| is_unsubscribed(&feeds, &stand_in(contract, id)));
+    let indexes: Vec<u32> = expired.iter().filter(|(_, id)| is_wanted(id)).map(|(index, _)| *index).collect();
+    if !indexes.is_empty() {
+        indexes.iter().for_each(|_| ctx.counters.add(Counter::Question, EXPIRED));
+        let names = MissedQuestions::new(MissCause::Unknown, &indexes).names();
+        tracing::warn!(
+            "these questions of {contract} have expired without an answer, and must be asked again: {names}"
+        );
+    }
 }
 
 /// As much of a question's event as filters look at.

@@ -20,6 +20,7 @@ use std::time::Duration;
 use alloy_sol_types::SolCall;
 use eigenshift_chain::avs_base::answerCall;
 use eigenshift_chain::{Chain, Error};
+use eigenshift_ledger::State;
 use eigenshift_ledger::queue::Position;
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, CollectTree, U256};
@@ -49,6 +50,8 @@ const MARGIN_BLOCKS: u64 = OVERLAP / 2;
 struct Summary {
     /// When the round began (monotonic). None before the first has ended.
     began: Option<Duration>,
+    /// The ledger's [`activity`] at that time.
+    activity: [u64; 3],
     contracts: Vec<TallyStatus>,
     /// The cursor may move up to the first block that was not read, and up to the first question that is not accounted for.
     unread: Position,
@@ -67,8 +70,18 @@ impl Tally {
         self.summary.borrow().contracts.clone()
     }
 
+    /// Refreshes the status for a reader. Anybody may ask for it, so an idle cluster does that less often.
+    pub async fn refresh_status(&self, ctx: &AvsContext) {
+        let Summary { activity: known, contracts, .. } = self.summary.borrow().clone();
+        let is_idle = known == ctx.ledger.read(activity);
+        if !contracts.is_empty() {
+            self.refresh(ctx, if is_idle { ctx.timeouts.scan_interval() } else { ctx.timeouts.audit_interval() / 5 })
+                .await;
+        }
+    }
+
     /// Starts a round unless the last one began within `max_age`, and waits briefly for it.
-    pub async fn refresh(&self, ctx: &AvsContext, max_age: Duration) {
+    async fn refresh(&self, ctx: &AvsContext, max_age: Duration) {
         let oldest = Some(ctx.now().saturating_sub(max_age));
         let mut summary = self.summary.subscribe();
         if summary.borrow().began < oldest {
@@ -77,6 +90,11 @@ impl Tally {
             ctx.env.timeout(REFRESH_TIMEOUT, renewed).await;
         }
     }
+}
+
+/// Changes when the cluster has ended a task or a question, or has activated a plugin version.
+const fn activity(state: &State) -> [u64; 3] {
+    [state.ends, state.queue.closings, state.activations]
 }
 
 /// How far the cursor may move toward `target`.
@@ -104,9 +122,12 @@ pub(super) async fn limit(queue: &Queue, target: Position) -> Position {
 /// Counts the questions of a contract once, without a cluster. Returns `None` if it is not an `AvsBase`.
 #[eigenshift_env::boxed]
 pub async fn count_questions(chain: &dyn Chain, contract: Address) -> Result<Option<TallyStatus>, Error> {
-    let Some(mut reader) = Reader::open(chain, contract, None).await? else { return Ok(None) };
+    let head = *chain.heads().borrow();
+    let Some(count) = Reader::probe(chain, contract, head).await? else { return Ok(None) };
+    let mut reader = Reader::open(chain, contract, head, count, None).await?;
     while reader.update(chain).await? {
-        if !reader.confirm(chain, |_| true).await? {
+        reader.confirm(chain, |_| true).await?;
+        if !reader.book.prune() {
             return Ok(Some(reader.counts()));
         }
     }
@@ -142,14 +163,18 @@ impl Watched {
     async fn round(&mut self, queue: &Queue, contract: Address, stored: Option<Checkpoint>) -> Result<bool, StepError> {
         let ctx = &queue.ctx;
         let chain = &*ctx.chain;
-        if self.reader.is_none() {
-            self.reader = Reader::open(chain, contract, stored).await?;
-        }
-        let Some(reader) = &mut self.reader else {
-            *self = Self { unread: Position::start_of(u64::MAX), ..Self::default() };
-            return Ok(false);
+        let reader = if let Some(reader) = &mut self.reader {
+            reader
+        } else {
+            let head = *chain.heads().borrow();
+            let Some(count) = Reader::probe(chain, contract, head).await? else {
+                *self = Self { unread: Position::start_of(u64::MAX), ..Self::default() };
+                return Ok(false);
+            };
+            self.unread = Position::default();
+            self.status.get_or_insert_with(|| TallyStatus { contract, ..TallyStatus::default() });
+            self.reader.insert(Reader::open(chain, contract, head, count, stored).await?)
         };
-        self.status.get_or_insert_with(|| TallyStatus { contract, ..TallyStatus::default() });
         if !reader.update(chain).await? {
             self.reader = None;
             return Ok(true);
@@ -162,7 +187,9 @@ impl Watched {
         if std::mem::replace(&mut self.activations, activations) != activations {
             reader.book.entries.values_mut().for_each(|entry| entry.cause = None);
         }
-        let must_reread = reader.confirm(chain, |entry| !entry.id.is_some_and(|id| accounted.contains(&id))).await?;
+        let expired = reader.confirm(chain, |entry| !entry.id.is_some_and(|id| accounted.contains(&id))).await?;
+        causes::report_expired(ctx, contract, &expired).await;
+        let must_reread = reader.book.prune();
         let found = causes::examine(queue, reader, &accounted).await?;
         let status = TallyStatus { missed: found.missed, ..reader.counts() };
         if self.status.as_ref().is_none_or(|known| known.missed != status.missed) {
@@ -184,26 +211,30 @@ pub(crate) async fn run(queue: Arc<Queue>, file: JsonFile) {
     let mut failures = Failures::new(Counter::TallyFailure, "failed to count the contract's questions");
     loop {
         let began = ctx.now();
+        let activity = ctx.ledger.read(activity);
         let mut delay = ctx.timeouts.tally_interval();
         let contracts = contracts(ctx);
         watched.retain(|contract, _| contracts.contains(contract));
         let before = stored.clone();
+        let mut outcome = Ok(());
         for contract in contracts {
             let known = watched.entry(contract).or_default();
             let has_more = Box::pin(known.round(&queue, contract, stored.get(&contract).copied())).await;
-            failures.record(&ctx.counters, ctx.now(), &has_more);
             match has_more {
                 Ok(true) => delay = ctx.timeouts.tick,
                 Ok(false) => {}
                 Err(error) => {
                     delay = delay.min(ctx.timeouts.scan_interval());
                     known.status.iter_mut().for_each(|status| status.error = Some(error.to_string()));
+                    outcome = Err(error);
                 }
             }
             stored.extend(known.reader.as_ref().map(|reader| (contract, reader.settled)));
         }
+        failures.record(&ctx.counters, ctx.now(), &outcome);
         tally.summary.send_replace(Summary {
             began: Some(began),
+            activity,
             contracts: watched.values().filter_map(|known| known.status.clone()).collect(),
             unread: watched.values().map(|known| known.unread).min().unwrap_or_default(),
             hold: watched.values().filter_map(|known| known.hold).min(),

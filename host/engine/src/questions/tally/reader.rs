@@ -5,7 +5,7 @@ use eigenshift_chain::avs_base::{Answered, Asked, countCall, isAnsweredCall, max
 use eigenshift_chain::calls::{Call, decode, read_all, try_call};
 use eigenshift_chain::source::search::boundary;
 use eigenshift_chain::{Chain, Error, Header};
-use eigenshift_ledger::queue::Position;
+use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256};
 
@@ -41,13 +41,22 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// None if the contract is not an `AvsBase`.
-    pub async fn open(chain: &dyn Chain, contract: Address, stored: Option<Checkpoint>) -> Result<Option<Self>, Error> {
-        let head = *chain.heads().borrow();
+    /// The count of a contract's questions. None if it is not an `AvsBase`.
+    pub async fn probe(chain: &dyn Chain, contract: Address, head: Header) -> Result<Option<u32>, Error> {
         if try_call(chain, contract, maxCallbackGasCall {}, head.block.hash).await?.is_none() {
             return Ok(None);
         }
-        let Some(count) = try_call(chain, contract, countCall {}, head.block.hash).await? else { return Ok(None) };
+        try_call(chain, contract, countCall {}, head.block.hash).await
+    }
+
+    /// `count` is the contract's count after the block `head`.
+    pub async fn open(
+        chain: &dyn Chain,
+        contract: Address,
+        head: Header,
+        count: u32,
+        stored: Option<Checkpoint>,
+    ) -> Result<Self, Error> {
         let filter = EventFilter { address: contract, topics0: vec![Asked::SIGNATURE_HASH, Answered::SIGNATURE_HASH] };
         let feed = Feed { filters: vec![filter], ..Feed::default() };
         let settled = match stored.filter(|stored| stored.index <= count) {
@@ -58,7 +67,7 @@ impl Reader {
             None => Box::pin(first_checkpoint(chain, contract, &feed, head, count)).await?,
         };
         let candidate = (head, settled);
-        Ok(Some(Self { contract, book: Book::new(settled), head, settled, candidate, feed, pager: Pager::default() }))
+        Ok(Self { contract, book: Book::new(settled), head, settled, candidate, feed, pager: Pager::default() })
     }
 
     /// Reads the contract at the polled head. Returns false if it no longer has the questions that were settled.
@@ -111,17 +120,18 @@ impl Reader {
     }
 
     /// Asks the contract about the entries that are past their deadline or that `is_doubtful` selects, because the endpoint may have
-    /// omitted their answers. Returns whether the next update is due at once.
+    /// omitted their answers. Returns the doubtful ones that it finds expired, in order.
     pub async fn confirm(
         &mut self,
         chain: &dyn Chain,
         is_doubtful: impl Fn(&Entry) -> bool + Send,
-    ) -> Result<bool, Error> {
+    ) -> Result<Vec<(u32, Option<QuestionId>)>, Error> {
         let now = self.head.timestamp;
         let entries = self.book.entries.iter().filter(|(_, entry)| !entry.is_expired());
         let entries = entries.filter(|(_, entry)| !entry.is_open(now) || is_doubtful(entry));
         let mut queue: Vec<_> = entries.map(|(index, entry)| (entry.confirmed_at, *index)).collect();
         queue.sort_unstable();
+        let mut expired = Vec::new();
         let indexes = queue.iter().map(|(_, index)| *index);
         for (index, is_answered) in
             answers(chain, self.contract, indexes, MAX_REQUESTS, Some(self.head.block.hash)).await?
@@ -130,9 +140,11 @@ impl Reader {
                 self.book.entries.remove(&index);
             } else if let Some(entry) = self.book.entries.get_mut(&index) {
                 entry.confirmed_at = Some(now);
+                expired.extend((entry.is_expired() && is_doubtful(entry)).then_some((index, entry.id)));
             }
         }
-        Ok(self.book.prune())
+        expired.sort_unstable();
+        Ok(expired)
     }
 
     /// Moves the settled checkpoint if it is due.
