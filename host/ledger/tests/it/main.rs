@@ -10,6 +10,7 @@
 mod authors;
 mod batches;
 mod bundles;
+mod crowding;
 mod delegated_joins;
 mod ecdsa;
 mod endings;
