@@ -9,3 +9,4 @@
 
 mod guard;
 mod releases;
+mod tally;
