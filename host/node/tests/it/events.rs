@@ -58,6 +58,12 @@ pub async fn emit(cluster: &Cluster, contracts: &[Address]) -> Vec<B256> {
     txs
 }
 
+pub async fn mine(cluster: &Cluster, blocks: u64) {
+    for _ in 0..blocks {
+        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
+    }
+}
+
 fn on_version_3() -> Plan {
     Plan { settings: |settings| settings.ledger_version = 3, ..Plan::of(1) }
 }
@@ -221,9 +227,7 @@ async fn version_3_drops_an_event_only_after_30_minutes_and_outside_the_rescan_r
     let new = emit(&cluster, &[contract]).await[0];
     tried_again(new).await;
     assert_eq!(dropped(), 0);
-    for _ in 0..70 {
-        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
-    }
+    mine(&cluster, 70).await;
     tried_again(new).await;
     assert_eq!(dropped(), 1);
     clock.skip(Duration::from_secs(1800));
@@ -290,9 +294,7 @@ async fn a_reorg_across_the_cursor_is_reported_and_later_events_get_their_tasks(
     let (Alone { cluster, .. }, [contract, _]) = listening(plan).await;
     emit(&cluster, &[contract]).await;
     tasks(&cluster, 1).await;
-    for _ in 0..70 {
-        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
-    }
+    mine(&cluster, 70).await;
     let cursor = wait(cluster.handle(0), "the cursor moves", |state| state.queue.cursor).await;
     let reports = || cluster.handle(0).counters().get("reorg", "cursor");
     assert_eq!(reports(), 0);

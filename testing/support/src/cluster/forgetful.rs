@@ -12,6 +12,7 @@ use eigenshift_chain::{
 use eigenshift_types::{Address, B256, Bytes, EventLog, U256, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::task;
 
 /// Hides parts of the chain from one operator. Without receipts, its chain looks reorganised. Without a block, its endpoint appears to lag.
 #[derive(Clone, Default)]
@@ -54,6 +55,23 @@ struct Hidden {
     replaced: BTreeMap<u64, B256>,
     /// The block whose state the first of equal contract reads returns, and the reads so far.
     misread: Option<(B256, BTreeSet<(B256, Bytes)>)>,
+    /// The block that the endpoint calls finalized, however the chain grows.
+    finalized: Option<u64>,
+    /// The endpoint has pruned the logs before this block.
+    first_logs: u64,
+    /// `None` unless a test records them.
+    reads: Option<Vec<Read>>,
+}
+
+/// A request for a header, logs, a receipt or a contract's output.
+#[derive(Clone, Debug)]
+pub struct Read {
+    /// The task that has sent it. Each of a node's loops has its own.
+    pub task: Option<task::Id>,
+    /// The name in [`Chain`].
+    pub method: &'static str,
+    /// Empty except for `call`.
+    pub calldata: Vec<u8>,
 }
 
 /// What an endpoint refuses.
@@ -78,6 +96,26 @@ impl Sight {
 
     pub fn scans(&self) -> u64 {
         self.0.lock().scans
+    }
+
+    /// Returns the reads since the last call. The first call starts the recording.
+    pub fn take_reads(&self) -> Vec<Read> {
+        self.0.lock().reads.replace(Vec::new()).unwrap_or_default()
+    }
+
+    fn record(&self, method: &'static str, calldata: &[u8]) {
+        if let Some(reads) = &mut self.0.lock().reads {
+            reads.push(Read { task: task::try_id(), method, calldata: calldata.to_vec() });
+        }
+    }
+
+    /// Keeps finality at this block. `None` lets it follow the chain again.
+    pub fn stall_finality(&self, block: Option<u64>) {
+        self.0.lock().finalized = block;
+    }
+
+    pub fn prune_logs_before(&self, block: u64) {
+        self.0.lock().first_logs = block;
     }
 
     pub fn refuse(&self, what: Option<Refuses>) {
@@ -199,6 +237,7 @@ impl Chain for Forgetful {
     }
 
     async fn head(&self) -> Result<Header, Error> {
+        self.sight.record("head", &[]);
         self.sight.check()?;
         let head = self.chain.head().await?;
         let lag = self.sight.0.lock().lag;
@@ -210,10 +249,16 @@ impl Chain for Forgetful {
     }
 
     async fn finalized(&self) -> Result<Header, Error> {
-        self.chain.finalized().await
+        self.sight.record("finalized", &[]);
+        let stalled = self.sight.0.lock().finalized;
+        match stalled {
+            Some(number) => self.chain.header_by_number(number).await?.ok_or(Error::NotFinalized),
+            None => self.chain.finalized().await,
+        }
     }
 
     async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {
+        self.sight.record("header_by_number", &[]);
         let mut header = self.chain.header_by_number(number).await?;
         if let Some(header) = &mut header
             && let Some(hash) = self.sight.0.lock().replaced.get(&number)
@@ -224,6 +269,7 @@ impl Chain for Forgetful {
     }
 
     async fn header_by_hash(&self, hash: B256) -> Result<Option<Header>, Error> {
+        self.sight.record("header_by_hash", &[]);
         self.sight.check()?;
         let is_hidden = {
             let mut hidden = self.sight.0.lock();
@@ -236,11 +282,13 @@ impl Chain for Forgetful {
     }
 
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        self.sight.record("run_code", &[]);
         let at = self.sight.block_to_read(at, &data);
         self.chain.run_code(code, data, at).await
     }
 
     async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        self.sight.record("call", &data);
         self.sight.check_refusal(Refuses::Getters(to)).map_err(|_| Error::Reverted(Bytes::new()))?;
         let at = self.sight.block_to_read(at, &data);
         let kept_states = self.sight.0.lock().kept_states;
@@ -255,7 +303,11 @@ impl Chain for Forgetful {
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         self.sight.0.lock().scans += 1;
+        self.sight.record("logs", &[]);
         self.sight.check_refusal(Refuses::Events)?;
+        if filter.from < self.sight.0.lock().first_logs {
+            return Err(Error::Refused { code: 4444, message: "pruned history unavailable".to_owned() });
+        }
         self.chain.logs(filter).await
     }
 
@@ -321,6 +373,7 @@ impl Chain for Forgetful {
     }
 
     async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
+        self.sight.record("receipt", &[]);
         let receipt = if self.sight.hides(tx) { None } else { self.chain.receipt(tx).await? };
         Ok(receipt.map(|receipt| Receipt { success: receipt.success && !self.sight.0.lock().reverted, ..receipt }))
     }

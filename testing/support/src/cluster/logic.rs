@@ -40,8 +40,8 @@ pub struct Probe {
     may_answer: watch::Sender<bool>,
     /// While this is false, the operator checks no responses.
     may_check: watch::Sender<bool>,
-    /// Whether the contract reports an answer, even without a transaction that the operator sees.
-    answered: watch::Sender<bool>,
+    /// The block from which the contract reports an answer, even without a transaction that the operator sees.
+    answered: watch::Sender<Option<u64>>,
     /// The chain as the operator sees it, while its node runs.
     chain: Arc<Mutex<Option<Forgetful>>>,
     /// Whether the logic fails when it is asked to choose the next leader.
@@ -79,7 +79,7 @@ impl Probe {
             calls: watch::Sender::new(0),
             may_answer: watch::Sender::new(true),
             may_check: watch::Sender::new(true),
-            answered: watch::Sender::new(false),
+            answered: watch::Sender::new(None),
             chain: Arc::default(),
             cannot_choose: watch::Sender::new(false),
             cheats: watch::Sender::new(false),
@@ -162,7 +162,11 @@ impl Probe {
     }
 
     pub fn set_answered(&self, answered: bool) {
-        self.answered.send_replace(answered);
+        self.answered.send_replace(answered.then_some(0));
+    }
+
+    pub fn set_answered_from(&self, block: u64) {
+        self.answered.send_replace(Some(block));
     }
 
     pub fn sees(&self, chain: Forgetful) {
@@ -360,13 +364,13 @@ impl TaskSubmission for Probe {
         }))
     }
 
-    async fn is_answered(&self, task: &Task, _: BlockRef) -> Result<bool, CallError> {
+    async fn is_answered(&self, task: &Task, at: BlockRef) -> Result<bool, CallError> {
         let chain = self.chain.lock().clone();
         let is_mined = match chain {
             Some(chain) => chain.has_mined(&payload(task.index, 0, &task.request)).await,
             None => false,
         };
-        Ok(is_mined || *self.answered.borrow())
+        Ok(is_mined || self.answered.borrow().is_some_and(|first| first <= at.number))
     }
 }
 
