@@ -61,6 +61,7 @@ mod schemas;
 mod shadows;
 mod signers;
 mod skipping_clock;
+mod stalled_finality;
 mod submissions;
 mod swap;
 mod tasks;
