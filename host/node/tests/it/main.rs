@@ -64,6 +64,7 @@ mod skipping_clock;
 mod stalled_finality;
 mod submissions;
 mod swap;
+mod tally;
 mod tasks;
 mod terms;
 mod thresholds;
