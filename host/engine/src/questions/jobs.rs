@@ -26,9 +26,9 @@ use crate::peers::approvals;
 use crate::rpc::requests::RequestCode;
 use crate::tasks::certificates::proofs::certificates;
 use crate::tasks::create::standing::is_stalled;
-use crate::tasks::create::{Firing, TaskCreator, TriggerError};
+use crate::tasks::create::{Firing, TaskCreator, TriggerError, Triggered};
 use crate::tasks::errors::StepError;
-use crate::tasks::sources::assess::{block_time, find_event};
+use crate::tasks::sources::assess::{ALREADY_ANSWERED, block_time, find_event};
 use crate::tasks::validate::complaints::complain;
 use crate::telemetry::counters::{ANSWER_LOST, Counter};
 use crate::telemetry::failures::Failures;
@@ -218,7 +218,11 @@ impl Jobs {
         if let Err(TriggerError::Plugin(delay @ CallError::RetryAfter(_))) = &created {
             ctx.refusals.note(&trigger, Some(delay), ctx.now());
         }
-        created.map(|_| Start::Started)
+        created.map(|created| match created {
+            // It waits until that answer is final. The ledger must show the attempt, or members would accuse the leader.
+            Triggered::Ignored { reason } if reason == ALREADY_ANSWERED => Start::Failed(reason),
+            _ => Start::Started,
+        })
     }
 }
 

@@ -199,7 +199,7 @@ async fn an_idle_tally_takes_one_request_per_round() {
     let round = async || {
         cluster.blocks(1).await;
         let head = cluster.chain.heads().borrow().block.number;
-        clock.skip(Duration::from_secs(6));
+        clock.skip(Duration::from_secs(31));
         handle.refresh_tally().await;
         until("a round", || handle.tally()[0].block >= head).await;
         handle.tally().remove(0)
