@@ -5,7 +5,6 @@ mod rollout;
 mod shared_map;
 pub(crate) mod stakes;
 mod stories;
-mod tally;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -26,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::diagnosis::causes::{Cause, Diagnosis, DiagnosisGroup, Headline, Party, Progress};
 use crate::diagnosis::findings::one_line;
+pub use crate::diagnosis::tally::{MissCause, MissedQuestions, TallyStatus};
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
 pub use crate::outbox::spending::{PendingStatus, SpendingStatus};
@@ -44,7 +44,6 @@ pub use stories::{
     AttemptRecord, Explanation, OperatorOutcome, OperatorState, QuestionKind, QuestionPage, QuestionRow,
     QuestionSearch, QuestionState, Story,
 };
-pub use tally::{MissCause, MissedQuestions, TallyStatus};
 pub use terms::TermsStatus;
 
 /// Names of earlier releases. These types now derive their own schemas.

@@ -1,7 +1,7 @@
 //! Says in one sentence whether an AVS answers its questions. Does no I/O.
 
 use crate::diagnosis::causes::{Cause, DiagnosisGroup, Headline, Progress};
-use crate::status::{MissCause, MissedQuestions, TallyStatus};
+use crate::diagnosis::tally::{MissCause, MissedQuestions, TallyStatus};
 
 /// For this many seconds, an answer or a loss describes the present.
 const RECENT_SECONDS: u64 = 300;

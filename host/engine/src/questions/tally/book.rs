@@ -9,7 +9,7 @@ use eigenshift_ledger::queue::{Position, QuestionId};
 use eigenshift_types::EventLog;
 use serde::{Deserialize, Serialize};
 
-use crate::status::{MissCause, TallyStatus};
+use crate::diagnosis::tally::{MissCause, TallyStatus};
 
 /// Later questions count as open, and get their entries when half of these are gone.
 const MAX_ENTRIES: usize = 65_536;

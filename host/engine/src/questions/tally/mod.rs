@@ -30,7 +30,7 @@ use super::Queue;
 use super::cursor::has_many_marks;
 use crate::chain::event_log::OVERLAP;
 use crate::context::AvsContext;
-use crate::status::TallyStatus;
+use crate::diagnosis::tally::TallyStatus;
 use crate::tasks::errors::StepError;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::failures::Failures;

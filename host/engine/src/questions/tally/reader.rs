@@ -13,7 +13,7 @@ use super::book::{Book, Checkpoint, Entry};
 use crate::chain::confirmed::final_number;
 use crate::chain::event_log::{OVERLAP, Pager};
 use crate::chain::feed::Feed;
-use crate::status::TallyStatus;
+use crate::diagnosis::tally::TallyStatus;
 
 /// Calls of `isAnswered` in one request: 100 KB, and 2 million gas.
 const CALLS_PER_REQUEST: usize = 512;
