@@ -89,10 +89,8 @@ async fn check(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>, why: Closing) -> Resu
     match why {
         Closing::Gone => is_gone(ctx, lookup).await,
         Closing::Answered => {
-            let Some(number) = confirmed_number(ctx).await? else { return Ok(false) };
-            let Some(header) = ctx.chain.header_by_number(number).await? else { return Ok(false) };
-            Ok(has_answer(ctx, lookup, task.as_ref(), header.block).await?
-                && Box::pin(may_forget(ctx, lookup, task.as_ref(), header.block)).await?)
+            let Some(seen) = confirmed_answer(ctx, lookup, task.as_ref()).await? else { return Ok(false) };
+            Box::pin(may_forget(ctx, lookup, task.as_ref(), seen)).await
         }
         Closing::Rejected => is_rejected(ctx, lookup, task.as_ref()).await,
         Closing::Deadline => has_run_out(ctx, id).await,
@@ -147,6 +145,17 @@ async fn is_gone(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>) -> Result<bool, Ste
         }
         None => Ok(is_far_ahead(chain, head, id.position.block).await?),
     }
+}
+
+/// The newest confirmed block, if the contract has an answer as of that block.
+async fn confirmed_answer(
+    ctx: &Arc<AvsContext>,
+    lookup: &Lookup<'_>,
+    task: Option<&Task>,
+) -> Result<Option<BlockRef>, StepError> {
+    let Some(number) = confirmed_number(ctx).await? else { return Ok(None) };
+    let Some(header) = ctx.chain.header_by_number(number).await? else { return Ok(None) };
+    Ok(has_answer(ctx, lookup, task, header.block).await?.then_some(header.block))
 }
 
 /// Whether the contract has an answer as of block `at`. Checks the event rather than the task, whose request a leader may have fabricated.
@@ -258,7 +267,9 @@ async fn is_rejected(ctx: &Arc<AvsContext>, lookup: &Lookup<'_>, task: Option<&T
     match task {
         Some(task) if !has_former_bundle(ctx, task) => Ok(is_result_refused(ctx, task).await?
             && has_own_index(ctx, task).await?
-            && !Box::pin(awaits_unlock(ctx, task)).await),
+            && !Box::pin(awaits_unlock(ctx, task)).await
+            // A plugin may refuse because somebody else has answered. The question then waits until that is final.
+            && !matches!(Box::pin(confirmed_answer(ctx, lookup, Some(task))).await, Ok(Some(_)))),
         Some(task) if task.is_unsettled() || !task.certificates.is_empty() => Ok(false),
         // The queue may also hold events that only an earlier plugin bundle subscribed to. Those count as rejected.
         _ => match lookup.selected(ctx).await? {

@@ -7,9 +7,9 @@ use eigenshift_engine::Timeouts;
 use eigenshift_ledger::queue::{Closing, QuestionId};
 use eigenshift_ledger::{Phase, Settings, State};
 use eigenshift_node::local::setup;
-use eigenshift_testing::cluster::{Cluster, Plan, wait, within_long};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within_long};
 use eigenshift_testing::wait::Wait;
-use eigenshift_types::logic::{CallError, Trigger};
+use eigenshift_types::logic::{CallError, SubmissionDecision, Trigger};
 use eigenshift_types::{Address, Outcome, Stake, TaskIndex};
 
 use crate::events::{emit, listening, mine};
@@ -166,5 +166,34 @@ async fn a_waiting_question_behind_the_cursor_is_closed_as_answered_only_when_th
     cluster.operators[0].sight.stall_finality(None);
     retry_until("the question is closed", usize::MAX).await;
     assert_eq!(closing(), Some(Closing::Answered));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plugin_that_refuses_to_submit_a_second_answer_does_not_reject_a_question_that_awaits_finality() {
+    let settings = |settings: &mut Settings| settings.expiry = Settings::new(settings.registry).expiry;
+    let plan = Plan { settings, submits: true, timeouts: scan_often, ..Plan::of(1) };
+    let (Alone { cluster, probe, .. }, [contract, _]) = listening(plan).await;
+    let handle = cluster.handle(0);
+    probe.hold_answers();
+    emit(&cluster, &[contract]).await;
+    let id = wait(handle, "its task", |state| state.tasks.values().find_map(QuestionId::of_task)).await;
+    until("the operator works on it", || probe.calls() > 0).await;
+    mine(&cluster, 70).await;
+    wait(handle, "the cursor passes it", |state| state.queue.has_passed(&id).then_some(())).await;
+
+    probe.set_answered_from(stall(&cluster) + 1);
+    cluster.blocks(3).await;
+    probe.decide_submissions(SubmissionDecision::Fail("it has an answer".to_owned()));
+    probe.release_answers();
+    let closing = || handle.read(|state| Some(state.queue.closed.iter().find(|closed| closed.id == id)?.why));
+    let attempts = || handle.read(|state| state.queue.waiting.get(&id).map_or(0, |waiting| waiting.attempts));
+    let limit = attempts() + 2;
+    let retry = async || {
+        handle.retry_questions(None).await.unwrap();
+        (closing().is_some() || attempts() >= limit).then_some(())
+    };
+    Wait::STEP.until_async("two more attempts", retry).await.unwrap();
+    assert_eq!(closing(), None);
     cluster.end().await;
 }

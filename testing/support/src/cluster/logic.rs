@@ -50,6 +50,8 @@ pub struct Probe {
     cheats: watch::Sender<bool>,
     /// Whether the logic submits an answer only when it must decide.
     hesitates: bool,
+    /// If set, `submit` returns it.
+    decision: watch::Sender<Option<SubmissionDecision>>,
     /// Whether the operator misbehaves as the requests in [`order`] tell it to. Honest operators do not.
     obeys: bool,
     /// The address to which it sends a transaction for each certified task. If `None`, it sends none.
@@ -84,6 +86,7 @@ impl Probe {
             cannot_choose: watch::Sender::new(false),
             cheats: watch::Sender::new(false),
             hesitates: false,
+            decision: watch::Sender::new(None),
             obeys,
             submits_to: None,
             timed: false,
@@ -151,6 +154,10 @@ impl Probe {
 
     pub fn hesitating(self) -> Self {
         Self { hesitates: true, ..self }
+    }
+
+    pub fn decide_submissions(&self, decision: SubmissionDecision) {
+        self.decision.send_replace(Some(decision));
     }
 
     pub fn fail_tasks(&self, error: Option<CallError>) {
@@ -353,6 +360,10 @@ impl TaskSubmission for Probe {
         is_final: bool,
         _: BlockRef,
     ) -> Result<SubmissionDecision, CallError> {
+        let decision = self.decision.borrow().clone();
+        if let Some(decision) = decision {
+            return Ok(decision);
+        }
         if self.hesitates && !is_final {
             return Ok(SubmissionDecision::NotYet);
         }
