@@ -6,7 +6,7 @@ use alloy_sol_types::SolEvent;
 use eigenshift_chain::avs_base::Asked;
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
-use eigenshift_types::{Address, BlockRef, Bytes, CollectTree, EventLog, Outcome};
+use eigenshift_types::{Address, BlockRef, Bytes, EventLog, Outcome};
 
 use super::book::Entry;
 use super::reader::Reader;
@@ -27,9 +27,9 @@ const MAX_ASSESSMENTS: usize = 1024;
 const MAX_WANTED: usize = 8;
 
 /// The questions that the cluster is working on, or has rejected or given up. `head` is the block of the contract's count.
-pub(super) fn accounted(state: &State, head: u64) -> BTreeSet<QuestionId> {
+pub(super) fn accounted(state: &State, head: u64) -> impl Iterator<Item = QuestionId> {
     let queue = &state.queue;
-    let is_under_way = |task: &&Task| match &task.phase {
+    let is_under_way = move |task: &&Task| match &task.phase {
         Phase::Closed(Outcome::Finalized { block, .. }) => task.disputed || block.number > head,
         // Another program sends the results of this AVS.
         Phase::Closed(outcome) => *outcome == Outcome::Done,
@@ -38,7 +38,7 @@ pub(super) fn accounted(state: &State, head: u64) -> BTreeSet<QuestionId> {
     let running = state.tasks.values().filter(is_under_way).filter_map(QuestionId::of_task);
     let rejected = queue.durable.declined.iter().filter(|(_, declined)| declined.why == Closing::Rejected);
     let given_up = queue.closed.iter().filter(|closed| closed.why.leaves_unanswered()).map(|closed| closed.id);
-    running.chain(queue.waiting.keys().copied()).chain(rejected.map(|(id, _)| *id)).chain(given_up).collect_tree()
+    running.chain(queue.waiting.keys().copied()).chain(rejected.map(|(id, _)| *id)).chain(given_up)
 }
 
 /// What [`examine`] has found.
@@ -152,7 +152,8 @@ async fn verdict(queue: &Queue, id: QuestionId, at: BlockRef) -> Result<Option<M
     let Some(event) = find_event(ctx, &id).await? else { return Ok(None) };
     let assessed = assess_or_refuse(ctx, &event, at).await;
     // The question may have got its task during this round.
-    let is_forgotten = |state: &State| state.intake(&id) == Intake::Taken && !accounted(state, at.number).contains(&id);
+    let is_forgotten =
+        |state: &State| state.intake(&id) == Intake::Taken && !accounted(state, at.number).any(|known| known == id);
     Ok(match assessed {
         Ok(Assessment::Unwanted) => Some(MissCause::Ignored),
         Ok(Assessment::Answered) => Some(MissCause::CalledAnswered),

@@ -181,7 +181,8 @@ impl Watched {
         }
         let (activations, accounted) = ctx.ledger.read(|state| {
             let has_entries = !reader.book.entries.is_empty();
-            let accounted = has_entries.then(|| causes::accounted(state, reader.head.block.number));
+            let accounted: Option<BTreeSet<_>> =
+                has_entries.then(|| causes::accounted(state, reader.head.block.number).collect_tree());
             (state.activations, accounted.unwrap_or_default())
         });
         if std::mem::replace(&mut self.activations, activations) != activations {
