@@ -506,11 +506,14 @@ tests:
   - interval: 1m
     input_series:
       - series: 'eigenshift_tally_missed{avs="x",instance="a",contract="0x1",cause="filtered"}'
-        values: 0 2
+        values: 0 2x7
+      # The next round finds the event.
+      - series: 'eigenshift_tally_missed{avs="x",instance="b",contract="0x1",cause="no-event"}'
+        values: 0 1x5 0x1
     alert_rule_test:
-      - eval_time: 0m
+      - eval_time: 6m
         alertname: EigenShiftQuestionsMissed
-      - eval_time: 1m
+      - eval_time: 8m
         alertname: EigenShiftQuestionsMissed
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a", contract: "0x1", cause: "filtered"}

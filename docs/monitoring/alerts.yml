@@ -67,6 +67,8 @@ groups:
           description: "`eigenshift task questions` shows the error, the next step and the nodes concerned. Send that to those who must act."
       - alert: EigenShiftQuestionsMissed
         expr: eigenshift_tally_missed > 0
+        # Longer than one round of the tally: a reorg or an endpoint's late logs can hide the newest question from it.
+        for: 7m
         annotations:
           summary: "{{ $labels.instance }} finds questions of {{ $labels.avs }} that nobody is answering: {{ $labels.cause }}"
           description: "`eigenshift status` and the log name their indexes, and the remedy. Act before their deadline. If the plugin ignores them on purpose, silence the cause `ignored`."
