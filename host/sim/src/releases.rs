@@ -46,6 +46,8 @@ pub const SLOT_BLOCKS: u64 = 120;
 pub const DAY: Duration = Duration::from_secs(86_400);
 /// Flipped in a response's task index, which the contract ignores. That gives each question a second valid answer.
 const VARIANT_BIT: TaskIndex = 1 << 30;
+/// Every release's `combine` accepts it.
+const WRONG_VALUE: B256 = B256::repeat_byte(0xbb);
 
 /// The features that all releases of a run share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +84,8 @@ pub enum Bug {
     WorkTraps,
     WorkRefuses,
     CombineTraps,
+    /// `observe` reports [`WRONG_VALUE`], and nobody gets to sign it.
+    WrongObservation,
     ClaimsAnswered,
     SubmitFails,
     SubmitTraps,
@@ -291,7 +295,10 @@ impl Callbacks for Plugin {
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
-        if matches!(self.hold(&decode(&task.request)?), Some(Hold::Signers(last)) if self.operator > last) {
+        let request = decode(&task.request)?;
+        if self.bug(&request) == Some(Bug::WrongObservation)
+            || matches!(self.hold(&request), Some(Hold::Signers(last)) if self.operator > last)
+        {
             return Err(unavailable("this operator is overloaded"));
         }
         let sign = |payload: &Bytes| -> Result<Signable, CallError> {
@@ -344,6 +351,9 @@ impl Observer for Plugin {
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
         self.call_service(&question.request, question.reference_block, None).await?;
         self.work(&question.request)?;
+        if self.bug(&decode(&question.request)?) == Some(Bug::WrongObservation) {
+            return Ok(WRONG_VALUE.into());
+        }
         Ok(self.fetch(&question.request).await?.into())
     }
 
@@ -356,7 +366,8 @@ impl Observer for Plugin {
         if self.manifest.agrees && seen.iter().any(|seen| seen.value.as_ref() != truth.as_slice()) {
             fail("operators sign only a value that the threshold's stake has reported", format_args!("{seen:?}"));
         }
-        self.responses(task, truth)
+        let is_misled = seen.iter().any(|seen| seen.value.as_ref() == WRONG_VALUE.as_slice());
+        self.responses(task, if is_misled { WRONG_VALUE } else { truth })
     }
 }
 

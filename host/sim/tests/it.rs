@@ -793,6 +793,12 @@ fn long_a_fix_rescues_a_trap_in_every_callback() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_a_fix_observes_again_if_nobody_has_signed() {
+    passes("fix-observation");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
 fn long_a_trap_before_the_task_exists_causes_a_rollback() {
     passes("rollback-trigger-trap");
     passes("rollback-observe-trap");

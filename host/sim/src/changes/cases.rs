@@ -97,6 +97,8 @@ pub const CASES: &[(&str, Row)] = &[
     ("fix-refused-task", fix(Bug::WorkRefuses)),
     ("fix-observe-trap", Row { manifest: OBSERVED, ..fix(Bug::WorkTraps) }),
     ("fix-combine-trap", Row { manifest: OBSERVED, ..fix(Bug::CombineTraps) }),
+    // A fix that bars the former release would discard its observations anyway.
+    ("fix-observation", Row { manifest: OBSERVED, allows_rollback: true, ..fix(Bug::WrongObservation) }),
     ("fix-is-answered", Row { manifest: CLUSTER_NUMBERED, ..late_fix(Bug::ClaimsAnswered) }),
     ("fix-submit-failure", fix(Bug::SubmitFails)),
     ("fix-submit-revert", fix(Bug::SubmitReverts)),
