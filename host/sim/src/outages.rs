@@ -44,6 +44,8 @@ pub enum Outage {
     /// Three operators lose their disks. The survivor has already signed the open questions, so the successor cluster needs all three of
     /// them.
     LateMember,
+    /// Three operators lose their disks, and take a minute to unlock the open questions.
+    LateUnlock,
     /// The accounts are unfunded until the contract's response window has closed for some questions.
     WindowMissed,
     /// More questions fail than the queue of waiting questions can hold on ledger version 4.
@@ -52,7 +54,7 @@ pub enum Outage {
     LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 14] = [
+pub const NAMES: [&str; 15] = [
     "flood",
     "empty-accounts",
     "service-down",
@@ -63,6 +65,7 @@ pub const NAMES: [&str; 14] = [
     "one-question-stuck",
     "lost-majority",
     "late-member",
+    "late-unlock",
     "skipped-at-loss",
     "response-window",
     "too-many-waiting",
@@ -90,6 +93,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         }
         "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
         "late-member" => (Attack { version: 4, style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
+        "late-unlock" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LateUnlock),
         "skipped-at-loss" => {
             (Attack { style: Style::ClusterNumbered, keys_by_task: true, ..usual }, Outage::LostMajority(3))
         }
@@ -223,8 +227,9 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
             sleep(end.saturating_duration_since(Instant::now())).await;
             *cluster.web_service.lock() = Service::Up;
         }
-        Outage::LostMajority(lost) => lose_majority(cluster, checker, dice, lost, true).await,
-        Outage::LateMember => lose_majority(cluster, checker, dice, 3, false).await,
+        Outage::LostMajority(lost) => lose_majority(cluster, checker, dice, lost, true, true).await,
+        Outage::LateMember => lose_majority(cluster, checker, dice, 3, false, true).await,
+        Outage::LateUnlock => lose_majority(cluster, checker, dice, 3, false, false).await,
         Outage::WindowMissed => miss_window(cluster, checker).await,
         Outage::Overflow => {
             checker.ask(TRAPS, 24).await;
@@ -295,7 +300,14 @@ async fn unlock_lost_guards(cluster: Arc<Cluster>, operators: Vec<u64>) {
 }
 
 /// Some operators lose their disks while questions are open. With `may_lag`, one survivor may have missed the last answers.
-async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, lost: usize, may_lag: bool) {
+async fn lose_majority(
+    cluster: &Arc<Cluster>,
+    checker: &Checker,
+    dice: &Dice,
+    lost: usize,
+    may_lag: bool,
+    unlocks_at_once: bool,
+) {
     let mut operators: Vec<&Operator> = cluster.operators.iter().collect();
     operators.rotate_left(dice.below(4) as usize);
     let (victims, survivors) = operators.split_at(lost);
@@ -312,6 +324,7 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
     cluster.set_endpoints(Health::NoGas);
     checker.ask(0, 2).await;
     sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;
+    let lost_at = cluster.head().number;
     victims.iter().for_each(|victim| victim.order(Order::Wipe));
     checker.note_loss(victims.iter().map(|victim| victim.number));
     sleep(Duration::from_secs(4)).await;
@@ -330,7 +343,10 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
     let late = victims.last().map(|victim| victim.number).filter(|_| is_late);
     late.iter().for_each(|late| isolate(cluster, *late, 0, true));
     cluster.truth.begin_successor();
-    tokio::spawn(unlock_lost_guards(Arc::clone(cluster), victims.iter().map(|victim| victim.number).collect()));
+    let numbers: Vec<u64> = victims.iter().map(|victim| victim.number).collect();
+    if unlocks_at_once {
+        tokio::spawn(unlock_lost_guards(Arc::clone(cluster), numbers.clone()));
+    }
     let skipped =
         cluster.recover(bootstrap_node, RecoverRequest::default()).await.open.filter(|open| !open.are_answered);
     if let Some(skipped) = skipped {
@@ -349,4 +365,11 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
         isolate(cluster, late, 0, false);
     }
     cluster.until_seats_are_taken().await;
+    if !unlocks_at_once {
+        sleep(MINUTE).await;
+        if !checker.record().unanswered().any(|question| question.event.block.number <= lost_at) {
+            fail("a lost guard needs an unlock in a successor", format_args!("the open questions are answered"));
+        }
+        tokio::spawn(unlock_lost_guards(Arc::clone(cluster), numbers));
+    }
 }

@@ -606,6 +606,12 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "long-running: `cargo xtask test scenarios`"]
+fn long_operators_that_lost_their_guards_sign_a_predecessors_questions_only_after_an_unlock() {
+    passes("late-unlock");
+}
+
+#[test]
 #[ignore = "takes minutes: `cargo xtask test scenarios`"]
 fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts() {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
