@@ -63,6 +63,7 @@ mod signers;
 mod skipping_clock;
 mod stalled_finality;
 mod submissions;
+mod successors;
 mod swap;
 mod tally;
 mod tasks;
