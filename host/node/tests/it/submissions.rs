@@ -172,9 +172,24 @@ async fn a_new_aggregator_counts_the_time_from_the_tasks_beginning() {
     certified(&cluster, task).await;
     let next = 1 - cluster.number_of(cluster.handle(0).read(|state| state.tasks[&task].aggregator)).unwrap();
     clocks[next].skip(LONG * 3 / 4);
-    let assign =
-        Command::Assign { task, aggregator: cluster.handle(next).identity().node, assignment_epoch: 1, idle: true };
-    cluster.handle(cluster.leader().await).propose(&assign).await.unwrap();
+    // To the node, the skip looks like a jump of its wall clock. If that interrupts a health check, the node reports a wrong clock until
+    // the next one, and loses the task or its leadership. So assign until it has submitted. The other node would wait for 450 s.
+    let aggregator = cluster.handle(next).identity().node;
+    within("the new aggregator's transaction", async {
+        loop {
+            let current = cluster.handle(next).read(|state| state.tasks[&task].clone());
+            if !current.intents.is_empty() {
+                break;
+            }
+            if current.aggregator != aggregator {
+                let assignment_epoch = current.assignment_epoch + 1;
+                let assign = Command::Assign { task, aggregator, assignment_epoch, idle: true };
+                let _ = cluster.handle(cluster.leader().await).propose(&assign).await;
+            }
+            cluster.blocks(1).await;
+        }
+    })
+    .await;
     assert!(matches!(cluster.ended(task).await.1, Outcome::Finalized { .. }));
     cluster.end().await;
 }
