@@ -116,11 +116,22 @@ impl Bridge {
     async fn send_across_a_reorg(&mut self, count: usize) {
         let messages = self.next_messages(count);
         let workspace = &self.cluster.workspace;
-        let fork = self.source.send(&messages).await;
-        self.source.send(&vec!["orphan".to_owned(); 5]).await;
-        workspace.env.clock.sleep(ORPHAN_LIFETIME).await;
-        let fork_time = self.source.replace_from(fork).await;
-        let time = workspace.chain.head().await.unwrap().timestamp;
+        let mut reorg = Box::pin(async {
+            let fork = self.source.send(&messages).await;
+            self.source.send(&vec!["orphan".to_owned(); 5]).await;
+            workspace.env.clock.sleep(ORPHAN_LIFETIME).await;
+            let fork_time = self.source.replace_from(fork).await;
+            (fork_time, workspace.chain.head().await.unwrap().timestamp)
+        });
+        // The lag counts in the time of the AVS's chain, so that chain waits for a slow reorg.
+        let early = tokio::time::timeout(Duration::from_secs(LAG_SECONDS / 3), &mut reorg).await;
+        let (fork_time, time) = if let Ok(times) = early {
+            times
+        } else {
+            workspace.set_mining(false);
+            reorg.await
+        };
+        workspace.set_mining(true);
         assert!(time < fork_time + LAG_SECONDS, "the machine stalled, so the reorg was not within the lag");
         self.source.send(&messages).await;
     }
