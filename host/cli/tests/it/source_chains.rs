@@ -30,6 +30,10 @@ const LAGGING_BLOCKS: u64 = 60;
 /// How long orphaned messages are on the source chain. Operators that ignored `lag` would attest them meanwhile.
 const ORPHAN_LIFETIME: Duration = Duration::from_secs(2);
 
+/// In blocks, or ten seconds. The default is only 1.25 seconds on this chain, and an aggregator that stalls for longer before it sends a
+/// recorded transaction duplicates its successor's.
+const REASSIGN_GRACE: i64 = 40;
+
 sol! {
     #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
     struct Message {
@@ -91,7 +95,7 @@ impl Bridge {
             workspace.set(number, "max-spending-per-day", "1000 ether");
             workspace.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
         }
-        workspace.set(1, "cluster", toml::Table::new());
+        workspace.set(1, "cluster", toml::Table::from_iter([("reassign-grace".to_owned(), REASSIGN_GRACE.into())]));
         let cluster = Cluster::start_at(workspace).await;
         lagging.fall_behind(LAGGING_BLOCKS);
         Self { cluster, source, inbox, sent: 0 }
