@@ -292,12 +292,6 @@ async fn extra_long_1100_questions_that_arrive_while_a_web_service_is_down_are_a
     const PROGRESS: Wait = Wait { timeout: Duration::from_secs(600), interval: Duration::from_secs(1) };
     let _alone = alone();
     let workspace = Workspace::with_chain(Anvil::FAST_FINALITY, Duration::from_secs(1)).await;
-    // The backlog saturates the CPUs. On a slow machine, no leader would keep its lease with the example's heartbeat of 100 ms.
-    for number in 1..=OPERATORS {
-        workspace.edit(number, |config| {
-            config["node"].as_table_mut().unwrap().retain(|key, _| !["heartbeat", "election"].contains(&key));
-        });
-    }
     let mut team = Team::start(workspace, OBSERVER, NO_BUG, "").await;
     let Team { cluster, contract, is_service_up, .. } = &mut team;
     let workspace = &cluster.workspace;

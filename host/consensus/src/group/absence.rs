@@ -31,7 +31,9 @@ impl Absences {
         if node != client.identity.node && !client.has_recently_reached(node) {
             // A node that refuses the probe is absent too: it has stopped the group, or does not belong to it.
             let member = peer.into();
-            if client.call(node, &member, Lane::Control, Call::LastVote, client.timing.heartbeat).await.is_err() {
+            // The voter that asks waits for `election_min`, which must also cover its round trip.
+            let timeout = client.timing.election_min / 3;
+            if client.call(node, &member, Lane::Control, Call::LastVote, timeout).await.is_err() {
                 self.0.lock().insert(node, now + elections.ban() * 2);
             }
         }

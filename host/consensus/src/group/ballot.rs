@@ -16,8 +16,6 @@ use crate::transport::rpc::{CallReply, CallResult, Refusal, VoteCall, code};
 
 /// When the target of a leadership transfer requests a vote, this node waits this long for the old leader's transfer message.
 const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a granted pre-vote stays valid. During this time, this node votes for that candidate despite the leader's lease.
-const PRE_VOTE_TTL: Duration = Duration::from_millis(500);
 /// Each vote restarts this node's election timer. After this many without a leader, their candidate must leave time for the others.
 const MAX_FRUITLESS_VOTES: u32 = 3;
 
@@ -46,7 +44,7 @@ impl Ballot {
     pub(super) async fn vote(&self, elections: &ElectionCheck, from: NodeId, call: VoteCall) -> CallResult {
         self.check_candidate(elections, from, &call).await?;
         let now = elections.client.env.clock.monotonic();
-        let bypasses_lease = self.has_pre_voted_for(from, now)
+        let bypasses_lease = self.has_pre_voted_for(from, now, elections.client.timing.election_min)
             || elections.failover.has_abandoned_leader()
             || (call.transfer && is_transfer_target(elections, from).await);
         let mut request = vote_request(call);
@@ -99,9 +97,10 @@ impl Ballot {
     }
 
     /// Whether this node has just granted `to` a pre-vote. If so, `to` has already started a new term, and this node must vote even if its
-    /// old leader's heartbeat was merely late. Otherwise `to` would be unable to follow any leader for a while.
-    fn has_pre_voted_for(&self, to: NodeId, now: Duration) -> bool {
-        self.last_pre_vote.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < PRE_VOTE_TTL)
+    /// old leader's heartbeat was merely late. Otherwise `to` would be unable to follow any leader for a while. The request for the vote
+    /// comes a round trip after the pre-vote, so `ttl` must be longer than that.
+    fn has_pre_voted_for(&self, to: NodeId, now: Duration, ttl: Duration) -> bool {
+        self.last_pre_vote.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < ttl)
     }
 }
 
@@ -113,8 +112,8 @@ async fn is_new_voter(elections: &ElectionCheck, candidate: NodeId, call: &VoteC
     }
     // After a long stall, a tie suffices: the voters that know of the promotion may be down, or run an earlier release.
     let head_start = isize::from(elections.heartbeater.is_stuck());
-    // The candidate waits less than an election timeout for this node's reply.
-    let timeout = elections.client.timing.heartbeat;
+    // A candidate of release 0.5 waits only three quarters of `election_min` for this node's reply.
+    let timeout = elections.client.timing.election_min / 2;
     let poll = Poll { claimant: candidate, request: Query::IsVoter.about(candidate.0), timeout, head_start };
     elections.voters_confirm(poll, |_, reply| verdict(&reply)).await
 }

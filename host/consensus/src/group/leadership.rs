@@ -15,6 +15,9 @@ use crate::applier::Raft;
 use crate::raft::{LeaderId, LogId, Metrics, Vote};
 use crate::record::VoteRecord;
 
+/// Delay between two attempts to confirm this node's leadership.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
 /// The current leader, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
@@ -67,8 +70,6 @@ pub(super) struct LeadershipWatcher {
     pub(super) raft: Raft,
     pub(super) env: Env,
     pub(super) node: NodeId,
-    /// Delay between two attempts to confirm this node's leadership.
-    pub(super) retry_delay: Duration,
     /// Timeout of one attempt.
     pub(super) timeout: Duration,
     /// A leader without a quorum acknowledgement for this long is no longer ready. After two more such periods, it steps down.
@@ -174,16 +175,15 @@ impl LeadershipWatcher {
         Leadership { term: metrics.vote.leader_id.term, leader: metrics.current_leader.map(NodeId), ready: false }
     }
 
-    /// Makes one attempt to confirm this node's leadership. Sleeps for `retry_delay` after a failure.
+    /// Makes one attempt to confirm this node's leadership. Sleeps for [`RETRY_DELAY`] after a failure.
     fn confirm(&self) -> Confirmation {
         let raft = self.raft.clone();
         let env = self.env.clone();
         let timeout = self.timeout;
-        let retry_delay = self.retry_delay;
         Box::pin(async move {
             let confirmed = env.timeout(timeout, confirm(&raft)).await.unwrap_or(false);
             if !confirmed {
-                env.clock.sleep(retry_delay).await;
+                env.clock.sleep(RETRY_DELAY).await;
             }
             confirmed
         })

@@ -23,8 +23,6 @@ use crate::transport::rpc::{Call, CallReply};
 
 /// A learner can be promoted if it lags by at most this many entries.
 const MAX_PROMOTION_LAG: u64 = 64;
-/// Minimum timeout for a probe.
-const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What happens to a voter that a membership change removes.
@@ -146,7 +144,7 @@ impl Group {
     /// Returns the metrics, after a short wait if they still show a membership change in progress.
     async fn settled_metrics(&self) -> Metrics {
         let settled = |metrics: &Metrics| is_settled(metrics) || !metrics.state.is_leader();
-        let timeout = self.0.timing.heartbeat * 2;
+        let timeout = self.0.timing.election_min;
         let waited = Box::pin(self.0.raft.wait(Some(timeout)).metrics(settled, "no change of members")).await;
         waited.unwrap_or_else(|_| self.metrics())
     }
@@ -242,15 +240,15 @@ impl Group {
 
     async fn replies_to_probe(&self, node: NodeId) -> bool {
         let Some(member) = self.member(node) else { return false };
-        let timeout = (self.0.timing.heartbeat * 2).max(MIN_PROBE_TIMEOUT);
+        let timeout = self.0.timing.election_min;
         let reply = self.0.client.call(node, &member, Lane::Control, Call::Probe, timeout).await;
         matches!(reply, Ok(CallReply::Probe { .. }))
     }
 
-    /// Waits briefly until the member's last reply is less than two heartbeat intervals old.
+    /// Waits briefly until the member's last reply is younger than the lease.
     async fn wait_heartbeat(&self, node: NodeId) -> bool {
-        let heartbeat = self.0.timing.heartbeat;
-        let is_fresh = |metrics: &Metrics| progress(metrics, node).silent_for.is_some_and(|age| age < heartbeat * 2);
+        let lease = self.0.timing.election_max;
+        let is_fresh = |metrics: &Metrics| progress(metrics, node).silent_for.is_some_and(|age| age < lease);
         if is_fresh(&self.metrics()) {
             return true;
         }
@@ -265,7 +263,7 @@ impl Group {
             }
             true
         };
-        self.0.env.timeout(heartbeat * 3, wait).await.unwrap_or(false)
+        self.0.env.timeout(self.0.timing.election_min, wait).await.unwrap_or(false)
     }
 }
 

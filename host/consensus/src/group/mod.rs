@@ -14,6 +14,8 @@ mod gate;
 mod health;
 mod heartbeater;
 mod history;
+#[cfg(test)]
+mod latency_tests;
 mod leadership;
 mod log_check;
 mod membership;
@@ -71,7 +73,7 @@ use watermark::{GuardCheck, ReversionCheck};
 /// Raft timeouts. All members of a group must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Time between two heartbeats of the leader.
+    /// Time between two heartbeats of the leader. No timeout depends on it.
     pub heartbeat: Duration,
     /// A follower that receives no message from a leader for a random time between `election_min` and `election_max` starts an election.
     pub election_min: Duration,
@@ -81,8 +83,8 @@ pub struct Timing {
 }
 
 impl Default for Timing {
-    /// Suits operators on different continents: a silent leader is replaced within six seconds. A heartbeat reply counts only if it
-    /// arrives before the next heartbeat, so the round trip may take almost half a second.
+    /// Suits operators on different continents: a silent leader is replaced within six seconds. The lease must cover two round
+    /// trips, which leaves a margin at round trips of a second.
     fn default() -> Self {
         let ms = Duration::from_millis;
         Self { heartbeat: ms(500), election_min: ms(1500), election_max: ms(3000) }
@@ -176,7 +178,7 @@ impl Drop for GroupInner {
 async fn regain_leadership(raft: Raft, client: Arc<GroupClient>) {
     loop {
         client.outbid.notified().await;
-        let wait = raft.wait(Some(client.timing.heartbeat));
+        let wait = raft.wait(Some(client.timing.election_min));
         let has_adopted = wait.metrics(|metrics| metrics.vote.leader_id.node_id == 0, "the term is adopted");
         if Box::pin(has_adopted).await.is_ok() && raft.trigger().elect(false).await.is_err() {
             return;
@@ -319,7 +321,6 @@ impl Group {
             raft: raft.clone(),
             env: env.clone(),
             node,
-            retry_delay: timing.heartbeat,
             timeout,
             lease: timing.election_max,
             leadership: leadership_sender,

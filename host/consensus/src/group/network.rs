@@ -299,9 +299,11 @@ impl MemberLink {
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
-    async fn request_vote(&self, call: Call, own: VoteRecord, option: &RPCOption) -> RpcResult<VoteResponse<Types>> {
+    async fn request_vote(&self, call: Call, own: VoteRecord) -> RpcResult<VoteResponse<Types>> {
         let is_election = matches!(call, Call::Vote(_));
-        let CallReply::Vote { vote, granted, .. } = self.call(Lane::Control, call, option.soft_ttl()).await? else {
+        // Voters may have no connection to each other yet, so this can take three round trips. openraft accepts a late reply.
+        let timeout = self.client.timing.election_max;
+        let CallReply::Vote { vote, granted, .. } = self.call(Lane::Control, call, timeout).await? else {
             return Err(wrong_reply());
         };
         if is_election && vote.term == own.term && vote.node > own.node {
@@ -350,7 +352,7 @@ impl MemberLink {
         }
     }
 
-    async fn append(&self, rpc: AppendEntriesRequest<Types>, option: &RPCOption) -> RpcResult<AppendResult<Types>> {
+    async fn append(&self, rpc: AppendEntriesRequest<Types>) -> RpcResult<AppendResult<Types>> {
         let prev = rpc.prev_log_id.map(Into::into);
         let entries: Vec<EntryRecord> = rpc.entries.iter().map(Into::into).collect();
         let call = AppendCall { vote: rpc.vote.into(), prev, entries, commit: rpc.leader_commit.map(Into::into) };
@@ -358,27 +360,25 @@ impl MemberLink {
         // so most of the log would be sent several times. Probe without entries first.
         if self.is_probing.load(Ordering::Relaxed) && prev.is_some() && !call.entries.is_empty() {
             let probe = AppendCall { entries: Vec::new(), ..call };
-            let reply = self.append_call(probe, option).await?;
+            let reply = self.append_call(probe).await?;
             if reply.is_err() {
                 return Ok(reply);
             }
         }
-        let reply = self.append_call(call, option).await?;
+        let reply = self.append_call(call).await?;
         self.is_probing.store(matches!(reply, Err(AppendError::Conflict { .. })), Ordering::Relaxed);
         Ok(reply)
     }
 
-    async fn append_call(&self, call: AppendCall, option: &RPCOption) -> RpcResult<AppendResult<Types>> {
+    async fn append_call(&self, call: AppendCall) -> RpcResult<AppendResult<Types>> {
         let vote = call.vote;
         let prev = call.prev;
         let sent: Vec<LogIdRecord> = call.entries.iter().map(|entry| entry.id).collect();
         let last = sent.last().copied().or(prev);
         let matched = self.matched();
-        let timeout = match self.lane {
-            Lane::Control => option.hard_ttl(),
-            // openraft allows only one heartbeat interval. The follower's fsync alone can take that long.
-            _ => option.soft_ttl().max(self.client.timing.election_max),
-        };
+        // openraft suggests one heartbeat interval, but accepts a later reply, which renews the lease from when the request was sent.
+        // It has one heartbeat in flight per member, so the newest acknowledgement is up to two round trips old.
+        let timeout = self.client.timing.election_max;
         // openraft awaits pending appends even after shutdown. It keeps the log open meanwhile, which blocks a restart.
         let mut stop = self.client.stop.clone();
         let reply = tokio::select! {
@@ -411,8 +411,8 @@ impl MemberLink {
         *self.client.metrics.get()?.borrow_watched().replication.as_ref()?.get(&self.target.0)?
     }
 
-    /// Holds back new entries for a learner until they are committed, for at most one heartbeat interval. One message then carries both the
-    /// entries and the commit index.
+    /// Holds back new entries for a learner until they are committed, for at most a third of `election_min`. One message then carries both
+    /// the entries and the commit index.
     async fn await_commit(&self, rpc: &mut AppendEntriesRequest<Types>) {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return };
         // A membership change may make the learner a voter, and the commit would then need its acknowledgement.
@@ -426,7 +426,8 @@ impl MemberLink {
             newest.is_some_and(|newest| newest.leader_id == leader && newest.index >= last.index)
         };
         let mut committed = self.client.committed.clone();
-        let waited = self.client.env.timeout(self.client.timing.heartbeat, committed.wait_for(is_committed)).await;
+        let waited =
+            self.client.env.timeout(self.client.timing.election_min / 3, committed.wait_for(is_committed)).await;
         if matches!(waited, Some(Ok(_))) {
             rpc.leader_commit = Some(last);
         }
@@ -436,11 +437,10 @@ impl MemberLink {
     async fn append_next(
         &self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
         is_duplicate: bool,
     ) -> (RpcResult<AppendResult<Types>>, bool) {
         let last = rpc.last_log_id();
-        let reply = if is_duplicate { Ok(Ok(last)) } else { self.append(rpc, &option).await };
+        let reply = if is_duplicate { Ok(Ok(last)) } else { self.append(rpc).await };
         let is_fully_accepted = matches!(reply, Ok(Ok(accepted)) if accepted == last);
         (reply, is_fully_accepted)
     }
@@ -452,16 +452,16 @@ impl RaftNetworkV2<Types> for MemberLink {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<AppendResult<Types>> {
-        self.append(rpc, &option).await
+        self.append(rpc).await
     }
 
     /// Pipelines appends: sends new entries before the member has acknowledged the previous ones.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
@@ -479,7 +479,7 @@ impl RaftNetworkV2<Types> for MemberLink {
             Some(((rpc, is_duplicate), (input, content)))
         });
         let replies = messages
-            .map(move |(rpc, is_duplicate)| link.append_next(rpc, option.clone(), is_duplicate))
+            .map(move |(rpc, is_duplicate)| link.append_next(rpc, is_duplicate))
             .buffered(MAX_APPENDS_IN_FLIGHT);
         let first = Some((replies.boxed(), true));
         let replies = stream::unfold(first, |state| async {
@@ -496,12 +496,12 @@ impl RaftNetworkV2<Types> for MemberLink {
         std::future::ready(Ok(replies.boxed())).boxed()
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> RpcResult<VoteResponse<Types>> {
-        self.request_vote(Call::Vote(vote_call(&rpc)), rpc.vote.into(), &option).await
+    async fn vote(&mut self, rpc: VoteRequest<Types>, _option: RPCOption) -> RpcResult<VoteResponse<Types>> {
+        self.request_vote(Call::Vote(vote_call(&rpc)), rpc.vote.into()).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> RpcResult<VoteResponse<Types>> {
-        self.request_vote(Call::PreVote(vote_call(&rpc)), rpc.vote.into(), &option).await
+    async fn pre_vote(&mut self, rpc: VoteRequest<Types>, _option: RPCOption) -> RpcResult<VoteResponse<Types>> {
+        self.request_vote(Call::PreVote(vote_call(&rpc)), rpc.vote.into()).await
     }
 
     async fn full_snapshot(

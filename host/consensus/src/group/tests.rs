@@ -101,7 +101,11 @@ fn machine(world: &World, node: u8) -> Env {
 }
 
 pub(super) async fn start(node: u8, world: &World, told: &Told) -> (Group, Peer) {
-    let [group] = start_groups(["oracle"], node, &machine(world, node), Path::new("/raft"), TIMING, told).await;
+    start_with(node, world, told, TIMING).await
+}
+
+async fn start_with(node: u8, world: &World, told: &Told, timing: Timing) -> (Group, Peer) {
+    let [group] = start_groups(["oracle"], node, &machine(world, node), Path::new("/raft"), timing, told).await;
     group
 }
 
@@ -138,7 +142,15 @@ async fn start_groups<const N: usize>(
 
 /// Three voters whose members are approved. The first leads.
 pub(super) async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
-    let nodes = [start(1, world, &told.unchecked()).await, start(2, world, told).await, start(3, world, told).await];
+    three_with(world, told, TIMING).await
+}
+
+pub(super) async fn three_with(world: &World, told: &Told, timing: Timing) -> [(Group, Peer); 3] {
+    let nodes = [
+        start_with(1, world, &told.unchecked(), timing).await,
+        start_with(2, world, told, timing).await,
+        start_with(3, world, told, timing).await,
+    ];
     let peers: Vec<Peer> = nodes.iter().map(|(_, peer)| peer.clone()).collect();
     let [(leader, first), (second, _), (third, _)] = &nodes;
     leader.bootstrap(first.clone()).await.unwrap();
@@ -480,7 +492,7 @@ async fn forward(from: TcpStream, to: TcpStream, requests: Arc<AtomicUsize>) -> 
 async fn a_learner_gets_an_entry_and_its_commit_in_one_message() {
     const COMMANDS: usize = 50;
     let directory = TempDir::new().unwrap();
-    // Heartbeats are requests too, and an entry waits for its commit only until the next one. So they must be rare.
+    // Heartbeats are requests too, so they must be rare.
     let timing = Timing { heartbeat: Duration::from_secs(2), election_min: TIMEOUT, election_max: TIMEOUT * 2 };
     let start_real = async |node: u8| {
         let [group] = start_groups(["oracle"], node, &Env::real(), directory.path(), timing, &Told::default()).await;

@@ -23,13 +23,7 @@ async fn three_nodes_apply_the_same_commands_in_the_same_order() {
         node.applied(applied.index).await;
         assert_eq!(node.commands(), ["c1", "c2", "c3", "c4", "c5", "c6"]);
     }
-    // An attempt fails if the replies take longer than a heartbeat.
-    soon("a confirmation", async {
-        while !first.group.confirm_leadership().await {
-            tokio::time::sleep(NO_ELECTIONS.heartbeat).await;
-        }
-    })
-    .await;
+    assert!(first.group.confirm_leadership().await);
     assert!(!second.group.confirm_leadership().await);
 
     let large = Bytes::from(vec![0; MAX_COMMAND_BYTES + 1]);

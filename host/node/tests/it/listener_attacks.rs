@@ -189,7 +189,6 @@ async fn join_under_all_attacks(cluster: &mut Cluster, load: Load) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_tasks_and_joins_succeed_under_listener_attacks() {
-    // A learner is promoted only if it replies to a heartbeat within one interval.
     let mut cluster = start(4).await;
     for attack in ATTACKS {
         let mut attackers = JoinSet::new();

@@ -311,7 +311,6 @@ impl Cluster {
 
     pub fn node_options(&self, number: usize, directory: &Path) -> NodeOptions {
         let mut options = NodeOptions { plugins: self.plugins.clone(), ..loopback(directory) };
-        // Raft discards a heartbeat's reply that takes longer than the interval.
         let milliseconds = if self.failover { [250, 1_000, 2_000, 3_000] } else { [1_000, 4_000, 6_000, 10_000] };
         let [heartbeat, election_min, election_max, down_after] =
             milliseconds.map(|value| Duration::from_millis(value) * self.timing_factor);

@@ -1,0 +1,43 @@
+//! Slow links and pauses, in a simulated world with a paused clock.
+
+use std::time::Duration;
+
+use eigenshift_env::sim::{Slowness, World};
+use eigenshift_types::NodeId;
+use tokio::time::sleep;
+
+use super::Timing;
+use super::tests::{LATENCY, Told, three_with};
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// Adds to the round trip between any two of three machines. A message is delayed at both of its ends.
+fn add_round_trip(world: &World, round_trip: Duration) {
+    for machine in 1..=3 {
+        world.slow_down(machine, Slowness { link: round_trip / 4, disk: LATENCY, ..Slowness::default() });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_keeps_its_lease_and_hears_its_members_at_round_trips_of_up_to_a_second() {
+    for heartbeat in [100, 500].map(ms) {
+        let world = World::steady(LATENCY);
+        let timing = Timing { heartbeat, ..Timing::default() };
+        let [(leader, _), _second, _third] = three_with(&world, &Told::default(), timing).await;
+        let before = *leader.leadership().borrow();
+        for round_trip in [1, 150, 600, 1000].map(ms) {
+            for step in 0..300_u32 {
+                let jitter = round_trip * (step % 7) / 24;
+                add_round_trip(&world, round_trip - jitter);
+                sleep(ms(100)).await;
+                assert_eq!(*leader.leadership().borrow(), before, "at {round_trip:?}");
+                // By default, the engine marks a member down after this time.
+                let silence = leader.health().members[&NodeId(2)].silent_for.unwrap();
+                assert!(silence < ms(3000), "{silence:?} at {round_trip:?}");
+            }
+            assert!(leader.is_alive(NodeId(2)).await, "it could not take over at {round_trip:?}");
+        }
+    }
+}
