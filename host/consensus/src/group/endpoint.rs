@@ -417,7 +417,7 @@ impl Endpoint {
             Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
             Err(AppendError::HigherVote(vote)) => return Ok(AppendReply::HigherVote(vote.into())),
         };
-        self.elections.heartbeater.heard(NodeId(call.vote.node), call.commit.map(|commit| commit.index));
+        self.elections.heartbeater.heard(call.vote, call.commit.map(|commit| commit.index));
         Ok(reply)
     }
 

@@ -50,6 +50,21 @@ impl Group {
         self.0.client.stopped_members()
     }
 
+    /// The leader of the previous term, and the time since this node last got a message or a reply from it. `None` if this node did not
+    /// follow it, or if it has transferred leadership, and so had a reason to fall silent.
+    #[must_use]
+    pub fn predecessor(&self) -> Option<(NodeId, Duration)> {
+        let elections = &self.0.endpoint.elections;
+        let heard = elections.heartbeater.last_heard()?;
+        let term = heard.leader.term;
+        if term.saturating_add(1) != elections.vote().term || self.0.client.has_seen_transfer_in(term) {
+            return None;
+        }
+        let node = NodeId(heard.leader.node);
+        let replied_at = self.0.client.replies.lock().get(&node).copied().unwrap_or_default();
+        Some((node, self.0.env.clock.monotonic().saturating_sub(heard.at.max(replied_at))))
+    }
+
     #[must_use]
     pub fn health(&self) -> Health {
         let receiver = self.0.raft.metrics();

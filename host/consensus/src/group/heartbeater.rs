@@ -14,13 +14,14 @@ use parking_lot::Mutex;
 use super::Timing;
 use super::progress::{Progress, Stall};
 use crate::applier::Raft;
+use crate::record::VoteRecord;
 
 /// The last message that this node has accepted from a leader.
 #[derive(Clone, Copy)]
-struct Heard {
+pub(super) struct Heard {
     /// Monotonic.
-    at: Duration,
-    leader: NodeId,
+    pub(super) at: Duration,
+    pub(super) leader: VoteRecord,
     /// The commit index that the leader claims.
     commit: Option<u64>,
 }
@@ -39,8 +40,12 @@ impl Heartbeater {
     }
 
     /// Records that this node has just accepted a message from its leader.
-    pub(crate) fn heard(&self, leader: NodeId, commit: Option<u64>) {
+    pub(crate) fn heard(&self, leader: VoteRecord, commit: Option<u64>) {
         *self.heard.lock() = Some(Heard { at: self.env.clock.monotonic(), leader, commit });
+    }
+
+    pub(super) fn last_heard(&self) -> Option<Heard> {
+        *self.heard.lock()
     }
 
     pub(super) fn has_heard_within(&self, span: Duration) -> bool {
@@ -53,7 +58,10 @@ impl Heartbeater {
 
     /// The last leader, if this node has heard it within `span`.
     pub(super) fn leader_within(&self, span: Duration) -> Option<NodeId> {
-        self.heard.lock().filter(|heard| self.env.clock.monotonic() < heard.at + span).map(|heard| heard.leader)
+        self.heard
+            .lock()
+            .filter(|heard| self.env.clock.monotonic() < heard.at + span)
+            .map(|heard| NodeId(heard.leader.node))
     }
 
     pub(super) fn stall(&self) -> Option<Stall> {

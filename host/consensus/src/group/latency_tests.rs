@@ -7,7 +7,7 @@ use eigenshift_types::NodeId;
 use tokio::time::sleep;
 
 use super::Timing;
-use super::tests::{LATENCY, Told, three_with};
+use super::tests::{LATENCY, TIMING, Told, another_leads, three, three_with};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -40,4 +40,23 @@ async fn a_leader_keeps_its_lease_and_hears_its_members_at_round_trips_of_up_to_
             assert!(leader.is_alive(NodeId(2)).await, "it could not take over at {round_trip:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_knows_since_when_its_predecessor_is_silent_unless_that_has_handed_over() {
+    let world = World::steady(LATENCY);
+    let [(first, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
+    first.transfer_leadership(NodeId(2)).await.unwrap();
+    second.leadership().wait_for(|seen| seen.ready).await.unwrap();
+    assert_eq!(second.predecessor(), None);
+    second.transfer_leadership(NodeId(1)).await.unwrap();
+    sleep(TIMING.election_min).await;
+
+    let term = first.health().term;
+    world.pause(1, true);
+    let after = another_leads(&second).await;
+    let successor = if after.leader == Some(NodeId(2)) { &second } else { &third };
+    let silent = successor.predecessor().filter(|(_, silence)| *silence >= TIMING.election_max);
+    // A split vote costs a further term.
+    assert_eq!(silent.map(|(node, _)| node), (after.term == term + 1).then_some(NodeId(1)));
 }

@@ -106,6 +106,11 @@ impl GroupClient {
         self.replies.lock().get(&node).is_some_and(|at| self.env.clock.monotonic() < *at + self.min_absence)
     }
 
+    /// Whether the leader of this term has handed leadership over, as far as this node knows.
+    pub(super) fn has_seen_transfer_in(&self, term: u64) -> bool {
+        self.transfer.borrow().is_some_and(|(leader, _)| leader.term == term)
+    }
+
     /// Whether a node votes in the newest membership of this node's log, or in the committed one. Either lets it campaign.
     pub(super) fn is_voter(&self, node: NodeId) -> bool {
         self.metrics.get().is_some_and(|metrics| {

@@ -27,6 +27,8 @@ pub(super) struct LeaderView {
     pub peers: BTreeMap<NodeId, PeerHealth>,
     /// The members whose processes have evidently ended. They are down without a wait.
     pub stopped: BTreeSet<NodeId>,
+    /// The previous leader, and how long it has been silent.
+    pub predecessor: Option<(NodeId, Duration)>,
     /// The chain's newest block.
     pub head: BlockRef,
     /// Its timestamp.
@@ -155,10 +157,13 @@ pub(super) fn next_check_delay(state: &State, view: &LeaderView, local: &LeaderS
     times_until_down.chain(rotation).min().unwrap_or(timeouts.down_after).max(timeouts.tick)
 }
 
-/// How long the leader has not heard from a member. If the member has never replied: how long the leader has known it.
+/// How long the leader has not heard from a member. If the member has never replied: how long the leader has known it or, for its
+/// predecessor, since that fell silent.
 fn silence(view: &LeaderView, local: &LeaderState, node: NodeId) -> Duration {
     let known = view.now.saturating_sub(local.members.get(&node).unwrap_or(view.now));
-    view.peers.get(&node).and_then(|peer| peer.silent_for).unwrap_or(known)
+    let inherited =
+        view.predecessor.filter(|(former, _)| *former == node).map_or(Duration::ZERO, |(_, silence)| silence);
+    view.peers.get(&node).and_then(|peer| peer.silent_for).unwrap_or(known.max(inherited))
 }
 
 /// Marks an unresponsive member as down, or a recovered one as up. Marks only one member at a time, because other members may reply while

@@ -50,6 +50,7 @@ impl Leader {
             node: sim.operators[0].node,
             peers,
             stopped: BTreeSet::new(),
+            predecessor: None,
             head: block(10),
             head_time: 0,
             extra_times: BTreeMap::new(),
@@ -150,6 +151,16 @@ fn a_silent_member_is_marked_as_down_and_one_at_a_time() {
     assert_eq!(leader.after(0), [Command::Up { node: leader.node(1) }]);
     leader.hears(3, Some(3));
     assert_eq!(leader.after(0).len(), 1, "the other member may reply while this is committed");
+}
+
+#[test]
+fn a_predecessors_silence_counts_from_when_it_began() {
+    let mut leader = Leader::with(|_| {});
+    let node = leader.node(2);
+    leader.hears(1, None);
+    leader.hears(2, None);
+    leader.view.predecessor = Some((node, TIMEOUTS.down_after));
+    assert_eq!(leader.after(0), [Command::Down { node }]);
 }
 
 #[test]

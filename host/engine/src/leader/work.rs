@@ -62,6 +62,7 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
         stopped: ctx.group.stopped_members(),
+        predecessor: ctx.group.predecessor(),
         batch_wait: ctx.batch_wait(),
         head: head.block,
         head_time: head.timestamp,
