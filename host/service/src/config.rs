@@ -117,12 +117,12 @@ pub struct NodeConfig {
     /// Example: `heartbeat = "100ms"`
     pub heartbeat: Option<Span>,
     /// Election timeout: a member starts an election after 3 to 4 times this value without contact from a leader. Must be the same
-    /// on all nodes.
+    /// on all nodes. Unless it is set, voters on good links replace a silent leader sooner.
     /// Default: `1500ms`, which suits operators on different continents.
     /// Example: `election = "500ms"`
     pub election: Option<Span>,
     /// How long a member may be silent before the leader marks it as down. A member that is down does not become leader
-    /// or aggregator.
+    /// or aggregator. Unless it is set, a leader that was replaced for its silence is marked down at once.
     /// Default: `3s`.
     /// Example: `down-after = "10s"`
     pub down_after: Option<Span>,

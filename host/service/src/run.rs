@@ -10,6 +10,7 @@ mod start_block;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_chain::Endpoints;
 use eigenshift_consensus::Timing;
@@ -30,10 +31,18 @@ use crate::applications::{self, Reloader};
 use crate::config::{self, AvsConfig, Config, NodeConfig, has_run};
 use crate::{ServiceError, channel};
 
+/// A timeout that the operator has set is a lower bound. The node shortens one that equals its default, so it must differ.
+fn lower_bound(configured: Option<Duration>, default: Duration) -> Duration {
+    match configured {
+        Some(timeout) if timeout == default => default + Duration::from_millis(1),
+        timeout => timeout.unwrap_or(default),
+    }
+}
+
 fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOptions {
     let timing = Timing::default();
     let timeouts = Timeouts::default();
-    let election = config.election.map_or(timing.election_min, |span| span.0);
+    let election = lower_bound(config.election.map(|span| span.0), timing.election_min);
     NodeOptions {
         data_dir: config.data_dir.clone(),
         raft: config.raft,
@@ -50,7 +59,7 @@ fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOpti
             election_max: election * 2,
         },
         timeouts: Timeouts {
-            down_after: config.down_after.map_or(timeouts.down_after, |span| span.0),
+            down_after: lower_bound(config.down_after.map(|span| span.0), timeouts.down_after),
             replace_after: config.replace_after.map_or(timeouts.replace_after, |span| span.0),
             ..timeouts
         },
@@ -215,5 +224,18 @@ impl Opened {
         };
         let reloader = clients.map(|clients| Reloader { path, files, clients });
         Ok(Running { node, serving: serving.boxed(), reloader })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_that_is_set_to_its_default_is_still_a_lower_bound() {
+        let default = Timing::default().election_min;
+        assert_eq!(lower_bound(None, default), default);
+        assert!(lower_bound(Some(default), default) > default);
+        assert_eq!(lower_bound(Some(default / 3), default), default / 3);
     }
 }

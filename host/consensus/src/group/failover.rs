@@ -1,11 +1,12 @@
-//! Replaces a leader whose process has ended, without waiting for its lease.
+//! Replaces a leader whose process has ended, or that is silent, without waiting for its lease.
 //!
-//! 1. A voter *suspects* its leader when a connection from the leader closes and the leader's host refuses new ones. Silence is no evidence.
+//! 1. A voter *suspects* its leader when a connection from the leader closes and the leader's host refuses new ones. It also does when the
+//!    leader sends nothing for an [adaptive timeout](super::silence), and does not reply to a probe.
 //! 2. It *abandons* the leader when a majority of voters suspects it. It then votes and grants pre-votes despite the lease.
 //! 3. The voters take turns at a pre-vote. The first that a majority supports starts an election.
 //!
 //! Any message from the leader ends the suspicion. openraft's lease is waived for single requests and never dropped, because openraft could
-//! not restore it within the same term.
+//! not restore it within the same term. A wrong suspicion costs an election, but not safety: commits and reads need a quorum of their term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::Heartbeater;
+use super::heartbeater::{Heard, until_next};
 use super::network::GroupClient;
 use super::query::{Query, answer};
 use super::refusals::REDIAL_INTERVAL;
+use super::silence::{MAX_GAP, MIN_TIMEOUT, is_adaptive};
+use super::{Heartbeater, until_stopped};
 use crate::applier::Raft;
 use crate::raft::Member;
 use crate::record::{LogIdRecord, VoteRecord};
@@ -33,6 +36,8 @@ const MAX_DIALS: usize = 6;
 const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A turn lasts this long, plus the time that the voters took to agree, which reflects their distance.
 const MIN_TURN: Duration = Duration::from_millis(50);
+/// If a timer fires later than this, this node has stalled, and the leader's messages may be waiting in its sockets.
+const MAX_TIMER_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
 struct Suspicion {
@@ -80,9 +85,17 @@ impl Failover {
         }
     }
 
-    /// Whether this node and a majority of voters have evidence that the leader's process has ended.
+    /// Whether this node and a majority of voters suspect the leader.
     pub(super) fn has_abandoned_leader(&self) -> bool {
         self.current_suspicion().is_some_and(|suspicion| suspicion.is_shared)
+    }
+
+    /// The last leader that this node has abandoned, unless that has replied, or this node has followed any leader, since.
+    pub(super) fn abandoned_leader(&self) -> Option<NodeId> {
+        let last = *self.suspicion.borrow();
+        let last = last.filter(|known| known.is_shared && !self.heartbeater.has_heard_since(known.since))?;
+        let node = NodeId(last.leader.node);
+        self.client.replies.lock().get(&node).is_none_or(|at| *at <= last.since).then_some(node)
     }
 
     /// Answers [`Query::SuspectsLeader`].
@@ -111,34 +124,111 @@ impl Failover {
 
     pub(super) async fn run(self: Arc<Self>) {
         loop {
-            self.connection_closed.notified().await;
+            let silent = tokio::select! {
+                biased;
+                () = self.connection_closed.notified() => None,
+                leader = self.until_silent() => Some(leader),
+            };
             // Boxed, because this task is idle nearly all the time.
-            let check = Box::pin(self.check_leader());
+            let check = Box::pin(async {
+                match silent {
+                    Some(leader) => self.replace(leader, "is silent to").await,
+                    None => self.check_leader().await,
+                }
+            });
             // After this time, the lease has expired and openraft's own timer takes over.
             self.client.env.timeout(self.client.timing.election_max, check).await;
             self.client.env.clock.sleep(REDIAL_INTERVAL).await;
         }
     }
 
+    /// The leader's last message and the timeout for its next one, if silence would now make this node suspect that leader.
+    fn watched(&self) -> Option<(Heard, Duration)> {
+        let heard = self.heartbeater.last_heard()?;
+        let timeout = self.heartbeater.silence_timeout();
+        let lease = self.client.timing.election_max;
+        let is_voter = self.voters.borrow().contains(&self.client.identity.node);
+        let is_sooner = timeout < lease && self.now() < heard.at + lease;
+        let is_watched = is_voter && is_sooner && heard.leader == self.vote() && self.current_suspicion().is_none();
+        is_watched.then_some((heard, timeout))
+    }
+
+    /// Returns the leader once it has been silent for the timeout. In the last quarter of that time, it can reply to a probe.
+    async fn until_silent(self: &Arc<Self>) -> VoteRecord {
+        if !is_adaptive(self.client.timing) {
+            std::future::pending::<()>().await;
+        }
+        let env = &self.client.env;
+        loop {
+            let Some((heard, timeout)) = self.watched() else {
+                env.clock.sleep(until_next(self.now(), MIN_TIMEOUT / 2)).await;
+                continue;
+            };
+            let probe_time = timeout / 4;
+            let remaining = (heard.at + timeout - probe_time).saturating_sub(self.now());
+            if !remaining.is_zero() {
+                env.clock.sleep(remaining).await;
+                continue;
+            }
+            env.spawn(until_stopped(self.client.stop.clone(), Arc::clone(self).probe(heard)));
+            let latest = self.now() + probe_time + MAX_TIMER_DELAY;
+            env.clock.sleep(probe_time).await;
+            // A reply to the probe has raised the timeout.
+            let is_silent = self.watched().is_some_and(|(last, current)| last.at == heard.at && current <= timeout);
+            if is_silent && self.now() <= latest {
+                return heard.leader;
+            }
+        }
+    }
+
+    /// Calls an overdue leader. A reply ends the suspicion, and raises the timeout even if it comes after an election. Also connects to the
+    /// other voters, so that an election and the first commit need no handshakes.
+    async fn probe(self: Arc<Self>, heard: Heard) {
+        let node = NodeId(heard.leader.node);
+        let Some(member) = self.client.book.get(node).map(Member::from) else { return };
+        let probe = async {
+            if self.client.call(node, &member, Lane::Control, Call::LastVote, MAX_GAP).await.is_ok() {
+                self.heartbeater.proved_alive(heard);
+                self.suspicion.send_if_modified(|last| last.take_if(|known| known.leader == heard.leader).is_some());
+            }
+        };
+        let voters = self.voters.borrow().clone();
+        let request = Call::LastVote;
+        let control = self.majority_agrees(&voters, heard.leader, Lane::Control, &request, |_| true);
+        let log = self.majority_agrees(&voters, heard.leader, Lane::Log, &request, |_| true);
+        futures::future::join3(probe, control, log).await;
+    }
+
     async fn check_leader(&self) {
         let own = self.client.identity.node;
         let leader = self.vote();
-        let voters = self.voters.borrow().clone();
         // The vote may be uncommitted: with rotation, a node is often killed before its first append as leader has arrived.
-        let is_following = leader.node != own.0 && voters.contains(&own);
-        if !is_following || !self.has_stopped(NodeId(leader.node)).await {
-            return;
+        let is_following = leader.node != own.0 && self.voters.borrow().contains(&own);
+        if is_following && self.has_stopped(NodeId(leader.node)).await {
+            self.replace(leader, "refuses connections from").await;
         }
-        let since = self.now();
-        self.suspicion.send_replace(Some(Suspicion { leader, since, is_shared: false }));
+    }
+
+    /// Suspects the leader, and campaigns once a majority does.
+    async fn replace(&self, leader: VoteRecord, symptom: &str) {
+        let own = self.client.identity.node;
+        let voters = self.voters.borrow().clone();
+        self.suspicion.send_replace(Some(Suspicion { leader, since: self.now(), is_shared: false }));
         let question = Query::SuspectsLeader.about(leader.term);
         let agrees = |reply| reply == answer(true);
-        if !self.majority_agrees(&voters, leader, &question, agrees).await {
-            return;
-        }
-        self.suspicion.send_replace(Some(Suspicion { leader, since, is_shared: true }));
-        tracing::info!(group = %self.client.group, "the leader, node {}, refuses connections from a majority of voters", leader.node);
-        let turn = MIN_TURN + self.now().saturating_sub(since);
+        // Repeated, because the other voters may have longer timeouts.
+        let turn = loop {
+            let asked_at = self.now();
+            if self.majority_agrees(&voters, leader, Lane::Control, &question, agrees).await {
+                break MIN_TURN + self.now().saturating_sub(asked_at);
+            }
+            self.client.env.clock.sleep(MIN_TURN).await;
+            if self.current_suspicion().is_none() {
+                return;
+            }
+        };
+        self.suspicion.send_modify(|last| *last = last.map(|known| Suspicion { is_shared: true, ..known }));
+        tracing::info!(group = %self.client.group, "the leader, node {}, {symptom} a majority of voters", leader.node);
         let mut candidates = voters.clone();
         candidates.retain(|voter| voter.0 != leader.node);
         candidates.sort_unstable();
@@ -184,7 +274,9 @@ impl Failover {
         let last: Option<LogIdRecord> = self.raft.data_metrics().borrow_watched().last_log.map(Into::into);
         let request = Call::PreVote(VoteCall { vote, last, transfer: false });
         let grants = |reply: CallReply| matches!(reply, CallReply::Vote { granted: true, .. });
-        self.majority_agrees(voters, leader, &request, grants).await && !has_rival() && self.has_abandoned_leader()
+        self.majority_agrees(voters, leader, Lane::Control, &request, grants).await
+            && !has_rival()
+            && self.has_abandoned_leader()
     }
 
     /// Whether this node, and the voters whose reply `agrees`, are a majority. The leader is not asked.
@@ -192,6 +284,7 @@ impl Failover {
         &self,
         voters: &[NodeId],
         leader: VoteRecord,
+        lane: Lane,
         request: &Call,
         agrees: fn(CallReply) -> bool,
     ) -> bool {
@@ -203,7 +296,7 @@ impl Failover {
                 replies.push(async move {
                     let node = peer.node;
                     let member = Member::from(peer);
-                    client.call(node, &member, Lane::Control, request.clone(), client.timing.election_min).await
+                    client.call(node, &member, lane, request.clone(), client.timing.election_min).await
                 });
             }
         }
@@ -236,7 +329,26 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
-    use crate::group::tests::{LATENCY, TIMING, Told, another_leads, three};
+    use crate::group::Timing;
+    use crate::group::tests::{LATENCY, TIMING, Told, another_leads, three, three_with};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_that_claims_silence_and_a_paused_voter_do_not_depose_the_leader() {
+        let world = World::steady(LATENCY);
+        let [(leader, _), _paused, (byzantine, _)] = three_with(&world, &Told::default(), Timing::default()).await;
+        let before = *leader.leadership().borrow();
+        // No message is later than this suspicion, so the member confirms every poll, and grants every pre-vote.
+        let failover = &byzantine.0.endpoint.elections.failover;
+        sleep(MIN_TIMEOUT).await;
+        let claim = Suspicion { leader: failover.vote(), since: Duration::MAX, is_shared: true };
+        failover.suspicion.send_replace(Some(claim));
+        world.pause(2, true);
+        sleep(MIN_TIMEOUT * 2).await;
+        world.pause(2, false);
+        sleep(MAX_GAP).await;
+        assert!(failover.has_abandoned_leader());
+        assert_eq!(*leader.leadership().borrow(), before);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_killed_leader_is_replaced_before_an_election_timeout_and_is_known_to_have_stopped() {
@@ -255,7 +367,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_leader_keeps_its_lease() {
+    async fn a_silent_leader_keeps_its_lease_if_the_election_timeout_is_not_the_default() {
         let world = World::steady(LATENCY);
         let [_leader, (second, _), _third] = three(&world, &Told::default()).await;
         let start = Instant::now();

@@ -50,6 +50,12 @@ impl Group {
         self.0.client.stopped_members()
     }
 
+    /// The previous leader, if a majority of voters gave up on it before its lease had expired, and it has not replied since.
+    #[must_use]
+    pub fn abandoned_leader(&self) -> Option<NodeId> {
+        self.0.endpoint.elections.failover.abandoned_leader()
+    }
+
     /// The leader of the previous term, and the time since this node last got a message or a reply from it. `None` if this node did not
     /// follow it, or if it has transferred leadership, and so had a reason to fall silent.
     #[must_use]

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::Timing;
 use super::progress::{Progress, Stall};
+use super::silence::SilenceTimeout;
 use crate::applier::Raft;
 use crate::record::VoteRecord;
 
@@ -31,17 +32,42 @@ pub(crate) struct Heartbeater {
     env: Env,
     timing: Timing,
     heard: Mutex<Option<Heard>>,
+    silence_timeout: Mutex<SilenceTimeout>,
     progress: Mutex<Progress>,
 }
 
 impl Heartbeater {
     pub(super) fn new(raft: Raft, env: Env, timing: Timing) -> Self {
-        Self { raft, env, timing, heard: Mutex::default(), progress: Mutex::default() }
+        Self {
+            raft,
+            env,
+            timing,
+            heard: Mutex::default(),
+            silence_timeout: Mutex::default(),
+            progress: Mutex::default(),
+        }
     }
 
     /// Records that this node has just accepted a message from its leader.
     pub(crate) fn heard(&self, leader: VoteRecord, commit: Option<u64>) {
-        *self.heard.lock() = Some(Heard { at: self.env.clock.monotonic(), leader, commit });
+        let now = self.env.clock.monotonic();
+        let previous = self.heard.lock().replace(Heard { at: now, leader, commit });
+        if let Some(previous) = previous.filter(|previous| previous.leader == leader) {
+            self.silence_timeout.lock().record_gap(now.saturating_sub(previous.at), now);
+        }
+    }
+
+    /// Records that a leader that fell silent after this message has just replied to a probe. It may have been replaced meanwhile.
+    pub(super) fn proved_alive(&self, heard: Heard) {
+        let has_resumed = self.last_heard().is_some_and(|last| last.leader == heard.leader && last.at > heard.at);
+        if !has_resumed {
+            let now = self.env.clock.monotonic();
+            self.silence_timeout.lock().record_gap(now.saturating_sub(heard.at), now);
+        }
+    }
+
+    pub(super) fn silence_timeout(&self) -> Duration {
+        self.silence_timeout.lock().get(self.env.clock.monotonic())
     }
 
     pub(super) fn last_heard(&self) -> Option<Heard> {
@@ -108,7 +134,7 @@ impl Heartbeater {
 }
 
 /// Time until the next multiple of `interval`. This aligns the heartbeats of all groups on a host, so that they can be batched.
-fn until_next(now: Duration, interval: Duration) -> Duration {
+pub(super) fn until_next(now: Duration, interval: Duration) -> Duration {
     let interval = interval.as_nanos().max(1);
     let rest = interval - now.as_nanos() % interval;
     Duration::from_nanos(u64::try_from(rest).unwrap_or(u64::MAX))

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use eigenshift_env::sim::{Slowness, World};
 use eigenshift_types::NodeId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Timing;
 use super::tests::{LATENCY, TIMING, Told, another_leads, three, three_with};
@@ -59,4 +60,55 @@ async fn a_new_leader_knows_since_when_its_predecessor_is_silent_unless_that_has
     let silent = successor.predecessor().filter(|(_, silence)| *silence >= TIMING.election_max);
     // A split vote costs a further term.
     assert_eq!(silent.map(|(node, _)| node), (after.term == term + 1).then_some(NodeId(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_waits_for_a_frozen_leader_is_soon_committed_by_its_successor() {
+    // On the slowest links, the voters fall back to the election timeout.
+    for (round_trip, limit) in [(0, 1500), (150, 3000), (1000, 60_000)] {
+        let world = World::steady(LATENCY);
+        let [_frozen, (second, _), (third, _)] = three_with(&world, &Told::default(), Timing::default()).await;
+        add_round_trip(&world, ms(round_trip));
+        // The change of the latency was a gap, which the voters remember for a minute.
+        sleep(Duration::from_secs(70)).await;
+        world.pause(1, true);
+        let start = Instant::now();
+        while third.propose_at_leader(Bytes::from_static(b"command")).await.is_err() && start.elapsed() < ms(limit) {
+            sleep(ms(25)).await;
+        }
+        assert!(start.elapsed() < ms(limit), "{:?} at {round_trip} ms", start.elapsed());
+        world.pause(1, false);
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!([second.abandoned_leader(), third.abandoned_leader()], [None, None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaders_that_keep_stalling_cause_at_most_two_needless_elections() {
+    for stall in [1100, 1500, 2200].map(ms) {
+        let world = World::steady(LATENCY);
+        let [(first, _), _second, _third] = three_with(&world, &Told::default(), Timing::default()).await;
+        let before = first.health().term;
+        for _ in 0..20 {
+            sleep(Duration::from_secs(5)).await;
+            let leader = first.health().leader.unwrap();
+            world.pause(leader.0, true);
+            sleep(stall).await;
+            world.pause(leader.0, false);
+        }
+        let terms = first.health().term - before;
+        assert!(terms <= 2, "{terms} terms with stalls of {stall:?}");
+    }
+}
+
+/// The other follower replies to the polls as a voter of release 0.5 does.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_alone_does_not_hear_the_leader_does_not_depose_it() {
+    let world = World::steady(LATENCY);
+    let [(leader, _), (deaf, _), _third] = three_with(&world, &Told::default(), Timing::default()).await;
+    let before = *leader.leadership().borrow();
+    world.cut(1, 2, true);
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(deaf.abandoned_leader(), None);
+    assert_eq!((*leader.leadership().borrow(), deaf.health().term), (before, before.term));
 }

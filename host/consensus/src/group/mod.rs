@@ -27,6 +27,7 @@ mod progress;
 mod propose;
 mod query;
 mod refusals;
+mod silence;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transfer;
@@ -49,7 +50,7 @@ use crate::machine::{Inspect, Machine, StateMachine};
 use crate::peers::{MAX_URL_BYTES, Peer, PeerBook};
 use crate::raft::{Member, Metrics, StoredMembership};
 use crate::store::{Identity, Store};
-use crate::transport::rpc::{Call, CallReply, ProposeReply, Refusal, code};
+use crate::transport::rpc::{Call, CallReply, Refusal, code};
 use crate::transport::{CallError, Lane, Transport};
 pub(crate) use election_check::ElectionCheck;
 pub use endpoint::AskHandler;
@@ -71,6 +72,9 @@ pub(crate) use propose::Proposer;
 use watermark::{GuardCheck, ReversionCheck};
 
 /// Raft timeouts. All members of a group must use the same values.
+///
+/// With the default `election_min` and `election_max`, voters on good links replace a silent leader after about a second. Any other value
+/// turns that off, and is a lower bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Time between two heartbeats of the leader. No timeout depends on it.
@@ -403,58 +407,6 @@ impl Group {
     #[eigenshift_env::boxed]
     pub async fn propose(&self, command: Bytes) -> Result<Applied, ProposeError> {
         self.0.proposer.propose(command).await
-    }
-
-    /// Proposes a command locally if this node is the leader, and otherwise forwards it to the leader.
-    #[eigenshift_env::boxed]
-    pub async fn propose_at_leader(&self, command: Bytes) -> Result<Applied, ProposeError> {
-        let leader = match self.propose(command.clone()).await {
-            Err(ProposeError::NotLeader { leader: Some(leader) }) if leader != self.0.node => leader,
-            other => return other,
-        };
-        match self.propose_at(leader, command.clone()).await {
-            // After a URL change, no leader can reach this node, so the leader that it knows may be stale. Follow the redirect.
-            Err(ProposeError::NotLeader { leader: Some(next) })
-                if next != leader && next != self.0.node && !self.hears_leader() =>
-            {
-                self.propose_at(next, command).await
-            }
-            result => result,
-        }
-    }
-
-    /// Proposes a command through any member that replies. Use this when the leader cannot reach this node, because the leader does not
-    /// know this node's new address yet.
-    #[eigenshift_env::boxed]
-    pub async fn propose_anywhere(&self, command: Bytes) -> Result<Applied, ProposeError> {
-        let mut last = ProposeError::NotLeader { leader: None };
-        for peer in self.peers().members().into_iter().filter(|peer| peer.node != self.0.node) {
-            last = match self.propose_at(peer.node, command.clone()).await {
-                Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                    return self.propose_at(leader, command).await;
-                }
-                Err(error @ (ProposeError::NotLeader { .. } | ProposeError::Unreachable { .. })) => error,
-                done => return done,
-            };
-        }
-        Err(last)
-    }
-
-    async fn propose_at(&self, leader: NodeId, command: Bytes) -> Result<Applied, ProposeError> {
-        let member = self.member(leader).ok_or(ProposeError::NotLeader { leader: None })?;
-        let call = Call::Propose(command.clone());
-        match self.0.client.call(leader, &member, Lane::Application, call, self.0.timeout).await {
-            Ok(CallReply::Propose(ProposeReply::Applied { index, reply })) => Ok(Applied { index, reply }),
-            Ok(CallReply::Propose(ProposeReply::NotLeader { leader })) => Err(ProposeError::NotLeader { leader }),
-            Ok(CallReply::Propose(ProposeReply::Stopped)) => Err(ProposeError::Stopped),
-            Ok(CallReply::Propose(ProposeReply::TooLarge)) => Err(ProposeError::TooLarge { bytes: command.len() }),
-            Ok(CallReply::Propose(ProposeReply::Invalid { why })) => Err(ProposeError::Invalid { why }),
-            Err(CallError::Unreachable(why) | CallError::NotListening(why)) => {
-                Err(ProposeError::Unreachable { leader, why })
-            }
-            Err(CallError::Refused(refusal)) => Err(ProposeError::Unreachable { leader, why: refusal.message }),
-            Ok(_) | Err(CallError::Timeout(_) | CallError::Broken(_)) => Err(ProposeError::Uncertain),
-        }
     }
 
     /// Looks up a member in the log's current membership, and falls back to the [`PeerBook`].

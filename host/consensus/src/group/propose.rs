@@ -1,4 +1,4 @@
-//! Proposes commands on the leader.
+//! Proposes commands on the leader, and forwards them to it.
 
 use std::time::Duration;
 
@@ -9,11 +9,16 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::watch;
 
-use super::Applied;
+use super::{Applied, Group, Leadership};
 use crate::applier::Raft;
 use crate::error::ProposeError;
 use crate::machine::{Machine, MachineError};
 use crate::raft::Command;
+use crate::transport::rpc::{Call, CallReply, ProposeReply};
+use crate::transport::{CallError, Lane};
+
+/// How long a request still waits for a leader that has been replaced. Its reply may be on the way.
+const REPLACED_LEADER_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 pub(crate) struct Proposer {
@@ -69,6 +74,82 @@ impl Proposer {
             }
             // Another node was elected after this one had written the entry. The new leader may still commit it.
             Some(Err(RaftError::APIError(_))) => Err(ProposeError::Uncertain),
+        }
+    }
+}
+
+impl Group {
+    /// Proposes a command locally if this node is the leader, and otherwise forwards it to the leader.
+    #[eigenshift_env::boxed]
+    pub async fn propose_at_leader(&self, command: Bytes) -> Result<Applied, ProposeError> {
+        let leader = match self.propose(command.clone()).await {
+            Err(ProposeError::NotLeader { leader: Some(leader) }) if leader != self.0.node => leader,
+            other => return other,
+        };
+        let forwarded = Box::pin(self.propose_at(leader, command.clone()));
+        match self.unless_replaced(leader, forwarded).await.unwrap_or(Err(ProposeError::Uncertain)) {
+            // After a URL change, no leader can reach this node, so the leader that it knows may be stale. Follow the redirect.
+            Err(ProposeError::NotLeader { leader: Some(next) })
+                if next != leader && next != self.0.node && !self.hears_leader() =>
+            {
+                self.propose_at(next, command).await
+            }
+            result => result,
+        }
+    }
+
+    /// Proposes a command through any member that replies. Use this when the leader cannot reach this node, because the leader does not
+    /// know this node's new address yet.
+    #[eigenshift_env::boxed]
+    pub async fn propose_anywhere(&self, command: Bytes) -> Result<Applied, ProposeError> {
+        let mut last = ProposeError::NotLeader { leader: None };
+        for peer in self.peers().members().into_iter().filter(|peer| peer.node != self.0.node) {
+            last = match self.propose_at(peer.node, command.clone()).await {
+                Err(ProposeError::NotLeader { leader: Some(leader) }) => {
+                    return self.propose_at(leader, command).await;
+                }
+                Err(error @ (ProposeError::NotLeader { .. } | ProposeError::Unreachable { .. })) => error,
+                done => return done,
+            };
+        }
+        Err(last)
+    }
+
+    async fn propose_at(&self, leader: NodeId, command: Bytes) -> Result<Applied, ProposeError> {
+        let member = self.member(leader).ok_or(ProposeError::NotLeader { leader: None })?;
+        let call = Call::Propose(command.clone());
+        match self.0.client.call(leader, &member, Lane::Application, call, self.0.timeout).await {
+            Ok(CallReply::Propose(ProposeReply::Applied { index, reply })) => Ok(Applied { index, reply }),
+            Ok(CallReply::Propose(ProposeReply::NotLeader { leader })) => Err(ProposeError::NotLeader { leader }),
+            Ok(CallReply::Propose(ProposeReply::Stopped)) => Err(ProposeError::Stopped),
+            Ok(CallReply::Propose(ProposeReply::TooLarge)) => Err(ProposeError::TooLarge { bytes: command.len() }),
+            Ok(CallReply::Propose(ProposeReply::Invalid { why })) => Err(ProposeError::Invalid { why }),
+            Err(CallError::Unreachable(why) | CallError::NotListening(why)) => {
+                Err(ProposeError::Unreachable { leader, why })
+            }
+            Err(CallError::Refused(refusal)) => Err(ProposeError::Unreachable { leader, why: refusal.message }),
+            Ok(_) | Err(CallError::Timeout(_) | CallError::Broken(_)) => Err(ProposeError::Uncertain),
+        }
+    }
+
+    /// Waits for a request to the current leader. Returns `None` once another node has replaced that leader, because a silent one would
+    /// hold the request until its connection times out. The request may have taken effect. A leader that hands over still replies.
+    pub async fn unless_replaced<T>(&self, leader: NodeId, request: impl Future<Output = T>) -> Option<T> {
+        let mut leadership = self.leadership();
+        let term = leadership.borrow().term;
+        let replaced = async {
+            let is_successor =
+                move |seen: &Leadership| seen.term > term && seen.leader.is_some_and(|node| node != leader);
+            let has_successor = leadership.wait_for(is_successor).await.is_ok();
+            if !has_successor || self.0.client.has_seen_transfer_in(term) {
+                std::future::pending::<()>().await;
+            }
+            self.0.env.clock.sleep(REPLACED_LEADER_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            reply = request => Some(reply),
+            () = replaced => None,
         }
     }
 }

@@ -110,13 +110,18 @@ impl AvsHandle {
             let leader = self.ctx.group.leadership().borrow().leader;
             let reply = match leader {
                 Some(leader) if leader == self.ctx.identity.node => local().await.map_err(RequestError::from),
-                Some(leader) => match self.ask_leader::<R>(leader, request).await {
-                    Err(AskError::Refused { code, message, .. }) => Err(RequestError::from_leader(code, message)),
-                    reply => reply.map_err(|error| {
-                        self.health.suspect_leader();
-                        not_leader(&error.to_string())
-                    }),
-                },
+                Some(leader) => {
+                    match self.ctx.group.unless_replaced(leader, self.ask_leader::<R>(leader, request)).await {
+                        None => Err(not_leader("the leader has been replaced")),
+                        Some(Err(AskError::Refused { code, message, .. })) => {
+                            Err(RequestError::from_leader(code, message))
+                        }
+                        Some(reply) => reply.map_err(|error| {
+                            self.health.suspect_leader();
+                            not_leader(&error.to_string())
+                        }),
+                    }
+                }
                 None => Err(not_leader("there is currently no leader")),
             };
             match reply {

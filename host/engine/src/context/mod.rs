@@ -55,7 +55,8 @@ use crate::util::since::Since;
 /// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// The leader marks a member as down when it has not heard from that member for this long.
+    /// The leader marks a member as down when it has not heard from that member for this long. With the default, a leader that the voters
+    /// have replaced for its silence is marked down at once. Any other value is a lower bound for that leader too.
     pub down_after: Duration,
     /// The leader reassigns an open task to another aggregator when the task has made no progress for this long.
     pub idle_after: Duration,

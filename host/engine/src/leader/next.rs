@@ -25,7 +25,7 @@ pub(super) struct LeaderView {
     pub node: NodeId,
     /// The members of the Raft group, and when each last replied.
     pub peers: BTreeMap<NodeId, PeerHealth>,
-    /// The members whose processes have evidently ended. They are down without a wait.
+    /// The members whose processes have evidently ended, and a predecessor that the voters gave up on. They are down without a wait.
     pub stopped: BTreeSet<NodeId>,
     /// The previous leader, and how long it has been silent.
     pub predecessor: Option<(NodeId, Duration)>,

@@ -9,14 +9,17 @@ use eigenshift_env::Backoff;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Command, Task};
 use eigenshift_types::NodeId;
+use futures::future::join_all;
 use tokio::task::JoinHandle;
 
 use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use super::rotation::choose_next;
-use crate::context::AvsContext;
+use crate::context::{AvsContext, Timeouts};
 use crate::peers::approvals;
 use crate::telemetry::counters::Counter;
 
+/// Maximum number of reassignments that the leader proposes at once.
+const MAX_REASSIGNMENTS: usize = 64;
 /// Maximum number of tasks for which the leader concurrently collects voter approvals to end them.
 const MAX_ENDINGS: usize = 32;
 /// Retry delay after the voters have refused to end a task.
@@ -58,10 +61,15 @@ fn leader_view(ctx: &AvsContext) -> LeaderView {
             |task: &&Task| extra_times.contains_key(&task.spec.bundle_digest) && ctx.long_calls.is_working_on(task);
         ctx.ledger.read(|state| working.extend(state.live_tasks().filter(is_working).map(Task::id)));
     }
+    let mut stopped = ctx.group.stopped_members();
+    // Any `down_after` but the default is somebody's lower bound.
+    if ctx.timeouts.down_after == Timeouts::default().down_after {
+        stopped.extend(ctx.group.abandoned_leader());
+    }
     LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
-        stopped: ctx.group.stopped_members(),
+        stopped,
         predecessor: ctx.group.predecessor(),
         batch_wait: ctx.batch_wait(),
         head: head.block,
@@ -89,14 +97,19 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let in_cooldown = |node| successors.in_cooldown(node, view.now);
         let commands = ctx.ledger.read(|state| next(state, &view, &mut local, &ctx.timeouts, in_cooldown));
         let mut all_committed = true;
-        for command in commands {
+        let (reassignments, others): (Vec<Command>, Vec<Command>) =
+            commands.into_iter().partition(|command| matches!(command, Command::Assign { .. }));
+        for command in others {
             if let Command::EndTask(end) = &command {
                 endings.begin(&ctx, (end.task, end.created_at), command);
-            } else if let Err(error) = ctx.ledger.propose(&command).await {
-                all_committed = false;
-                ctx.counters.add(Counter::Duty, "refused");
-                tracing::debug!(?command, "not committed yet: {error}");
+            } else {
+                all_committed &= commit(&ctx, &command).await;
             }
+        }
+        // One after the other, each task of a failed aggregator would cost a round trip.
+        for chunk in reassignments.chunks(MAX_REASSIGNMENTS) {
+            let commits: Vec<_> = chunk.iter().map(|command| commit(&ctx, command)).collect();
+            all_committed &= !join_all(commits).await.contains(&false);
         }
         choose_next(&ctx).await;
         successors.transfer_leadership(&ctx).await;
@@ -107,6 +120,16 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
             () = ctx.env.clock.sleep(if all_committed { delay } else { ctx.timeouts.tick }) => {}
         }
     }
+}
+
+/// Returns whether the ledger has accepted the command.
+async fn commit(ctx: &AvsContext, command: &Command) -> bool {
+    let proposed = ctx.ledger.propose(command).await;
+    if let Err(error) = &proposed {
+        ctx.counters.add(Counter::Duty, "refused");
+        tracing::debug!(?command, "not committed yet: {error}");
+    }
+    proposed.is_ok()
 }
 
 /// Commands that end a task and still await voter approval. The approvals are collected in the background, so that a slow voter blocks no
