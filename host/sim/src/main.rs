@@ -8,6 +8,7 @@
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `registry`: the registry of each signature scheme. `logic`: the AVS's logic. `callbacks`: what all test AVSs share.
 //! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
+//! - `slow_links`: the last phase of `storm`'s seeds: distant operators, and the bound on the terms of a healthy period.
 //! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
 //!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `changes`: releases, keys, members and settings change while questions are open. `releases`: the logic for that.
@@ -69,6 +70,7 @@ mod rounds;
 mod scenarios;
 mod settings;
 mod slow;
+mod slow_links;
 mod slow_service;
 mod source_chain;
 mod source_faults;
@@ -516,9 +518,10 @@ async fn simulate(options: &Options) -> String {
     }
     // The faults have their own random generator, so changes to the node's code do not affect them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
+    let round_trip = Box::pin(slow_links::run(&cluster, &Dice::new(options.seed ^ 0xd157))).await;
     fees::check_daily_limits(&cluster).await;
     let batches = batches::summary(&cluster).await;
-    last_line(options.seed, &world, &format!("{tasks} tasks{batches}"))
+    last_line(options.seed, &world, &format!("{tasks} tasks{batches}, round trips up to {round_trip:?}"))
 }
 
 fn main() -> ExitCode {

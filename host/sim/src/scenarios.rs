@@ -23,7 +23,8 @@ use crate::storm::{
     Acknowledged, break_links_for_long, check_events, cut_link, finish_one, isolate, leader, recover, request,
 };
 use crate::{
-    failover, halts, neighbour, observations, ports, publishers, rollouts, settings, statements, tables, votes,
+    failover, halts, neighbour, observations, ports, publishers, rollouts, settings, slow_links, statements, tables,
+    votes,
 };
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
@@ -85,6 +86,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("outbound-only", |cluster| ports::outbound_only(cluster).boxed()),
     ("outbound-only-switch", |cluster| ports::switch(cluster).boxed()),
     ("healthy", |cluster| ports::healthy(cluster).boxed()),
+    ("failover-not-on-slow-links", |cluster| slow_links::leader_stays(cluster).boxed()),
     ("leader-firewalled", |cluster| ports::leader_firewalled(cluster).boxed()),
     ("failover-after-a-kill", |cluster| failover::leader_killed(cluster).boxed()),
     ("failover-with-rotation", |cluster| failover::leader_killed(cluster).boxed()),

@@ -33,9 +33,9 @@ pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 const SUSPENSION: Duration = Duration::from_secs(300);
 /// How long after the faults a suspension that they caused may reach the ledger. The voters agree on it once their links are back, and must
 /// then elect a leader.
-const SUSPENSION_DELAY: Duration = Duration::from_secs(20);
+pub const SUSPENSION_DELAY: Duration = Duration::from_secs(20);
 /// A healthy cluster finishes a task in this time.
-const TASK_TIMEOUT: Duration = Duration::from_secs(60);
+pub const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for each operator's disk.
 const MAX_DISK_BYTES: u64 = 64 << 20;
 
@@ -316,7 +316,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice) -> usize {
 }
 
 /// Requests a task at each operator in turn until one accepts, and waits until a task is answered.
-async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str) {
+pub async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str, rule: &str, timeout: Duration) {
     let newest_answered = || {
         let newest = |handle: AvsHandle| {
             handle.read(|state| {
@@ -337,7 +337,7 @@ async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str) {
             }
         }
     };
-    let answered = until("tasks are answered though one operator's links are broken", TASK_TIMEOUT, || {
+    let answered = until(rule, timeout, || {
         (newest_answered() <= before).then(|| format!("{key}: {}", unfinished(cluster).unwrap_or_default()))
     });
     futures::future::join(asking, answered).await;
@@ -366,7 +366,8 @@ pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u3
     set(true);
     for number in 0..tasks {
         let key = format!("broken-{}-{number}", cluster.world.age().as_millis());
-        finish_somewhere(cluster, &key).await;
+        finish_somewhere(cluster, &key, "tasks are answered though one operator's links are broken", TASK_TIMEOUT)
+            .await;
     }
     set(false);
 }
@@ -394,7 +395,7 @@ pub async fn recover(cluster: &Cluster) {
 }
 
 /// Waits until each task has ended, including those that exist only on chain so far.
-async fn finish_all(cluster: &Cluster) {
+pub async fn finish_all(cluster: &Cluster) {
     until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
     if cluster.submits {
         check_events(cluster).await;

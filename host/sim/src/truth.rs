@@ -1,6 +1,7 @@
 //! The history of a run, and the invariants that are checked against it continuously.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,8 @@ struct History {
     applied: BTreeMap<u64, Entry>,
     /// The last entry after which a ledger was checked.
     checked: u64,
+    /// The terms in which the ledger has scheduled a transfer away from a healthy leader: for rotation, or at the voters' request.
+    transfer_terms: BTreeSet<u64>,
     /// Signed digests, keyed by operator, task and response key.
     signed: BTreeMap<(String, String, String), String>,
     /// All signed digests, keyed by operator.
@@ -269,6 +272,11 @@ impl Truth {
         history.applied.last_key_value().map_or(history.checked, |(index, _)| *index)
     }
 
+    /// How many of these terms were meant to end. Each explains one further term.
+    pub fn planned_transfers(&self, terms: Range<u64>) -> u64 {
+        self.0.lock().transfer_terms.iter().filter(|term| terms.contains(*term)).count() as u64
+    }
+
     /// Checks a node's copy of the ledger. `now` is the true time, in milliseconds since 1970.
     pub fn check(&self, node: NodeId, state: &State, now: u64) {
         let mut history = self.0.lock();
@@ -276,6 +284,9 @@ impl Truth {
             return;
         }
         history.checked = history.checked.max(state.applied);
+        if state.rotation.is_moving() && state.is_healthy(state.leader) {
+            history.transfer_terms.insert(state.term);
+        }
         if let Some(settings) = &state.settings {
             history.check_settings(state.settings_revision, settings, now);
         }

@@ -55,6 +55,11 @@ fn seeds_with_faults_violate_no_invariant() {
 }
 
 #[test]
+fn a_leader_stays_although_round_trips_exceed_its_heartbeat() {
+    passes_with_ecdsa(&["--scenario", "failover-not-on-slow-links"]);
+}
+
+#[test]
 fn an_ecdsa_seed_with_faults_violates_no_invariant() {
     passes_with_ecdsa(&["--seed", "2"]);
 }

@@ -46,6 +46,17 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
+/// A long connection between two machines. Both directions have the same properties.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Link {
+    /// One way.
+    pub latency: Duration,
+    /// Each message takes up to this much longer.
+    pub jitter: Duration,
+    /// Each loss delays a message, and those behind it, by a round trip and the retransmission timeout. It must be below 1,000.
+    pub loss_per_1000: u64,
+}
+
 type Incoming = (Box<dyn Stream>, SocketAddr);
 
 #[derive(Clone)]
@@ -59,6 +70,8 @@ pub(super) struct State {
     listeners: BTreeMap<SocketAddr, Listening>,
     /// Partitioned links, which deliver nothing, as (sender, receiver).
     cut: BTreeSet<(u64, u64)>,
+    /// Keyed by (sender, receiver). The other machines have the world's usual delay.
+    links: BTreeMap<(u64, u64), Link>,
     /// Machines that refuse all new connections.
     firewalled: BTreeSet<u64>,
     /// Packets lost per 1,000.
@@ -133,6 +146,11 @@ impl World {
         self.0.net.lock().loss = loss;
     }
 
+    /// Replaces the usual delay between two machines. Only a [rough](World::rough) world has jitter and loss.
+    pub fn set_link(&self, one: u64, other: u64, link: Link) {
+        self.0.net.lock().links.extend([((one, other), link), ((other, one), link)]);
+    }
+
     /// Resets all connections between two machines. Only part of the data already sent may have arrived.
     pub fn break_connections(&self, one: u64, other: u64) {
         self.note(("connections break", one, other));
@@ -193,7 +211,7 @@ impl World {
 
     /// How long a message takes from one machine to another.
     fn delay(&self, from: Life, to: Life) -> Duration {
-        let mut delay = self.usual_delay();
+        let mut delay = self.link_delay(from, to).unwrap_or_else(|| self.usual_delay());
         for slow in [from, to].map(|life| self.slowness(life.machine)) {
             delay += slow.link;
             if slow.loses_one_in > 0 {
@@ -205,6 +223,24 @@ impl World {
             }
         }
         delay
+    }
+
+    /// Returns `None`, and draws nothing, if the machines have no [`Link`].
+    fn link_delay(&self, from: Life, to: Life) -> Option<Duration> {
+        let link = *self.0.net.lock().links.get(&(from.machine, to.machine))?;
+        let Some(dice) = &self.0.delays else { return Some(link.latency) };
+        let mut delay = dice.between(link.latency, link.latency + link.jitter);
+        while dice.below(1000) < link.loss_per_1000 {
+            delay += link.latency * 2 + RETRANSMIT_DELAY;
+        }
+        Some(delay)
+    }
+
+    /// The round trip that opens a connection.
+    fn handshake_delay(&self, from: Life, target: SocketAddr) -> Duration {
+        let owner = self.listener(from, target).ok().map(|listening| listening.owner);
+        let one_way = || owner.and_then(|to| self.link_delay(from, to)).unwrap_or_else(|| self.usual_delay());
+        one_way() + one_way()
     }
 
     fn usual_delay(&self) -> Duration {
@@ -401,7 +437,7 @@ impl Net for SimNet {
         let life = self.life;
         let ip = self.ip;
         async move {
-            let delay = world.usual_delay() + world.usual_delay();
+            let delay = world.handshake_delay(life, target);
             if !delay.is_zero() {
                 sleep(delay).await;
             }

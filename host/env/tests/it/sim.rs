@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use eigenshift_env::sim::disk::DiskFault;
+use eigenshift_env::sim::net::Link;
 use eigenshift_env::sim::{Dice, Machine, World};
 use eigenshift_env::{Clock, Disk, Env, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -115,6 +116,26 @@ async fn a_paused_machine_stands_still_and_the_others_go_on() {
     world.pause(1, false);
     sleeping.await.unwrap();
     assert!(start.elapsed() >= Duration::from_secs(30));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_delays_the_handshake_and_each_message_and_a_loss_costs_more_than_a_round_trip() {
+    let ms = Duration::from_millis;
+    let world = World::rough(1);
+    world.set_link(2, 1, Link { latency: ms(300), jitter: ms(50), loss_per_1000: 200 });
+    let start = Instant::now();
+    let (mut near, mut far) = connect(&Machine::new(&world, 1).env(), &Machine::new(&world, 2).env()).await;
+    assert!(start.elapsed() >= ms(600));
+    let mut delays = Vec::new();
+    for _ in 0..100 {
+        let start = Instant::now();
+        near.write_all(b"x").await.unwrap();
+        far.read_u8().await.unwrap();
+        delays.push(start.elapsed());
+    }
+    let (lost, prompt): (Vec<Duration>, Vec<Duration>) = delays.into_iter().partition(|delay| *delay >= ms(1_100));
+    assert!(!lost.is_empty() && prompt.iter().min() < prompt.iter().max());
+    assert!(prompt.iter().all(|delay| (ms(300)..=ms(351)).contains(delay)), "{prompt:?}");
 }
 
 #[tokio::test(start_paused = true)]
