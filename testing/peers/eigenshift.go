@@ -166,9 +166,14 @@ func (c *eigenShiftCluster) startMember(o *options, g *group, rpcURL string, lis
 	} else {
 		membership = fmt.Sprintf("join = [%q]", c.members[0].publicURL)
 	}
-	config := nodeSection(m, listeners) + avsSection(o, m, "squaring", rpcURL, serviceManagerAddress, o.plugin, membership)
-	err := os.WriteFile(file, []byte(config), 0o600)
-	if err != nil {
+	raft, raftErr := g.advertise(listeners[0])
+	public, err := g.advertise(listeners[1])
+	if err := errors.Join(raftErr, err); err != nil {
+		return err
+	}
+	urls := fmt.Sprintf("raft-url = %q\nhttp-url = %q\n", "https://"+raft, "http://"+public)
+	config := nodeSection(m, listeners) + urls + avsSection(o, m, "squaring", rpcURL, serviceManagerAddress, o.plugin, membership)
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		return err
 	}
 	m.process, err = g.start(name, o.eigenshift, arguments...)

@@ -18,8 +18,8 @@ import (
 // etcdNodeCommand is the subcommand with which this program runs as a member of etcd.
 const etcdNodeCommand = "etcd-node"
 
-// etcdRetryTimeout limits a write during a failover. A follower forwards writes to the dead leader, and reports their loss only after
-// seconds. Retrying sooner favours etcd: a client of EigenShift waits for its reply.
+// etcdRetryTimeout is the time after which a write is repeated during a failover. A follower forwards writes to the dead leader, and
+// reports their loss only after seconds. Retrying sooner favours etcd: a client of EigenShift waits for its reply.
 const etcdRetryTimeout = 100 * time.Millisecond
 
 // The values have the sizes of EigenShift's request, and of its result with digest, signature and signers.
@@ -40,8 +40,8 @@ type etcdCluster struct {
 
 // runEtcdNode runs a member with etcd's default settings, which include fsync.
 func runEtcdNode(arguments []string) error {
-	if len(arguments) != 5 {
-		return errors.New("usage: " + etcdNodeCommand + " NAME DIR CLIENT-ADDRESS PEER-ADDRESS INITIAL-CLUSTER")
+	if len(arguments) != 6 {
+		return errors.New("usage: " + etcdNodeCommand + " NAME DIR CLIENT-ADDRESS PEER-ADDRESS ADVERTISED-PEER-ADDRESS INITIAL-CLUSTER")
 	}
 	config := embed.NewConfig()
 	config.Name = arguments[0]
@@ -49,8 +49,8 @@ func runEtcdNode(arguments []string) error {
 	config.ListenClientUrls = []url.URL{{Scheme: "http", Host: arguments[2]}}
 	config.AdvertiseClientUrls = config.ListenClientUrls
 	config.ListenPeerUrls = []url.URL{{Scheme: "http", Host: arguments[3]}}
-	config.AdvertisePeerUrls = config.ListenPeerUrls
-	config.InitialCluster = arguments[4]
+	config.AdvertisePeerUrls = []url.URL{{Scheme: "http", Host: arguments[4]}}
+	config.InitialCluster = arguments[5]
 	// Under load, etcd would spend time on a warning for each slow request.
 	config.LogLevel = "error"
 	server, err := embed.StartEtcd(config)
@@ -71,14 +71,18 @@ func startEtcd(ctx context.Context, _ *options, g *group) (cluster, error) {
 	}
 	peerAddresses := addresses[clusterSize:]
 	var members []string
+	advertised := make([]string, clusterSize)
 	for i, address := range peerAddresses {
-		members = append(members, fmt.Sprintf("member-%d=http://%s", i+1, address))
+		if advertised[i], err = g.advertise(address); err != nil {
+			return nil, err
+		}
+		members = append(members, fmt.Sprintf("member-%d=http://%s", i+1, advertised[i]))
 	}
 	c := &etcdCluster{}
 	for i, address := range addresses[:clusterSize] {
 		name := fmt.Sprintf("member-%d", i+1)
 		dir := filepath.Join(g.dir, name)
-		node, err := g.start(name, program, etcdNodeCommand, name, dir, address, peerAddresses[i], strings.Join(members, ","))
+		node, err := g.start(name, program, etcdNodeCommand, name, dir, address, peerAddresses[i], advertised[i], strings.Join(members, ","))
 		if err != nil {
 			return nil, err
 		}
@@ -125,14 +129,27 @@ func (c *etcdCluster) put(ctx context.Context, key, value string) error {
 		_, err := c.entry.Put(ctx, key, value)
 		return err
 	}
-	for {
-		attempt, cancel := context.WithTimeout(ctx, etcdRetryTimeout)
-		_, err := c.entry.Put(attempt, key, value)
-		cancel()
-		if err == nil || sleep(ctx, retryInterval) != nil {
-			return err
+	// Earlier attempts stay open, because on slow links each takes longer than etcdRetryTimeout.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies := make(chan error)
+	for ctx.Err() == nil {
+		go func() {
+			_, err := c.entry.Put(ctx, key, value)
+			select {
+			case replies <- err:
+			case <-ctx.Done():
+			}
+		}()
+		select {
+		case err := <-replies:
+			if err == nil || sleep(ctx, retryInterval) != nil {
+				return err
+			}
+		case <-time.After(etcdRetryTimeout):
 		}
 	}
+	return ctx.Err()
 }
 
 func (c *etcdCluster) nodes() []*process {

@@ -12,6 +12,8 @@ const (
 	// failoverClients run closed loops until the kill, so that tasks are open then, at every stage and with every aggregator.
 	failoverClients = 8
 	failoverLeadIn  = 500 * time.Millisecond
+	// leadInRoundTrips extends the lead-in on slow links, so that each client has finished a task.
+	leadInRoundTrips = 10
 	// arrivalInterval is the time between new tasks after the kill.
 	arrivalInterval = 50 * time.Millisecond
 	failoverTimeout = 60 * time.Second
@@ -68,7 +70,7 @@ func (m *measurement) failover(ctx context.Context) error {
 			}
 		})
 	}
-	_ = sleep(ctx, failoverLeadIn) // An interruption also ends the tasks.
+	_ = sleep(ctx, failoverLeadIn+leadInRoundTrips*m.group.roundTrip) // An interruption also ends the tasks.
 	endLeadIn()
 	killed := time.Now()
 	kill()

@@ -39,6 +39,8 @@ type system struct {
 	samples samples
 	// isEigenShift selects the phase overload.
 	isEigenShift bool
+	// roundTrip is added between the nodes.
+	roundTrip time.Duration
 }
 
 type options struct {
@@ -116,6 +118,7 @@ func turn(ctx context.Context, o *options, s *system, phases []string) (err erro
 	if err != nil {
 		return err
 	}
+	g.roundTrip = s.roundTrip
 	defer func() { g.end(ctx, err, o.keep) }()
 	c, err := s.start(ctx, o, g)
 	if err != nil {
@@ -159,6 +162,7 @@ func parseFlags() (*options, []*system, error) {
 	flag.StringVar(&o.overloadClient, "overload-client", "no-pool", "connections in the phase overload: no-pool, unbounded or pool")
 	systemList := flag.String("systems", "eigenshift,baseline,central,etcd", "systems to measure; baseline runs only with -baseline")
 	phaseList := flag.String("phases", "idle,load,failover,overload", "phases to run")
+	roundTrips := flag.String("round-trips", "", "instead of -phases, measure only a silent leader at these `delays`, such as 1ms,150ms")
 	flag.Parse()
 
 	if flag.NArg() > 0 {
@@ -190,10 +194,38 @@ func parseFlags() (*options, []*system, error) {
 	if len(systems) == 0 {
 		return nil, nil, errors.New("the system baseline needs -baseline")
 	}
+	if *roundTrips != "" {
+		o.phases = []string{"failover"}
+		o.silentLeader = true
+		if systems = slices.DeleteFunc(systems, func(s *system) bool { return s == central }); len(systems) == 0 {
+			return nil, nil, errors.New("-round-trips needs a system with failover")
+		}
+		if systems, err = atRoundTrips(systems, *roundTrips); err != nil {
+			return nil, nil, err
+		}
+	}
 	if o.hosting > 0 || systems[0].isEigenShift {
 		err = o.resolvePaths()
 	}
 	return o, systems, err
+}
+
+// atRoundTrips returns a copy of each system for each round trip in the list, with a name such as etcd_150ms.
+func atRoundTrips(systems []*system, list string) ([]*system, error) {
+	var copies []*system
+	for item := range strings.SplitSeq(list, ",") {
+		roundTrip, err := time.ParseDuration(item)
+		if err != nil || roundTrip <= 0 || roundTrip%time.Millisecond != 0 {
+			return nil, fmt.Errorf("invalid -round-trips %q: expected whole milliseconds, such as 150ms", item)
+		}
+		for _, s := range systems {
+			distant := *s
+			distant.name = fmt.Sprintf("%s_%dms", s.name, roundTrip.Milliseconds())
+			distant.roundTrip = roundTrip
+			copies = append(copies, &distant)
+		}
+	}
+	return copies, nil
 }
 
 // resolvePaths makes the paths absolute: a node resolves relative paths against the folder of its configuration.

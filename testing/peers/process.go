@@ -24,6 +24,9 @@ const (
 type group struct {
 	dir       string
 	processes []*process
+	// roundTrip is the delay between the nodes. If it is 0, they connect directly.
+	roundTrip time.Duration
+	relays    []net.Listener
 }
 
 type process struct {
@@ -112,6 +115,9 @@ func (g *group) end(ctx context.Context, failure error, keep bool) {
 	}
 	for _, p := range g.processes {
 		p.kill()
+	}
+	for _, listener := range g.relays {
+		listener.Close()
 	}
 	if keep {
 		log.Printf("data and logs are in %s", g.dir)
