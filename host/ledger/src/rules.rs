@@ -105,6 +105,11 @@ rules! {
         /// verified together.
         aggregates_groups_together,
     }
+    since 7 {
+        /// If all observers of a task report the same value, its request holds that value once. The ledger never decodes a request, so
+        /// this rule only keeps out the nodes that cannot.
+        stores_agreed_values_once,
+    }
 }
 
 impl Rules {

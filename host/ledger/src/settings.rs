@@ -144,7 +144,7 @@ pub struct Settings {
 const MAX_TRIAL_TASKS: u32 = 1024;
 
 /// The ledger version of new clusters, unless their settings select an older version.
-pub const LEDGER_VERSION: u32 = 6;
+pub const LEDGER_VERSION: u32 = 7;
 
 /// The ledger versions that this software supports. `docs/reference/compatibility.md` says what each one adds.
 pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;

@@ -36,7 +36,8 @@ impl Authority {
         cluster: &dyn Cluster,
     ) -> Result<Vec<Observation>, Unsigned> {
         let spec = &task.spec;
-        let Some(observed) = Observed::decode(&spec.request) else {
+        let rules = self.rules(&task.claims);
+        let Some(observed) = Observed::decode_under(&spec.request, rules) else {
             return Err(Unsigned::InvalidObservations {
                 why: "there are none".to_owned(),
                 is_retry: task.is_retry,
@@ -51,7 +52,6 @@ impl Authority {
             true => times().min().unwrap_or_default().midpoint(newest),
             false => self.time(task.claims.time).saturating_sub(millis(task.age)),
         };
-        let rules = self.rules(&task.claims);
         let former =
             if task.is_retry && rules.has_durable_questions() { cluster.observing_bundles() } else { Vec::new() };
         let credentials = cluster.credentials();

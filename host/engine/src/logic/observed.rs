@@ -2,11 +2,14 @@
 //!
 //! The ledger treats a request as opaque bytes, so observations need no changes to the ledger, certificates or
 //! contracts. See `docs/internals/protocol.md`, "Observations".
+//!
+//! Format 1 has a value in each observation. Format 2 has one value for all, and decodes to the same observations with the same signatures.
+//! The format therefore proves nothing, and the ledger version decides only whether every member can read it.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use eigenshift_ledger::TriggerId;
+use eigenshift_ledger::{Rules as LedgerRules, TriggerId};
 use eigenshift_types::logic::{Observation, Task};
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet, Quorums,
@@ -29,6 +32,11 @@ pub(crate) const MAX_LOGGED_AGE: Duration = Duration::from_secs(120);
 
 /// Marks a request that contains observations.
 const PREFIX: &[u8] = b"eigenshift observed v1";
+/// Marks a request whose observations share one value. As long as [`PREFIX`].
+const SHARED_PREFIX: &[u8] = b"eigenshift observed v2";
+/// The highest [`max_bytes`](eigenshift_types::logic::ObserveSettings::max_bytes). It bounds what a forged request expands to, for those
+/// that read it unchecked.
+const MAX_SHARED_BYTES: usize = 4096;
 /// Maximum encoded size of an observation without its value: node, position, time, signature, and MessagePack's markers.
 const VALUE_OVERHEAD_BYTES: usize = 9 + 3 + 9 + 66 + 4;
 /// Maximum size of the encoding around the plugin's request.
@@ -92,6 +100,8 @@ pub struct Observed {
 
 /// An entry without its field names, which would add 50% to its size.
 type Packed = (NodeId, usize, u64, Bytes, NodeSignature);
+/// A packed entry without its value.
+type Attestation = (NodeId, usize, u64, NodeSignature);
 
 /// Returns a task's request without its observations, for display. The engine itself asks the task's logic whether the task has
 /// observations.
@@ -118,7 +128,24 @@ pub fn max_value_bytes(capacity: usize, request_bytes: usize, count: usize) -> u
     (left / count.max(1)).saturating_sub(VALUE_OVERHEAD_BYTES)
 }
 
+/// The value that a request with these entries stores once, if any.
+fn shared_value(entries: &[Entry], rules: LedgerRules) -> Option<&Bytes> {
+    let value = &entries.first()?.given.value;
+    let may_share = rules.stores_agreed_values_once() && value.len() <= MAX_SHARED_BYTES;
+    (may_share && entries.iter().all(|entry| entry.given.value == *value)).then_some(value)
+}
+
 impl Observed {
+    /// Encodes in the shortest format that `rules` allow. Voters compare an attempt's bytes with their own, so nothing else may influence
+    /// the choice.
+    pub(crate) fn encode_under(&self, rules: LedgerRules) -> Bytes {
+        let Some(value) = shared_value(&self.entries, rules) else { return self.encode() };
+        let pack = |Entry { node, position, given }: &Entry| (*node, *position, given.at, given.signature);
+        let entries: Vec<Attestation> = self.entries.iter().map(pack).collect();
+        [SHARED_PREFIX, &frame::canonical(&(&self.request, value, entries))].concat().into()
+    }
+
+    /// Encodes in format 1, which every ledger version allows.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let pack = |Entry { node, position, given }: &Entry| {
@@ -128,9 +155,27 @@ impl Observed {
         [PREFIX, &frame::canonical(&(&self.request, entries))].concat().into()
     }
 
+    /// Decodes either format.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (request, entries): (Bytes, Vec<Packed>) = frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?;
+        Self::decode_under(bytes, LedgerRules::NEWEST)
+    }
+
+    /// Decodes the formats that `rules` allow. Whoever signs or approves uses this: otherwise a malicious leader could lock the newer
+    /// operators of a mixed cluster to an answer that the older ones cannot read.
+    pub(crate) fn decode_under(bytes: &[u8], rules: LedgerRules) -> Option<Self> {
+        let (request, entries): (Bytes, Vec<Packed>) = match bytes.strip_prefix(SHARED_PREFIX) {
+            Some(body) if rules.stores_agreed_values_once() => {
+                let (request, value, entries): (Bytes, Bytes, Vec<Attestation>) = frame::from_canonical(body).ok()?;
+                if value.len() > MAX_SHARED_BYTES {
+                    return None;
+                }
+                let fill =
+                    |(node, position, at, signature): Attestation| (node, position, at, value.clone(), signature);
+                (request, entries.into_iter().map(fill).collect())
+            }
+            _ => frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?,
+        };
         let unpack = |(node, position, at, value, signature)| Entry {
             node,
             position,
@@ -139,8 +184,15 @@ impl Observed {
         Some(Self { request, entries: entries.into_iter().map(unpack).collect() })
     }
 
-    /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first.
-    pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, capacity: usize) -> Self {
+    /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first. Encode the result under the
+    /// same `rules`.
+    pub(crate) fn fitting(
+        request: Bytes,
+        mut entries: Vec<Entry>,
+        set: &OperatorSet,
+        capacity: usize,
+        rules: LedgerRules,
+    ) -> Self {
         let max_stake_share = |record: &OperatorRecord| {
             let shares = record.stakes.iter().zip(&set.quorums).map(|(stake, quorum)| {
                 stake.get().saturating_mul(U256::from(u32::MAX)).checked_div(quorum.total_stake.get())
@@ -148,9 +200,11 @@ impl Observed {
             shares.max()
         };
         entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(max_stake_share)));
-        let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len());
+        let shared_bytes = shared_value(&entries, rules).map_or(0, |value| value.len());
+        let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len() + shared_bytes);
         entries.retain(|entry| {
-            capacity.checked_sub(VALUE_OVERHEAD_BYTES + entry.given.value.len()).map(|left| capacity = left).is_some()
+            let own_bytes = entry.given.value.len() - shared_bytes;
+            capacity.checked_sub(VALUE_OVERHEAD_BYTES + own_bytes).map(|left| capacity = left).is_some()
         });
         entries.sort_by_key(|entry| entry.position);
         Self { request, entries }
@@ -281,12 +335,19 @@ pub enum InvalidObservations {
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_types::Stake;
+    use eigenshift_aggregation::operators::assemble;
+    use eigenshift_bls::bn254::SecretKey;
+    use eigenshift_ledger::Command;
+    use eigenshift_ledger::command::CreateTask;
+    use eigenshift_ledger::settings::Mode;
+    use eigenshift_types::{NodeKey, Stake};
 
     use super::*;
-    use eigenshift_testing::ledger::Sim;
+    use eigenshift_testing::ledger::{Sim, block, outcome};
 
     const NOW: u64 = 1_800_000_000_000;
+    const VERSION_6: LedgerRules = LedgerRules::of(6);
+    const VERSION_7: LedgerRules = LedgerRules::of(7);
 
     fn entry(sim: &Sim, position: usize, question: u8, age: u64, bytes: usize) -> Entry {
         let address = sim.set.operators[position].address;
@@ -344,24 +405,126 @@ mod tests {
         let record =
             |stake: u64| OperatorRecord { stakes: vec![Stake::from(U256::from(stake))], ..set.operators[0].clone() };
         set.operators = (1..=200).map(record).collect();
-        for (bytes, count) in [(32, 200), (256, 188), (4096, 15)] {
+        for (rules, request_bytes, bytes, count) in [
+            (VERSION_6, 32, 32, 200),
+            (VERSION_6, 32, 256, 188),
+            (VERSION_6, 32, 4096, 15),
+            (VERSION_7, 32, 4096, 200),
+            (VERSION_7, 50 * 1024, 4096, 112),
+            (VERSION_7, 32, 4097, 15),
+        ] {
             let given =
                 SignedObservation { at: u64::MAX, value: vec![1; bytes].into(), signature: NodeSignature::default() };
             let entries = (0..200).map(|position| Entry { node: NodeId(u64::MAX), position, given: given.clone() });
-            let observed = Observed::fitting(vec![2; 32].into(), entries.collect(), &set, 64 * 1024);
+            let observed = Observed::fitting(vec![2; request_bytes].into(), entries.collect(), &set, 64 * 1024, rules);
             assert!(observed.entries.iter().map(|entry| entry.position).eq(200 - count..200), "{bytes} bytes");
-            assert!(observed.encode().len() <= 64 * 1024);
-            assert_eq!(Observed::decode(&observed.encode()), Some(observed));
+            let encoded = observed.encode_under(rules);
+            assert!(encoded.len() <= 64 * 1024);
+            assert_eq!(Observed::decode_under(&encoded, rules), Some(observed));
+        }
+    }
+
+    /// Takes 200 signed values through the leader's selection and encoding, the ledger, and the check of a signer.
+    #[test]
+    fn two_hundred_operators_agree_on_4_kib() {
+        let mut sim = Sim::with(|settings| {
+            settings.ledger_version = 7;
+            settings.rotation.mode = Mode::Leadership;
+            settings.max_open_tasks = 1;
+        });
+        let record = |number: u8| {
+            let key = SecretKey::from_bytes(&B256::with_last_byte(number).0).unwrap();
+            OperatorRecord {
+                id: key.operator_id(),
+                address: Address::repeat_byte(number),
+                g1: key.g1().encode().to_vec().into(),
+                g2: key.g2().encode().to_vec().into(),
+                stakes: vec![Stake::from(U256::from(100))],
+                table_index: None,
+            }
+        };
+        let set = assemble(block(6), &[0], (1..=200).map(record).collect()).unwrap();
+        assert_eq!(outcome(&sim.log_as(0, &Command::OperatorSet(Box::new(set.clone())))), "accepted");
+        let spec = TaskSpec { set_digest: set.digest, ..sim.spec(0) };
+        let trigger = TriggerId::Request { key: "large".to_owned() };
+
+        // An operator's position is also its node's id.
+        let keys: Vec<NodeKey> = (1..=200).map(|number| NodeKey::from_seed(&[number; 32])).collect();
+        let author = |node: NodeId| Some((set.operators[node.0 as usize].address, keys[node.0 as usize].public()));
+        let question = B256::repeat_byte(1);
+        let value = Bytes::from(vec![7; 4096]);
+        let observe = |position: usize| {
+            let node = NodeId(position as u64);
+            let signature = keys[position].sign(&signed(question, node, NOW, &value));
+            Entry { node, position, given: SignedObservation { at: NOW, value: value.clone(), signature } }
+        };
+        let entries: Vec<Entry> = (0..200).map(observe).collect();
+        let rules = Rules {
+            question,
+            set: &set,
+            quorums: &spec.quorums,
+            max_bytes: 4096,
+            requires_agreement: true,
+            now: NOW,
+            oldest: MAX_LOGGED_AGE,
+        };
+        let capacity = sim.state().settings.as_ref().unwrap().max_request_bytes as usize;
+        let fitting =
+            |ledger_rules| Observed::fitting(spec.request.clone(), entries.clone(), &set, capacity, ledger_rules);
+        assert!(rules.missing(&fitting(VERSION_6).entries).is_some());
+
+        let ledger_rules = sim.state().rules();
+        let full = TaskSpec { request: fitting(ledger_rules).encode_under(ledger_rules), ..spec.clone() };
+        let create = Command::CreateTask(Box::new(CreateTask { trigger, spec: full, submits: false }));
+        assert_eq!(outcome(&sim.log_as(0, &create)), "accepted");
+
+        let mut logged = sim.state().tasks[&0].spec.request.to_vec();
+        let observed = Observed::decode_under(&logged, ledger_rules).unwrap();
+        assert_eq!(observed, Observed { request: spec.request.clone(), entries });
+        assert_eq!(rules.check(&observed.entries, author), Ok(()));
+
+        // Each signature covers the one copy of the value.
+        logged[2048] ^= 1;
+        let forged = Observed::decode_under(&logged, ledger_rules).unwrap();
+        let fault = InvalidObservations::Entry { node: NodeId(0), source: ObservationError::Signature };
+        assert_eq!(rules.check(&forged.entries, author), Err(fault));
+    }
+
+    fn with_values(values: &[&[u8]]) -> Observed {
+        let entry = |value: &&[u8]| {
+            let given = SignedObservation { at: 3, value: value.to_vec().into(), signature: NodeSignature::default() };
+            Entry { node: NodeId(1), position: 2, given }
+        };
+        Observed { request: vec![9].into(), entries: values.iter().map(entry).collect() }
+    }
+
+    #[test]
+    fn a_value_is_shared_only_if_it_is_everybodys_and_every_member_can_read_that() {
+        let equal = with_values(&[b"a", b"a"]);
+        assert_eq!(equal.encode_under(VERSION_6), equal.encode());
+        assert_eq!(Observed::decode_under(&equal.encode_under(VERSION_7), VERSION_6), None);
+        // A task may be older than the upgrade.
+        assert_eq!(Observed::decode_under(&equal.encode(), VERSION_7), Some(equal));
+        let differing = with_values(&[b"a", b"b"]);
+        assert_eq!(differing.encode_under(VERSION_7), differing.encode());
+    }
+
+    #[test]
+    fn a_shared_value_is_no_longer_than_any_observation() {
+        for (bytes, is_valid) in [(4096, true), (4097, false)] {
+            let body = frame::canonical(&(Bytes::new(), Bytes::from(vec![1; bytes]), Vec::<Attestation>::new()));
+            assert_eq!(Observed::decode(&[SHARED_PREFIX, body.as_slice()].concat()).is_some(), is_valid);
         }
     }
 
     #[test]
     fn the_bytes_of_a_request_with_observations_never_change() {
-        let given = SignedObservation { at: 3, value: vec![4].into(), signature: NodeSignature::default() };
-        let observed =
-            Observed { request: vec![9].into(), entries: vec![Entry { node: NodeId(1), position: 2, given }] };
+        let observed = with_values(&[b"\x04"]);
         let expected =
             [&b"eigenshift observed v1\x92\xc4\x01\x09\x91\x95\x01\x02\x03\xc4\x01\x04\xc4\x40"[..], &[0; 64]].concat();
         assert_eq!(observed.encode().to_vec(), expected);
+        let expected =
+            [&b"eigenshift observed v2\x93\xc4\x01\x09\xc4\x01\x04\x91\x94\x01\x02\x03\xc4\x40"[..], &[0; 64]].concat();
+        assert_eq!(observed.encode_under(VERSION_7).to_vec(), expected);
     }
 }

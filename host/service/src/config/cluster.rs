@@ -134,9 +134,9 @@ pub struct ClusterConfig {
     /// Default: the newest block when the cluster is bootstrapped; with `AvsBase` and a `deadline`, that of the oldest open question.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
-    /// Version of the replicated state machine's rules, 2 to 6. Choose an older version only if nodes of an earlier release must join:
-    /// release 0.4 supports up to 5, 0.3 up to 4, 0.2 up to 3, and 0.1 only 2. `eigenshift cluster upgrade` raises it later.
-    /// Default: `6`, the newest.
+    /// Version of the replicated state machine's rules, 2 to 7. Choose an older version only if nodes of an earlier release must join:
+    /// release 0.5 supports up to 6, 0.4 up to 5, 0.3 up to 4, 0.2 up to 3, and 0.1 only 2. `eigenshift cluster upgrade` raises it later.
+    /// Default: `7`, the newest.
     /// Example: `ledger-version = 3`
     ledger_version: Option<LedgerVersion>,
 }

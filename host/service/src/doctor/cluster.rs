@@ -92,7 +92,12 @@ pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Opti
     }
     let outdated_nodes = releases::members_without_ledger_version(members, newest);
     let outdated_nodes = outdated_nodes.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
-    let risks = if Rules::of(version).has_question_queue() {
+    let rules = Rules::of(version);
+    let risks = if rules.parks_questions() {
+        "a task stores an agreed response once for each operator, so only about 20 operators can agree on 4 KiB"
+    } else if rules.has_durable_questions() {
+        "a few hundred large failing questions hold up all new ones"
+    } else if rules.has_question_queue() {
         "a fixed plugin does not answer the questions that the bug hit, and a long outage evicts waiting questions"
     } else {
         "one malicious member can fail or expire a task, use up an event or a contract's task number with an invalid \
@@ -100,7 +105,7 @@ pub(super) fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Opti
     };
     Some(format!(
         "the cluster has ledger version {version}, on which {risks}. Version {newest} prevents that. All members need \
-         release 0.4 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, once for each version"
+         release 0.6 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, once for each version"
     ))
 }
 
@@ -167,9 +172,15 @@ mod tests {
             });
             serde_json::from_str(&member.to_string()).unwrap()
         };
-        let members = [(1, "0.5.0"), (2, "0.20.0"), (3, "0.4.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
+        let members = [(1, "0.6.0"), (2, "0.20.0"), (3, "0.5.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
         assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
-        for (version, risk) in [(2, "expire a task"), (3, "expire a task"), (4, "evicts waiting questions")] {
+        for (version, risk) in [
+            (2, "expire a task"),
+            (3, "expire a task"),
+            (4, "evicts waiting questions"),
+            (5, "hold up"),
+            (6, "agree on 4 KiB"),
+        ] {
             let warning = old_ledger_warning(version, &members).unwrap();
             for part in [risk, "(upgrade node 3, 4, 7)", "`eigenshift cluster upgrade`"] {
                 assert!(warning.contains(part), "{part}: {warning}");

@@ -228,3 +228,9 @@ async fn a_member_of_0_3_refuses_a_snapshot_of_ledger_version_5() {
 async fn a_member_of_0_4_refuses_a_snapshot_of_ledger_version_6() {
     the_old_member_refuses_a_snapshot(6).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.5: `cargo xtask mixed`"]
+async fn a_member_of_0_5_refuses_a_snapshot_of_ledger_version_7() {
+    the_old_member_refuses_a_snapshot(7).await;
+}

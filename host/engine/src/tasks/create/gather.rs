@@ -138,7 +138,8 @@ pub(super) async fn combined_request(
     let set = rules.set;
     let entries = if rules.requires_agreement { agreed(rules, &entries)? } else { entries };
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
-    let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes);
+    let ledger_rules = ctx.rules();
+    let observed = Observed::fitting(spec.request.clone(), entries, set, max_request_bytes, ledger_rules);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
         return Err(GatherError::TooLarge { count, max_request_bytes, missing });
@@ -149,7 +150,7 @@ pub(super) async fn combined_request(
     match combined {
         Err(error) if !ctx.counts_against_trial(trigger, &error) => Err(GatherError::Combine(error)),
         // A rollback needs the failure reports of the other operators, who run `combine` only for a task.
-        _ => Ok(observed.encode()),
+        _ => Ok(observed.encode_under(ledger_rules)),
     }
 }
 

@@ -24,7 +24,8 @@ pub(crate) async fn carry_over(
     spec: &TaskSpec,
     set: &Arc<OperatorSet>,
 ) -> Result<Option<Bytes>, NoResponse> {
-    let Some(Observed { entries, .. }) = Observed::decode(old_request) else { return Ok(None) };
+    let rules = ctx.rules();
+    let Some(Observed { entries, .. }) = Observed::decode_under(old_request, rules) else { return Ok(None) };
     let mut authors = ctx.credentials();
     authors.retain(|node, _| entries.iter().any(|entry| entry.node == *node));
     for (node, failure) in ctx.delegations.uncounted(&authors, Purpose::Propose).await {
@@ -58,6 +59,6 @@ pub(crate) async fn carry_over(
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
     match catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await {
         Err(error) if error.is_transient() => Err(NoResponse::later(error)),
-        combined => Ok(combined.is_ok().then(|| observed.encode())),
+        combined => Ok(combined.is_ok().then(|| observed.encode_under(rules))),
     }
 }

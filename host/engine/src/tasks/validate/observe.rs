@@ -338,7 +338,7 @@ impl ObservationService {
         set: &Arc<OperatorSet>,
     ) -> Result<(), NoResponse> {
         let ctx = &self.ctx;
-        let observed = Observed::decode(request).filter(|observed| observed.request == spec.request);
+        let observed = Observed::decode_under(request, ctx.rules()).filter(|observed| observed.request == spec.request);
         let observed =
             observed.ok_or_else(|| NoResponse::invalid("the attempt has no observations for its request"))?;
         let mut check = Check::new(logic, observer, trigger, spec, set, Vec::new(), ctx.credentials());
