@@ -128,6 +128,25 @@ pub fn max_value_bytes(capacity: usize, request_bytes: usize, count: usize) -> u
     (left / count.max(1)).saturating_sub(VALUE_OVERHEAD_BYTES)
 }
 
+/// Warns once `operators` exceeds three quarters of the number that can agree on `max_bytes`, while `rules` store a copy for each.
+/// It assumes equal stakes, which need the most observers, and a short request. `threshold` is in percent.
+pub(crate) fn agreement_warning(
+    rules: LedgerRules,
+    capacity: usize,
+    max_bytes: u32,
+    threshold: u8,
+    operators: usize,
+) -> Option<String> {
+    let copies = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES) / (VALUE_OVERHEAD_BYTES + max_bytes as usize);
+    let limit = (copies * 100).checked_div(usize::from(threshold))?;
+    (!rules.stores_agreed_values_once() && operators * 4 > limit * 3).then(|| {
+        format!(
+            "the AVS has {operators} operators, and on its ledger version at most {limit} with equal stakes can agree on a \
+             response of {max_bytes} bytes: run `eigenshift cluster upgrade`"
+        )
+    })
+}
+
 /// The value that a request with these entries stores once, if any.
 fn shared_value(entries: &[Entry], rules: LedgerRules) -> Option<&Bytes> {
     let value = &entries.first()?.given.value;
@@ -488,6 +507,18 @@ mod tests {
         let forged = Observed::decode_under(&logged, ledger_rules).unwrap();
         let fault = InvalidObservations::Entry { node: NodeId(0), source: ObservationError::Signature };
         assert_eq!(rules.check(&forged.entries, author), Err(fault));
+    }
+
+    #[test]
+    fn an_older_cluster_is_warned_before_its_operators_outgrow_a_task() {
+        for (threshold, quiet, limit) in [(67, 16, 22), (100, 11, 15)] {
+            let warning = |rules, operators| agreement_warning(rules, 64 * 1024, 4096, threshold, operators);
+            assert_eq!(warning(VERSION_6, quiet), None);
+            for operators in [quiet + 1, 200] {
+                assert!(warning(VERSION_6, operators).unwrap().contains(&format!("at most {limit} ")));
+                assert_eq!(warning(VERSION_7, operators), None);
+            }
+        }
     }
 
     fn with_values(values: &[&[u8]]) -> Observed {
